@@ -24,6 +24,7 @@ use quorate_protocol::{Leadership, NodeId, NodeSet, Quorums, Term};
 
 use crate::mutant::{Mutant, is_on};
 
+use super::voting::Voters;
 use super::{Follower, Inquiry, Promise, Replica, Role, Standing, Time};
 
 /// A node that asks for votes.
@@ -120,16 +121,32 @@ impl Replica {
     /// Whether this node may lead after a restart without an election, because no other node can have been
     /// elected. That holds if this node is the only replica. It also holds if every election needs this
     /// node's vote, and this node led in its last term (rules.md, Edges).
-    ///
-    /// `led` are the last consecutive terms that this node has led, according to its disk. Nothing else on
-    /// its disk proves that it led. It may have voted for itself in its last term, and lost the election. Its
-    /// log entries of that term may come from another node, which led without an election.
     pub(super) fn goes_on_alone(&self, led: &RangeInclusive<Term>) -> bool {
-        let has_led = *led.end() > 0 && *led.end() == self.promise.term;
+        let has_led = self.has_led_its_term(led);
         let is_fit = self.is_elected() && self.may_campaign() && self.held.is_none();
         let is_only_one = self.voters().all(|voters| voters.quorums.replicas() == 1);
         is_fit
             && (is_only_one || has_led && (self.needs_every_vote() || self.is_needed_until_own_change(led)))
+    }
+
+    /// Whether this node has led in the term that it has promised, and still has the log of that time.
+    ///
+    /// `led` are the last consecutive terms that this node has led, according to its disk. Nothing else on
+    /// its disk proves that it led. It may have voted for itself in its last term, and lost the election. Its
+    /// log entries of that term may come from another node, which led without an election.
+    pub(super) fn has_led_its_term(&self, led: &RangeInclusive<Term>) -> bool {
+        *led.end() > 0 && *led.end() == self.promise.term && self.held.is_none()
+    }
+
+    /// Whether these votes make this node the leader.
+    ///
+    /// A leader that has restarted needs no votes from a group of members in which every election needs its
+    /// own vote. That group has elected no other node, and has committed nothing without this node's disk.
+    /// Otherwise a restart during a change to n = 1 would need all nodes, although a restart before or after
+    /// the change does not.
+    fn is_elected_by(&self, votes: NodeSet) -> bool {
+        let is_asked = |voters: &Voters| !(self.led_last && voters.need_vote_of(self.settings.node));
+        self.have_quorum_in(is_asked, votes, votes_needed)
     }
 
     /// Whether the cluster may have no other node that could replace this leader. This is possible if a write
@@ -272,7 +289,7 @@ impl Replica {
             candidate.answers.insert(from);
         }
         let (votes, answers) = (candidate.votes, candidate.answers);
-        if !self.have_quorum(votes, votes_needed) {
+        if !self.is_elected_by(votes) {
             if self.have_quorum(answers, Quorums::quorum) {
                 self.lead_on();
             }
@@ -533,7 +550,7 @@ impl Replica {
         self.leader = leader;
         if leader.is_some() {
             (self.failed_inquiries, self.failed_campaigns) = (0, 0);
-            self.has_given_way = false;
+            (self.has_given_way, self.led_last) = (false, false);
         }
     }
 

@@ -75,6 +75,7 @@ impl Leader {
 struct Head {
     term: Term,
     leadership: u64,
+    /// The last entry that may be sent.
     last: Index,
     commit: Index,
     /// Entries up to this index are applied and durable on this node. So the log files contain them, unless a
@@ -87,7 +88,7 @@ impl Replica {
     /// Becomes the leader of this node's term. A node that leads after a restart begins a new term first,
     /// because it may have sent entries in the old term that it never stored (R11).
     pub(super) fn lead(&mut self) {
-        (self.failed_campaigns, self.silenced) = (0, None);
+        (self.failed_campaigns, self.silenced, self.led_last) = (0, None, false);
         let voters: Vec<NodeId> = match &self.role {
             Role::Candidate(Candidate { pre_vote: false, votes, .. }) => votes.iter().collect(),
             _ => Vec::new(),
@@ -518,7 +519,7 @@ impl Replica {
         Head {
             term: self.promise.term,
             leadership: self.leaderships,
-            last: self.last,
+            last: self.last_to_send(),
             commit: self.commit,
             settled: self.applied.min(self.durable),
             window_bytes_max: self.settings.window_bytes_max,

@@ -124,6 +124,9 @@ pub struct Replica {
     /// The last term in which this node stopped leading because it heard too few replicas. The node may lead
     /// in that term again.
     silenced: Option<Silenced>,
+    /// Whether this node led before it restarted, and has not voted for another node or followed one since. No
+    /// other node can then have been elected by members of which every vote is needed.
+    led_last: bool,
     /// Whether this node, while it led, has asked a follower to campaign. This is reset when this node
     /// follows another leader.
     has_given_way: bool,
@@ -184,6 +187,7 @@ impl Replica {
             failed_inquiries: 0,
             failed_campaigns: 0,
             silenced: None,
+            led_last: false,
             has_given_way: false,
             elections: ElectionStatus::default(),
             terms: recovered.terms,
@@ -214,6 +218,8 @@ impl Replica {
             let term = replica.promise.term + 1;
             replica.promise(Promise { term, voted_for: Some(replica.settings.node) });
             replica.lead();
+        } else {
+            replica.led_last = replica.has_led_its_term(&led) && replica.may_need_every_vote();
         }
         replica
     }
@@ -624,6 +630,7 @@ impl Replica {
     fn promise(&mut self, promise: Promise) {
         assert!(promise.may_follow(&self.promise) || is_on(Mutant::VoteClearedOnLeaderChange));
         self.promise = promise;
+        self.led_last &= promise.voted_for.is_none_or(|node| node == self.settings.node);
         self.outputs.push(Output::Promise(promise));
     }
 

@@ -12,7 +12,7 @@
 use std::ops::RangeInclusive;
 
 use quorate_protocol::peer::RequestVote;
-use quorate_protocol::{Index, Member, NodeSet, Quorums, Term};
+use quorate_protocol::{Index, Member, NodeId, NodeSet, Quorums, Term};
 use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
@@ -55,6 +55,16 @@ impl Voters {
     /// How many of `nodes` are voting members.
     pub(super) fn among(&self, nodes: NodeSet) -> usize {
         self.nodes.common(nodes).len()
+    }
+
+    /// Whether an election needs the votes of all these members.
+    fn need_every_vote(&self) -> bool {
+        self.quorums.election_quorum() == self.quorums.replicas()
+    }
+
+    /// Whether these members elect no leader without the vote of `node`.
+    pub(super) fn need_vote_of(&self, node: NodeId) -> bool {
+        self.need_every_vote() && self.nodes.contains(node)
     }
 }
 
@@ -116,8 +126,18 @@ impl Replica {
     /// Whether `nodes` are a quorum in every group of voting members that counts now. `needed` returns the
     /// size of such a quorum.
     pub(super) fn have_quorum(&self, nodes: NodeSet, needed: fn(Quorums) -> u8) -> bool {
+        self.have_quorum_in(|_| true, nodes, needed)
+    }
+
+    /// Like [`have_quorum`](Self::have_quorum), but only for the groups that `is_asked` selects.
+    pub(super) fn have_quorum_in(
+        &self,
+        is_asked: impl Fn(&Voters) -> bool,
+        nodes: NodeSet,
+        needed: fn(Quorums) -> u8,
+    ) -> bool {
         let is_changing = !self.voting.pending.is_empty();
-        self.voters().enumerate().all(|(at, voters)| {
+        self.voters().enumerate().filter(|(_, voters)| is_asked(voters)).all(|(at, voters)| {
             let (have, is_newest) = (voters.among(nodes), at == 0);
             have >= usize::from(needed(voters.quorums))
                 || is_on(Mutant::OldMembersNotAsked) && !is_newest
@@ -150,11 +170,7 @@ impl Replica {
 
     /// Whether every election needs the vote of every voting member, and so the vote of this node.
     pub(super) fn needs_every_vote(&self) -> bool {
-        let own = self.settings.node;
-        self.voters().all(|voters| {
-            let quorums = voters.quorums;
-            quorums.election_quorum() == quorums.replicas() && voters.nodes.contains(own)
-        })
+        self.voters().all(|voters| voters.need_vote_of(self.settings.node))
     }
 
     /// Whether no other node can be elected before this node knows that a change of the members is committed.
@@ -167,10 +183,8 @@ impl Replica {
         let own = self.settings.node;
         let is_own =
             |(change, _): &(Index, Voters)| self.terms.term(*change).is_some_and(|term| led.contains(&term));
-        self.voting.pending.first().is_some_and(|(_, before)| {
-            let quorums = before.quorums;
-            quorums.election_quorum() == quorums.replicas() && before.nodes.contains(own)
-        }) && self.voting.pending.iter().all(is_own)
+        self.voting.pending.first().is_some_and(|(_, before)| before.need_vote_of(own))
+            && self.voting.pending.iter().all(is_own)
     }
 
     /// Whether these nodes could commit the last change, if it is not committed yet.
@@ -187,7 +201,18 @@ impl Replica {
     /// Whether some elections need the vote of every voting member. After a restart, this node may then lead
     /// again without an election, so no entry may be committed without its own copy.
     pub(super) fn may_need_every_vote(&self) -> bool {
-        self.voters().any(|voters| voters.quorums.election_quorum() == voters.quorums.replicas())
+        self.voters().any(|voters| voters.need_every_vote())
+    }
+
+    /// The last entry that this leader may send. Usually it sends entries while it writes them. But during a
+    /// change to or from members that need every vote, it writes them first. After a crash, it may be the only
+    /// node that can be elected, and a follower with a longer log would refuse its vote.
+    pub(super) fn last_to_send(&self) -> Index {
+        let is_changing = !self.voting.pending.is_empty();
+        match is_changing && self.may_need_every_vote() && !self.needs_every_vote() {
+            true => self.durable,
+            false => self.last,
+        }
     }
 
     /// Whether this node's own copy of a new write counts. It does not if this node leads although a

@@ -67,6 +67,46 @@ fn a_removed_node_votes_for_a_member_that_lacks_what_a_later_leader_has_sent_to_
 }
 
 #[test]
+fn a_leader_that_restarts_while_the_quorum_falls_to_1_needs_no_dead_node() {
+    let target = configuration(1, &[1, 2, 3], &[]);
+    // The leader crashes before its disk has the change, or after that, or with a later write on its way.
+    for (has_synced, writes) in [(false, 0), (true, 0), (true, 1)] {
+        let mut cluster = cluster(3, 2);
+        cluster.isolate(3);
+        configure(&mut cluster, &target).unwrap();
+        if has_synced {
+            cluster.sync(1);
+        }
+        for _ in 0..writes {
+            cluster.propose(b"not on the leader's disk").unwrap();
+        }
+        cluster.deliver(1, 2);
+        cluster.sync(2);
+        cluster.crash(1);
+        cluster.connect(1, 2);
+        cluster.connect(2, 1);
+        write(&mut cluster);
+        assert_eq!(has_settled(&cluster, cluster.leader().unwrap(), &target), has_synced);
+        assert_agreement(&cluster);
+    }
+}
+
+#[test]
+fn a_leader_that_restarts_while_the_quorum_falls_to_1_does_not_replace_its_successor() {
+    let mut cluster = cluster(3, 2);
+    cluster.isolate(1);
+    configure(&mut cluster, &configuration(1, &[1, 2, 3], &[])).unwrap();
+    cluster.sync(1);
+    cluster.crash(1);
+    write(&mut cluster);
+    assert!(!cluster.replica(1).is_leader());
+    cluster.connect_all();
+    write(&mut cluster);
+    assert_eq!(cluster.replica(1).quorums().quorum(), 2);
+    assert_agreement(&cluster);
+}
+
+#[test]
 fn a_follower_that_could_not_be_elected_does_not_offer_to_lead() {
     let mut cluster = cluster(5, 1);
     configure(&mut cluster, &configuration(4, &[1, 2, 3, 4, 5], &[])).unwrap();

@@ -115,7 +115,7 @@ const TABLE: [Row; 17] = [
 type Named = (&'static str, fn() -> Small);
 
 /// Models that combine a change with rarer events, with a second change, or with delayed messages.
-const RARE: [Named; 8] = [
+const RARE: [Named; 9] = [
     ("m=2, one removed; terms 4, crash 1, read 1", || {
         prompt(2, 1, 4, 0).with_crashes(1).with_reads(1).changing_to(&[(&[1], 1)])
     }),
@@ -124,6 +124,9 @@ const RARE: [Named; 8] = [
     }),
     ("m=3, n from 2 to 1; terms 2, replaced 1", || {
         prompt(3, 2, 2, 0).with_wipes(1).changing_to(&[(&[1, 2, 3], 1)])
+    }),
+    ("m=3, n from 2 to 1; terms 3, crash 1", || {
+        prompt(3, 2, 3, 0).with_crashes(1).changing_to(&[(&[1, 2, 3], 1)])
     }),
     ("m=3, n from 2 to 3; terms 2, late 1", || {
         prompt(3, 2, 2, 0).with_delays(1).changing_to(&[(&[1, 2, 3], 3)])

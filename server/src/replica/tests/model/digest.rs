@@ -138,7 +138,7 @@ fn hash_disk(disk: &Disk, generation: u64, digest: &mut Digest) {
 pub(super) fn configurations(replica: &Replica) -> u64 {
     let mut digest = Digest::default();
     replica.members.is_configured().then_some(&replica.members).hash(&mut digest);
-    replica.nodes().hash(&mut digest);
+    (replica.nodes(), replica.led_last).hash(&mut digest);
     replica.voters().for_each(|voters| (voters.nodes, voters.quorums).hash(&mut digest));
     digest.finish()
 }
