@@ -458,6 +458,11 @@ impl Membership {
         last.filter(|at| *at > self.settle)
     }
 
+    /// The index of the entry which records that the last configuration is committed, if the log has one.
+    pub(super) fn settled_at(&self) -> Option<Index> {
+        (self.settle > 0 && self.unsettled().is_none()).then_some(self.settle)
+    }
+
     /// Whether a leader must record in the log that the last configuration is committed, if the commit index
     /// is `commit`. This is also needed if the configuration comes from a checkpoint, because a checkpoint
     /// does not say whether the log has such a record.

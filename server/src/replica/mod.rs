@@ -83,7 +83,7 @@ use follower::Follower;
 use leader::Leader;
 use receiving::Receiver;
 use repair::Inquiry;
-use voting::Voting;
+use voting::{KnownMembers, Voting};
 
 /// Monotonic time since an origin that the caller chooses.
 pub type Time = Duration;
@@ -115,6 +115,7 @@ pub struct Replica {
     members: Membership,
     /// The members among which quorums are counted now.
     voting: Voting,
+    known_members: KnownMembers,
     held: Option<(Term, Index)>,
     /// How many times this node has asked the others in vain where their logs end, to repair its own damaged
     /// log. The number is 0 again once the node follows a leader.
@@ -171,7 +172,7 @@ impl Replica {
     pub fn new(settings: Settings, recovered: Recovered) -> Self {
         let last = recovered.tail.last().unwrap_or(recovered.applied);
         let voting = Voting::of(&recovered.members, recovered.applied, &settings);
-        let led = recovered.terms_led();
+        let (led, known_members) = (recovered.terms_led(), KnownMembers::recovered(&recovered));
         let mut replica = Self {
             promise: recovered.promise,
             role: Role::Follower(Follower::default()),
@@ -183,6 +184,7 @@ impl Replica {
             connected: BTreeMap::new(),
             members: recovered.members,
             voting,
+            known_members,
             held: recovered.held,
             failed_inquiries: 0,
             failed_campaigns: 0,

@@ -18,6 +18,7 @@ use quorate_protocol::{Index, NodeId, Term};
 use crate::mutant::{Mutant, is_on};
 
 use super::sending::CHECKPOINT_WINDOW_BYTES;
+use super::voting::KnownMembers;
 use super::{Membership, Output, Replica, Role, Tail, Terms, Time};
 
 /// The state of the checkpoint that this follower receives.
@@ -229,6 +230,7 @@ impl Replica {
             if self.held.is_some() {
                 self.members.add_lost(&noted, index);
             }
+            self.known_members = KnownMembers::of(&self.members, self.promise.term);
             self.note_members();
             self.last = index;
             self.durable = index;

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
 
-use super::{Membership, Output, Replica, Role, Settings, Standing};
+use super::{Membership, Output, Recovered, Replica, Role, Settings, Standing};
 
 /// The members among which quorums are counted.
 #[derive(Clone, Debug)]
@@ -43,6 +43,28 @@ pub(super) struct Voters {
 /// uncommitted change, bit 1 for those after it, and each further bit for those after one more change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct GroupSet(u64);
+
+/// The last change of the members that a node knows to be committed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KnownMembers {
+    index: Index,
+    /// The change was committed in this term or in an earlier one. This need not be the term of its entry: a
+    /// later leader may have committed it (Raft, figure 8).
+    pub(super) term: Term,
+}
+
+impl KnownMembers {
+    /// `term` is the node's current one.
+    pub(super) fn of(members: &Membership, term: Term) -> Self {
+        Self { index: members.last_committed(0), term }
+    }
+
+    /// After a restart, the entry that has settled the last change shows by which term it was committed.
+    pub(super) fn recovered(recovered: &Recovered) -> Self {
+        let settled_in = recovered.members.settled_at().and_then(|index| recovered.terms.term(index));
+        Self::of(&recovered.members, settled_in.unwrap_or(recovered.promise.term))
+    }
+}
 
 impl GroupSet {
     /// Whether the replica belongs to the group with this number.
@@ -149,6 +171,9 @@ impl Replica {
     /// Puts a change of the members into effect, and tells the caller to store the members (R26).
     pub(super) fn note_members(&mut self) {
         self.voting = Voting::of(&self.members, self.commit, &self.settings);
+        if self.members.last_committed(0) != self.known_members.index {
+            self.known_members = KnownMembers::of(&self.members, self.promise.term);
+        }
         self.count_members();
         self.outputs.push(Output::Members(self.members.clone()));
     }
@@ -224,18 +249,24 @@ impl Replica {
     /// Whether a candidate has every entry that may have been committed with the help of this node's copy
     /// (R8).
     ///
-    /// If a committed configuration has removed this node, later entries need copies on the new members only.
-    /// Members that do not know yet that this configuration is committed still need the vote of this node,
-    /// and they may lack the later entries. So their logs need only contain what this node knows to be
-    /// committed.
+    /// If this node is a learner or was removed, later entries need copies on the voting members only. A
+    /// candidate may need its vote all the same: it does not know yet that the removal is committed, or its
+    /// log makes this node a voting member. Such a candidate may lack the later entries. It must only have the
+    /// changes of the members that this node knows to be committed.
     pub(super) fn has_all_that_counts(&self, candidate: &RequestVote) -> bool {
         let RequestVote { last_term, last_index, .. } = *candidate;
-        let committed = self.members.last_committed(self.commit);
-        let is_voter = self.members.incarnation(self.settings.node).is_some();
-        let is_removed = !is_voter && self.members.configured_at() <= committed && self.held.is_none();
         // All entries of one term come from one leader. So the two logs are equal up to this index.
         let equal = self.terms.last_of(last_term).min(last_index);
-        (last_term, last_index) >= self.position() || is_removed && equal >= committed
+        // This log may lack the candidate's last term. But every leader of a later term had the changes.
+        let has_members =
+            equal >= self.members.last_committed(self.commit) || last_term > self.known_members.term;
+        (last_term, last_index) >= self.position() || self.counts_nowhere() && has_members
+    }
+
+    /// Whether this node's log is intact, and has it as a voting member neither before nor after the
+    /// uncommitted changes.
+    pub(super) fn counts_nowhere(&self) -> bool {
+        self.held.is_none() && self.voters().all(|voters| !voters.nodes.contains(self.settings.node))
     }
 
     /// Whether this node leads although a committed configuration has removed it.

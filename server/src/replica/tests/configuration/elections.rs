@@ -66,6 +66,58 @@ fn a_removed_node_votes_for_a_member_that_lacks_what_a_later_leader_has_sent_to_
     assert_agreement(&cluster);
 }
 
+/// Lets a node campaign. Only `voters` hear it, and they get none of its entries.
+fn elect_by(cluster: &mut Cluster, id: u8, voters: &[u8]) {
+    cluster.now += LONG;
+    cluster.campaign(id);
+    for _ in ["pre-votes", "votes"] {
+        for voter in voters {
+            cluster.deliver(id, *voter);
+        }
+        for voter in voters {
+            cluster.deliver(*voter, id);
+        }
+    }
+    assert!(cluster.replica(id).is_leader());
+}
+
+#[test]
+fn a_learner_votes_for_a_member_whose_last_term_it_has_never_seen() {
+    for restarts in [false, true] {
+        let mut cluster = cluster(3, 2);
+        change(&mut cluster, &configuration(2, &[1, 2, 3], &[4]));
+        pass(&mut cluster, 2);
+        // Only node 1 stores the entry that makes node 4 a voting member, and an entry of term 2.
+        configure(&mut cluster, &configuration(2, &[1, 2, 3, 4], &[])).unwrap();
+        cluster.sync(1);
+        cluster.crash(1);
+        for other in [2, 3] {
+            cluster.connect(1, other);
+            cluster.connect(other, 1);
+        }
+        elect_by(&mut cluster, 1, &[2, 3]);
+        cluster.isolate(1);
+        // Only node 4 gets an entry of term 3. Then its leader is lost.
+        elect_by(&mut cluster, 3, &[2]);
+        cluster.deliver(3, 4);
+        cluster.deliver(4, 3);
+        cluster.deliver(3, 4);
+        cluster.sync(4);
+        cluster.isolate(3);
+        if restarts {
+            cluster.crash(4);
+        }
+        assert_eq!([1, 2, 4].map(|id| cluster.replica(id).terms().last_term()), [2, 1, 3]);
+        // Node 2 has too short a log for the vote of node 1, and node 1 needs the vote of node 4.
+        for (one, other) in [(1, 2), (1, 4), (2, 4)] {
+            cluster.connect(one, other);
+            cluster.connect(other, one);
+        }
+        write(&mut cluster);
+        assert_agreement(&cluster);
+    }
+}
+
 #[test]
 fn a_leader_that_restarts_while_the_quorum_falls_to_1_needs_no_dead_node() {
     let target = configuration(1, &[1, 2, 3], &[]);

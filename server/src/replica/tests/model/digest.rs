@@ -139,6 +139,7 @@ pub(super) fn configurations(replica: &Replica) -> u64 {
     let mut digest = Digest::default();
     replica.members.is_configured().then_some(&replica.members).hash(&mut digest);
     (replica.nodes(), replica.led_last).hash(&mut digest);
+    replica.counts_nowhere().then_some(replica.known_members.term).hash(&mut digest);
     replica.voters().for_each(|voters| (voters.nodes, voters.quorums).hash(&mut digest));
     digest.finish()
 }
