@@ -9,7 +9,7 @@ use std::{fmt, io};
 use quorate_protocol::Index;
 use thiserror::Error;
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, is_unreadable};
 
 use super::format::{
     self, BLOCK_HEADER_BYTES, BlockProblem, Contents, FOOTER_BYTES, Footer, HEADER_BYTES, Header, Kind,
@@ -37,6 +37,8 @@ pub struct Loaded {
 pub struct Skipped {
     /// The file.
     pub file: PathBuf,
+    /// The checkpoint's last entry, according to the file's name.
+    pub index: Index,
     /// The damage.
     pub why: Damage,
 }
@@ -121,7 +123,7 @@ pub fn load_newest(
             Err(Damage::Version(version)) => {
                 return Err(CheckpointError::OtherVersion { path, version, supported: VERSION });
             }
-            Err(why) => skipped.push(Skipped { file: path, why }),
+            Err(why) => skipped.push(Skipped { file: path, index, why }),
         }
     }
     if skipped.is_empty() { Ok(None) } else { Err(CheckpointError::AllDamaged(skipped)) }
@@ -159,14 +161,22 @@ pub(crate) fn read_intact(
 }
 
 /// Removes the damaged checkpoints that [`load_newest`] has skipped, so that they do not count towards
-/// [`KEPT`](super::KEPT). A file that could not be read remains, because a later attempt to read it may
-/// succeed.
+/// [`KEPT`](super::KEPT). A file that could not be read remains unless the disk fails to read it twice
+/// more, because the error may have been temporary.
 pub fn remove_skipped(disk: &dyn Disk, directory: &Path, skipped: &[Skipped]) -> Result<(), CheckpointError> {
-    for Skipped { file, .. } in skipped.iter().filter(|skipped| !matches!(skipped.why, Damage::Unreadable(_)))
-    {
+    let is_lost = |skipped: &&Skipped| match skipped.why {
+        Damage::Unreadable(_) => (0..2).all(|_| has_bad_sector(disk, skipped)),
+        _ => true,
+    };
+    for Skipped { file, .. } in skipped.iter().filter(is_lost) {
         disk.remove(file).map_err(failed("remove", file))?;
     }
     disk.sync_directory(directory).map_err(sync_failed(directory))
+}
+
+fn has_bad_sector(disk: &dyn Disk, skipped: &Skipped) -> bool {
+    let verified = verify(disk, &skipped.file, skipped.index);
+    matches!(verified, Err(Damage::Unreadable(error)) if is_unreadable(&error))
 }
 
 fn remove_temporary_files(disk: &dyn Disk, directory: &Path) -> Result<(), CheckpointError> {

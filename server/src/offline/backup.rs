@@ -150,11 +150,11 @@ fn copy_newest_checkpoint(
             }
             Err(why) => {
                 disk.remove(&copied).map_err(failed("remove", &copied))?;
-                skipped.push(Skipped { file: path, why });
+                skipped.push(Skipped { file: path, index, why });
             }
         }
     }
-    if let Some(Skipped { file, why: Damage::Version(_) }) = skipped.first() {
+    if let Some(Skipped { file, why: Damage::Version(_), .. }) = skipped.first() {
         return Err(OfflineError::Damaged(format!("{}: {}", file.display(), skipped[0].why)));
     }
     if skipped.is_empty() { Ok((None, skipped)) } else { Err(CheckpointError::AllDamaged(skipped).into()) }

@@ -478,6 +478,19 @@ fn a_read_error_that_passes_after_two_reads_costs_no_older_checkpoint() {
 }
 
 #[test]
+fn a_checkpoint_that_the_disk_cannot_read_does_not_take_the_place_of_an_intact_one() {
+    let (disk, opened) = follower_with_entries(100);
+    drop(opened);
+    [10, 50].into_iter().for_each(|index| write_checkpoint(&disk, index));
+    let directory = Path::new(CHECKPOINTS);
+    disk.lose_sector(&checkpoint::path(directory, 50), 0);
+    assert_eq!(ends_after_opening(&disk), (10, 100));
+    write_checkpoint(&disk, 90);
+    checkpoint::remove_older(&disk, directory, checkpoint::KEPT).unwrap();
+    assert_eq!(checkpoint::list(&disk, directory).unwrap(), [10, 90]);
+}
+
+#[test]
 fn damage_counts_only_if_a_second_attempt_finds_it_in_the_same_place() {
     let (kept, opened) = follower_with_entries(10);
     drop(opened);
