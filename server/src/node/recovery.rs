@@ -17,12 +17,13 @@ use thiserror::Error;
 
 use super::NodeSettings;
 use super::checkpoints::{Checkpoints, members_at};
-use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Loaded, Owner, part};
+use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Loaded, Owner, Skipped, part};
 use crate::directory::{
     self, BootId, DataDirectory, DirectoryError, DirectoryErrorKind, DirectoryLock, DirectorySettings,
     Identity, VoteFile,
 };
 use crate::disk::Disk;
+use crate::log::inspect::{LogItem, inspect};
 use crate::log::{Log, LogError, LogReader, LogSettings, ReadError, Recovery, TornTail};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Membership, Recovered, Tail, Terms};
@@ -273,8 +274,7 @@ fn open_whole(
     let mut store = Store::default();
     let owner = Owner { cluster: directory.identity.cluster_id(), origin: directory.identity.origin };
     install_received(&**disk, &directory.checkpoint(), owner)?;
-    let loaded =
-        checkpoint::load_newest(&**disk, &directory.checkpoint(), owner, |item| item.restore(&mut store))?;
+    let (loaded, skipped) = load_checkpoint(&**disk, &directory, owner, &mut store)?;
     let (base, terms) = match &loaded {
         Some(Loaded { header, .. }) => (header.index, Terms::from_starts(header.terms.clone(), header.index)),
         None => (0, Terms::default()),
@@ -288,10 +288,9 @@ fn open_whole(
     // The log must contain all entries after the older of the two checkpoints. The node can then start from
     // the older one if the newest is damaged. If there is no usable older checkpoint, the log needs only the
     // entries after the newest one.
-    let has_fallen_back = loaded.as_ref().is_some_and(|loaded| !loaded.skipped.is_empty());
-    let mut older = match has_fallen_back {
-        true => None,
-        false => older_checkpoint(&**disk, &directory.checkpoint(), base)?,
+    let mut older = match skipped.is_empty() {
+        true => older_checkpoint(&**disk, &directory.checkpoint(), base)?,
+        false => None,
     };
     let evidence = Evidence {
         newest: loaded.as_ref().map(|loaded| &loaded.header),
@@ -366,14 +365,14 @@ fn open_whole(
         let (directory, first) = (directory.log(), recovery.first);
         return Err(RecoveryError::Gap { directory, first, checkpoint: base });
     }
-    for skipped in loaded.iter().flat_map(|loaded| &loaded.skipped) {
+    let rest = if loaded.is_some() { "an older checkpoint and the log contain" } else { "the log contains" };
+    for skipped in &skipped {
         tracing::error!(
-            "a checkpoint is damaged, so check the disk: {skipped}. No data is lost: an older checkpoint and \
-             the log contain everything"
+            "a checkpoint is damaged, so check the disk: {skipped}. No data is lost: {rest} everything"
         );
     }
-    if let Some(loaded) = &loaded {
-        checkpoint::remove_skipped(&**disk, &directory.checkpoint(), &loaded.skipped)?;
+    if loaded.is_some() || !skipped.is_empty() {
+        checkpoint::remove_skipped(&**disk, &directory.checkpoint(), &skipped)?;
     }
     let reader = log.reader();
     let noted = directory::load_members(&**disk, path)?;
@@ -448,6 +447,37 @@ fn open_whole(
     let recovered = Recovered { promise, led, led_since, terms, members, held, applied, tail };
     let state = State { identity, reader, store, recovered, checkpoints };
     Ok(Opened { lock, vote, log, state })
+}
+
+/// Loads the newest intact checkpoint into `store`. Also returns the damaged ones that are newer. If all are
+/// damaged, the node does without one if its log has all their entries, as it does until the second
+/// checkpoint is written.
+fn load_checkpoint(
+    disk: &dyn Disk,
+    directory: &DataDirectory,
+    owner: Owner,
+    store: &mut Store,
+) -> Result<(Option<Loaded>, Vec<Skipped>), CheckpointError> {
+    match checkpoint::load_newest(disk, &directory.checkpoint(), owner, |item| item.restore(store)) {
+        Ok(mut loaded) => {
+            let skipped = loaded.as_mut().map(|loaded| std::mem::take(&mut loaded.skipped));
+            Ok((loaded, skipped.unwrap_or_default()))
+        }
+        Err(CheckpointError::AllDamaged(skipped))
+            if has_committed_from_first(disk, &directory.log(), skipped[0].index) =>
+        {
+            Ok((None, skipped))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether the log is intact from entry 1 on, and records `index` as committed. Its length proves nothing: a
+/// checkpoint from the leader may have replaced uncommitted entries. This changes no file.
+fn has_committed_from_first(disk: &dyn Disk, log: &Path, index: Index) -> bool {
+    let mut is_intact = true;
+    let found = inspect(disk, log, 0, false, |item| is_intact &= !matches!(item, LogItem::Problem(_)));
+    is_intact && found.is_ok_and(|found| found.first == 1 && found.commit.min(found.last) >= index)
 }
 
 /// Installs a checkpoint that the leader had sent completely before this node stopped. This happens before

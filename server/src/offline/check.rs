@@ -507,8 +507,8 @@ impl<'a> Check<'a> {
             }
             _ if self.is_backup => BAD_BACKUP,
             _ => {
-                "the disk has damaged it: a node starts from an older checkpoint if that is intact and the log \
-                 reaches back to it, and otherwise refuses to start; damaged values are never served"
+                "the disk has damaged it: a node starts if its log reaches back to an intact older \
+                 checkpoint or to entry 1, and otherwise refuses to start; damaged values are never served"
             }
         };
         let offset = offset_in_checkpoint(self.disk, path, damage);

@@ -491,6 +491,22 @@ fn a_checkpoint_that_the_disk_cannot_read_does_not_take_the_place_of_an_intact_o
 }
 
 #[test]
+fn the_only_checkpoint_may_be_damaged_if_the_log_has_all_its_entries_as_committed() {
+    for (committed, starts) in [(5, true), (4, false)] {
+        let (disk, mut opened) = follower_with_entries(10);
+        opened.log.mark(committed).unwrap();
+        drop(opened);
+        write_checkpoint(&disk, 5);
+        damage_checkpoint(&disk, 5);
+        match open_follower(&disk) {
+            Ok(Opened { state, .. }) => assert_eq!((state.recovered.applied, state.reader.last()), (5, 10)),
+            Err(error) => assert!(!starts && error.is_damage(), "{error}"),
+        }
+        assert_eq!(checkpoint::list(&disk, Path::new(CHECKPOINTS)).unwrap().is_empty(), starts);
+    }
+}
+
+#[test]
 fn damage_counts_only_if_a_second_attempt_finds_it_in_the_same_place() {
     let (kept, opened) = follower_with_entries(10);
     drop(opened);
