@@ -454,6 +454,15 @@ impl Log {
         let mut segments = self.shared.lock();
         segments.last = after;
         segments.list.back_mut().expect("an open log has a segment").truncate(after, self.active.tail.offset);
+        drop(segments);
+        // This batch may have filled the last sector before a bad block. Then only the header of the next
+        // segment can show a start where this one ends. Without room for it, the next append tries again.
+        if !self.has_room_for_mark()
+            && let Err(error) = self.roll_if_full(batch_bytes(0))
+            && !error.is_no_room()
+        {
+            return Err(error);
+        }
         Ok(())
     }
 

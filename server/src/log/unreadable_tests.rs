@@ -162,3 +162,17 @@ fn a_start_leaves_the_last_sector_before_one_that_cannot_be_read_free() {
     let (log, recovery) = open(&disk).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!((contents(&log.reader()), recovery.mark), (indexes(1, 1..=22), 11));
 }
+
+#[test]
+fn a_truncation_may_fill_the_last_sector_before_one_that_cannot_be_read() {
+    let disk = SimDisk::default();
+    let (mut log, _) = open(&disk).unwrap();
+    append(&mut log, 1, 1..=11);
+    drop(log);
+    disk.lose_sector(&Path::new("/log").join(segment_name(1)), 8192);
+    let (mut log, _) = open(&disk).unwrap();
+    log.truncate(7).unwrap();
+    drop(log);
+    let (log, _) = open(&disk).unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(contents(&log.reader()), indexes(1, 1..=7));
+}
