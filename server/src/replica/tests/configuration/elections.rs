@@ -146,10 +146,9 @@ fn a_leader_that_restarts_while_the_quorum_falls_to_1_needs_no_dead_node() {
 #[test]
 fn a_leader_that_restarts_while_the_quorum_falls_to_1_does_not_replace_its_successor() {
     let mut cluster = cluster(3, 2);
-    cluster.isolate(1);
     configure(&mut cluster, &configuration(1, &[1, 2, 3], &[])).unwrap();
     cluster.sync(1);
-    cluster.crash(1);
+    cluster.crash(1); // No other node gets the change.
     write(&mut cluster);
     assert!(!cluster.replica(1).is_leader());
     cluster.connect_all();
