@@ -321,7 +321,10 @@ impl Scan {
         let segment = self.segments.back().expect("it was begun");
         let tail = segment.tail;
         match (next, &self.lost) {
-            (Some(next), _) if next.chain == tail.chain && next.first == self.last + 1 => Ok(()),
+            (Some(next), _) if next.chain == tail.chain && next.first == self.last + 1 => {
+                self.end_before_bad_sector(); // After a truncation, the log may continue in this segment.
+                Ok(())
+            }
             (None, Some((lost, error))) if self.has_not_reached(*lost) => {
                 let file = segment.path.display();
                 tracing::warn!(
@@ -329,13 +332,8 @@ impl Scan {
                     "the disk cannot read a part of a log segment, so check the disk. No data is lost: this \
                      part had no entries yet, and the log skips it"
                 );
-                // The log must not write to the block with the bad sector, because the system would have to
-                // read this block first. So the segment ends before that block. At least one sector before
-                // the bad one stays free, so that the next start sees where the log ends.
-                let size = (lost - SECTOR_BYTES) / BLOCK_BYTES * BLOCK_BYTES;
                 self.torn = self.judge_end()?;
-                let tail = &mut self.segments.back_mut().expect("it was begun").tail;
-                (tail.size, tail.is_shortened) = (size, true);
+                self.end_before_bad_sector();
                 Ok(())
             }
             (_, Some((offset, error))) => Err(damaged(&segment.path, *offset, unreadable(error))),
@@ -351,6 +349,16 @@ impl Scan {
                 Ok(())
             }
         }
+    }
+
+    /// Ends the segment before the block with its bad sector, if it has one. The log must not write to this
+    /// block, because the system would have to read it first. At least one sector before the bad one stays
+    /// free, so that the next start sees where the log ends.
+    fn end_before_bad_sector(&mut self) {
+        let Some((lost, _)) = self.lost else { return };
+        let tail = &mut self.segments.back_mut().expect("it was begun").tail;
+        (tail.size, tail.is_shortened) =
+            (lost.saturating_sub(SECTOR_BYTES) / BLOCK_BYTES * BLOCK_BYTES, true);
     }
 
     /// Whether the log has not reached the sector at `lost`, which the disk cannot read: the last batch, even

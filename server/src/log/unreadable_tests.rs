@@ -165,14 +165,15 @@ fn a_start_leaves_the_last_sector_before_one_that_cannot_be_read_free() {
 
 #[test]
 fn a_truncation_may_fill_the_last_sector_before_one_that_cannot_be_read() {
-    let disk = SimDisk::default();
-    let (mut log, _) = open(&disk).unwrap();
-    append(&mut log, 1, 1..=11);
-    drop(log);
-    disk.lose_sector(&Path::new("/log").join(segment_name(1)), 8192);
-    let (mut log, _) = open(&disk).unwrap();
-    log.truncate(7).unwrap();
-    drop(log);
-    let (log, _) = open(&disk).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(contents(&log.reader()), indexes(1, 1..=7));
+    for has_next_segment in [false, true] {
+        let disk = SimDisk::default();
+        append(&mut open(&disk).unwrap().0, 1, 1..=11);
+        disk.lose_sector(&Path::new("/log").join(segment_name(1)), 8192);
+        if has_next_segment {
+            open(&disk).unwrap().0.mark(0).unwrap();
+        }
+        open(&disk).unwrap().0.truncate(7).unwrap();
+        let (log, _) = open(&disk).unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!(contents(&log.reader()), indexes(1, 1..=7));
+    }
 }
