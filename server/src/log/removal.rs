@@ -102,9 +102,9 @@ impl Log {
         if !is_on(Mutant::NewestNotLowered) {
             let noted = self.note(0);
             // If there is no space for the new version of `newest`, the oldest segment is removed. Until
-            // `newest` is replaced, recovery needs a segment that begins at `after` + 1 or before. So the
-            // oldest segment is removed only if the second one also begins there.
-            if noted.as_ref().is_err_and(LogError::is_no_room) && self.shared.lock().below(after + 1) > 0 {
+            // `newest` is replaced, recovery needs the entry `after`, which shows that the log differs from
+            // the checkpoint. So the segment with this entry stays.
+            if noted.as_ref().is_err_and(LogError::is_no_room) && self.shared.lock().below(after) > 0 {
                 self.remove_segment(0)?;
             }
             noted?;

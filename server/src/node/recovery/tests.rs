@@ -153,6 +153,17 @@ fn a_log_that_begins_anew_at_a_start_takes_the_room_of_the_old_one() {
 }
 
 #[test]
+fn a_log_that_finds_no_room_to_begin_again_keeps_the_entry_that_differs() {
+    let (disk, mut opened) = follower_with_entries(100);
+    assert!(disk.list(Path::new("/data/log")).unwrap().contains(&format!("{:020}.log", 25)));
+    write_checkpoint_of(&disk, 24, vec![(1, 1), (20, 2)]);
+    disk.fail(Some(Fault { call: Call::Rename, number: 1, failure: Failure::Full, for_ever: false }));
+    assert!(opened.log.restart(24).unwrap_err().is_no_room());
+    drop(opened);
+    assert_eq!(ends_after_opening(&disk), (24, 24));
+}
+
+#[test]
 fn a_damaged_checkpoint_is_passed_over_although_a_crash_left_one_older_than_the_log_is_kept_for() {
     let (disk, opened) = follower_with_entries(100);
     drop(opened);
