@@ -76,6 +76,14 @@ pub(crate) struct Inspected {
     pub(crate) obsolete: Vec<PathBuf>,
 }
 
+/// Whether the log is intact from entry 1 on, and records `index` as committed. Its length proves nothing: a
+/// checkpoint from the leader may have replaced uncommitted entries.
+pub(crate) fn has_committed_from_first(disk: &dyn Disk, directory: &Path, index: Index) -> bool {
+    let mut is_intact = true;
+    let found = inspect(disk, directory, 0, false, |item| is_intact &= !matches!(item, LogItem::Problem(_)));
+    is_intact && found.is_ok_and(|found| found.first == 1 && found.commit.min(found.last) >= index)
+}
+
 /// Reads the log in `directory`, and passes everything that it finds to `on`. The log must have all entries
 /// after `base`, the last entry of the older of the two checkpoints that a node keeps. If `may_be_absent` is
 /// true, a missing log is not a problem. Returns an error only if the directory cannot be read.

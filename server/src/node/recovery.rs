@@ -23,7 +23,7 @@ use crate::directory::{
     Identity, VoteFile,
 };
 use crate::disk::Disk;
-use crate::log::inspect::{LogItem, inspect};
+use crate::log::inspect::has_committed_from_first;
 use crate::log::{Log, LogError, LogReader, LogSettings, ReadError, Recovery, TornTail};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Membership, Recovered, Tail, Terms};
@@ -470,14 +470,6 @@ fn load_checkpoint(
         }
         Err(error) => Err(error),
     }
-}
-
-/// Whether the log is intact from entry 1 on, and records `index` as committed. Its length proves nothing: a
-/// checkpoint from the leader may have replaced uncommitted entries. This changes no file.
-fn has_committed_from_first(disk: &dyn Disk, log: &Path, index: Index) -> bool {
-    let mut is_intact = true;
-    let found = inspect(disk, log, 0, false, |item| is_intact &= !matches!(item, LogItem::Problem(_)));
-    is_intact && found.is_ok_and(|found| found.first == 1 && found.commit.min(found.last) >= index)
 }
 
 /// Installs a checkpoint that the leader had sent completely before this node stopped. This happens before

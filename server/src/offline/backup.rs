@@ -17,8 +17,9 @@ use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Sk
 use crate::directory::{
     BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, Identity, LOG, create_durably, failed,
 };
-use crate::disk::Disk;
+use crate::disk::{Disk, is_unreadable};
 use crate::log::copy::{Copied, copy, may_have_changed};
+use crate::log::inspect::has_committed_from_first;
 use crate::node::must_have_log;
 
 /// The maximum number of attempts, if the node keeps removing files that the backup needs.
@@ -33,7 +34,7 @@ pub struct Backup {
     /// The content of the backup.
     pub manifest: Manifest,
     /// Damaged checkpoints that are newer than the copied one. They were skipped, because the log has all
-    /// entries after the copied one.
+    /// their entries after the copied one.
     pub passed_over: Vec<Skipped>,
 }
 
@@ -136,13 +137,12 @@ fn copy_newest_checkpoint(
     to: &Path,
     source: &Identity,
 ) -> Result<(Option<CheckpointInfo>, Vec<Skipped>), OfflineError> {
-    let (from, to) = (checkpoints_of(from), checkpoints_of(to));
+    let (log, from, to) = (log_of(from), checkpoints_of(from), checkpoints_of(to));
     let owner = Owner { cluster: source.cluster_id(), origin: source.origin };
     let mut skipped = Vec::new();
     for index in checkpoint::list(disk, &from)?.into_iter().rev() {
         let (path, copied) = (checkpoint::path(&from, index), checkpoint::path(&to, index));
-        copy_file(disk, &path, &copied)?;
-        match checkpoint::verify(disk, &copied, index) {
+        match copy_file(disk, &path, &copied)?.and_then(|()| checkpoint::verify(disk, &copied, index)) {
             Ok((header, info)) => {
                 owner.check(&path, &header, &info)?;
                 disk.sync_directory(&to).map_err(failed("sync", &to))?;
@@ -157,11 +157,15 @@ fn copy_newest_checkpoint(
     if let Some(Skipped { file, why: Damage::Version(_), .. }) = skipped.first() {
         return Err(OfflineError::Damaged(format!("{}: {}", file.display(), skipped[0].why)));
     }
-    if skipped.is_empty() { Ok((None, skipped)) } else { Err(CheckpointError::AllDamaged(skipped).into()) }
+    match skipped.first().is_none_or(|newest| has_committed_from_first(disk, &log, newest.index)) {
+        true => Ok((None, skipped)),
+        false => Err(CheckpointError::AllDamaged(skipped).into()),
+    }
 }
 
-/// Copies a file that no program changes, and syncs the copy.
-fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), OfflineError> {
+/// Copies a file that no program changes, and syncs the copy. The inner error is a sector of the file that
+/// the disk cannot read.
+fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Result<(), Damage>, OfflineError> {
     let io = |doing: &'static str, path: &Path| {
         let path = path.to_owned();
         move |source| CheckpointError::Io { doing, path, source }
@@ -172,11 +176,14 @@ fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), OfflineError
     let mut piece = vec![0; length.min(PIECE_BYTES as u64) as usize];
     for offset in (0..length).step_by(PIECE_BYTES) {
         let bytes = (length - offset).min(PIECE_BYTES as u64) as usize;
-        source.read_exact_at(&mut piece[..bytes], offset).map_err(io("read", from))?;
+        match source.read_exact_at(&mut piece[..bytes], offset) {
+            Err(error) if is_unreadable(&error) => return Ok(Err(error.into())),
+            read => read.map_err(io("read", from))?,
+        }
         file.write_all_at(&piece[..bytes], offset).map_err(io("write", to))?;
     }
     file.sync_data().map_err(io("sync", to))?;
-    Ok(())
+    Ok(Ok(()))
 }
 
 fn describe(source: Identity, checkpoint: Option<CheckpointInfo>, log: &Copied, now: u64) -> Manifest {

@@ -507,8 +507,8 @@ impl<'a> Check<'a> {
             }
             _ if self.is_backup => BAD_BACKUP,
             _ => {
-                "the disk has damaged it: a node starts if its log reaches back to an intact older \
-                 checkpoint or to entry 1, and otherwise refuses to start; damaged values are never served"
+                "the disk has damaged it: a node starts only if its log reaches back to an intact older \
+                 checkpoint, or has all entries of this one as committed; damaged values are never served"
             }
         };
         let offset = offset_in_checkpoint(self.disk, path, damage);
@@ -538,7 +538,9 @@ impl<'a> Check<'a> {
         let newest = whole.last().map_or(0, |info| info.index);
         let base = self.base(newest);
         let refuses = self.refuses();
-        let of_damage = self.of_damaged_log();
+        // A node whose checkpoints are all damaged needs an intact log, and does not repair it.
+        let has_only_damaged = whole.is_empty() && !self.checked.checkpoints.is_empty();
+        let of_damage = if has_only_damaged { refuses } else { self.of_damaged_log() };
         let mut problems = Vec::new();
         let inspected = inspect(self.disk, &directory, base, may_be_absent, |seen| match seen {
             LogItem::Problem(error) => problems.push((error, of_damage)),

@@ -495,6 +495,8 @@ fn a_checkpoint_that_the_disk_cannot_read_does_not_take_the_place_of_an_intact_o
     [10, 50].into_iter().for_each(|index| write_checkpoint(&disk, index));
     let directory = Path::new(CHECKPOINTS);
     disk.lose_sector(&checkpoint::path(directory, 50), 0);
+    let backup = offline::backup(&disk, Path::new("/data"), Path::new("/backup")).unwrap();
+    assert_eq!((backup.passed_over[0].index, backup.manifest.last), (50, 100));
     assert_eq!(ends_after_opening(&disk), (10, 100));
     write_checkpoint(&disk, 90);
     checkpoint::remove_older(&disk, directory, checkpoint::KEPT).unwrap();
@@ -509,6 +511,7 @@ fn the_only_checkpoint_may_be_damaged_if_the_log_has_all_its_entries_as_committe
         drop(opened);
         write_checkpoint(&disk, 5);
         damage_checkpoint(&disk, 5);
+        assert_eq!(offline::backup(&disk, Path::new("/data"), Path::new("/backup")).is_ok(), starts);
         match open_follower(&disk) {
             Ok(Opened { state, .. }) => assert_eq!((state.recovered.applied, state.reader.last()), (5, 10)),
             Err(error) => assert!(!starts && error.is_damage(), "{error}"),
