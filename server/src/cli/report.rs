@@ -158,8 +158,8 @@ fn describe_finding(text: &mut String, finding: &Finding) {
 /// Describes a damaged checkpoint that a backup does without.
 pub(super) fn describe_skipped(skipped: &Skipped) -> String {
     format!(
-        "a checkpoint is damaged, so check the disk: {skipped}. The backup lacks nothing: an older \
-         checkpoint and the log contain everything"
+        "a checkpoint is damaged, so check the disk: {skipped}. The backup lacks nothing: the log \
+         and any older checkpoint contain everything"
     )
 }
 

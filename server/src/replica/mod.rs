@@ -172,7 +172,8 @@ impl Replica {
     pub fn new(settings: Settings, recovered: Recovered) -> Self {
         let last = recovered.tail.last().unwrap_or(recovered.applied);
         let voting = Voting::of(&recovered.members, recovered.applied, &settings);
-        let (led, known_members) = (recovered.terms_led(), KnownMembers::recovered(&recovered));
+        let known_members = KnownMembers::of(&recovered.members, recovered.promise.term);
+        let led = recovered.terms_led();
         let mut replica = Self {
             promise: recovered.promise,
             role: Role::Follower(Follower::default()),

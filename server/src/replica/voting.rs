@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
 
-use super::{Membership, Output, Recovered, Replica, Role, Settings, Standing};
+use super::{Membership, Output, Replica, Role, Settings, Standing};
 
 /// The members among which quorums are counted.
 #[derive(Clone, Debug)]
@@ -57,12 +57,6 @@ impl KnownMembers {
     /// `term` is the node's current one.
     pub(super) fn of(members: &Membership, term: Term) -> Self {
         Self { index: members.last_committed(0), term }
-    }
-
-    /// After a restart, the entry that has settled the last change shows by which term it was committed.
-    pub(super) fn recovered(recovered: &Recovered) -> Self {
-        let settled_in = recovered.members.settled_at().and_then(|index| recovered.terms.term(index));
-        Self::of(&recovered.members, settled_in.unwrap_or(recovered.promise.term))
     }
 }
 
@@ -260,8 +254,15 @@ impl Replica {
         let equal = self.terms.last_of(last_term).min(last_index);
         // This log may lack the candidate's last term. But every leader of a later term had the changes.
         let has_members =
-            equal >= self.members.last_committed(self.commit) || last_term > self.known_members.term;
+            equal >= self.members.last_committed(self.commit) || last_term > self.members_committed_by();
         (last_term, last_index) >= self.position() || self.counts_nowhere() && has_members
+    }
+
+    /// A term by which the committed changes of the members were committed: the one in which this node has
+    /// learned that, or that of the entry which records it.
+    fn members_committed_by(&self) -> Term {
+        let settled_in = self.members.settled_at().and_then(|index| self.terms.term(index));
+        settled_in.unwrap_or(Term::MAX).min(self.known_members.term)
     }
 
     /// Whether this node's log is intact, and has it as a voting member neither before nor after the

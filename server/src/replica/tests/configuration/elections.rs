@@ -81,12 +81,26 @@ fn elect_by(cluster: &mut Cluster, id: u8, voters: &[u8]) {
     assert!(cluster.replica(id).is_leader());
 }
 
+/// Lets a leader and some other nodes exchange messages and sync, until they have nothing left to do.
+fn exchange(cluster: &mut Cluster, leader: u8, others: &[u8]) {
+    for _ in 0..6 {
+        for other in others {
+            cluster.deliver(leader, *other);
+            cluster.sync(*other);
+            cluster.deliver(*other, leader);
+        }
+        cluster.answer_read(leader, usize::MAX);
+        cluster.sync(leader);
+    }
+}
+
 #[test]
 fn a_learner_votes_for_a_member_whose_last_term_it_has_never_seen() {
-    for restarts in [false, true] {
+    for (learns_of_commit, restarts) in [(true, false), (true, true), (false, false)] {
         let mut cluster = cluster(3, 2);
-        change(&mut cluster, &configuration(2, &[1, 2, 3], &[4]));
-        pass(&mut cluster, 2);
+        configure(&mut cluster, &configuration(2, &[1, 2, 3], &[4])).unwrap();
+        exchange(&mut cluster, 1, &[4]);
+        exchange(&mut cluster, 1, if learns_of_commit { &[2, 3, 4] } else { &[2, 3] });
         // Only node 1 stores the entry that makes node 4 a voting member, and an entry of term 2.
         configure(&mut cluster, &configuration(2, &[1, 2, 3, 4], &[])).unwrap();
         cluster.sync(1);
@@ -99,10 +113,7 @@ fn a_learner_votes_for_a_member_whose_last_term_it_has_never_seen() {
         cluster.isolate(1);
         // Only node 4 gets an entry of term 3. Then its leader is lost.
         elect_by(&mut cluster, 3, &[2]);
-        cluster.deliver(3, 4);
-        cluster.deliver(4, 3);
-        cluster.deliver(3, 4);
-        cluster.sync(4);
+        exchange(&mut cluster, 3, &[4]);
         cluster.isolate(3);
         if restarts {
             cluster.crash(4);
