@@ -51,7 +51,10 @@ impl Replica {
             _ => true,
         };
         let is_changing = is_changing && !is_on(Mutant::SecondChangeTooEarly);
-        if waits || is_changing || leader.leadership_transfer.is_some() {
+        // The disk must say that this node leads before it has a change to n = 1. Otherwise a restart would
+        // need all nodes. The disk says so once it has the entries of earlier terms.
+        let is_unnoted = configuration.quorums().quorum() == 1 && self.durable + 1 < leader.first_of_term;
+        if waits || is_changing || is_unnoted || leader.leadership_transfer.is_some() {
             return Err(ConfigureError::Busy);
         }
         let timeout = self.settings.election_timeout;

@@ -155,6 +155,27 @@ fn a_leader_that_restarts_while_the_quorum_falls_to_1_needs_no_dead_node() {
 }
 
 #[test]
+fn the_quorum_falls_to_1_only_when_the_leaders_disk_has_the_entries_of_earlier_terms() {
+    let mut cluster = cluster(3, 2);
+    cluster.propose(b"not on the disk of node 2").unwrap();
+    cluster.sync(1);
+    cluster.deliver(1, 2);
+    cluster.deliver(1, 3);
+    cluster.sync(3);
+    elect_by(&mut cluster, 2, &[3]);
+    for other in [1, 3].repeat(4) {
+        cluster.deliver(2, other);
+        cluster.sync(other);
+        cluster.deliver(other, 2);
+    }
+    assert_eq!(cluster.replica(2).commit(), cluster.replica(2).last());
+    let target = configuration(1, &[1, 2, 3], &[]);
+    assert_eq!(configure(&mut cluster, &target), Err(ConfigureError::Busy));
+    cluster.sync(2);
+    change(&mut cluster, &target);
+}
+
+#[test]
 fn a_leader_that_restarts_while_the_quorum_falls_to_1_does_not_replace_its_successor() {
     let mut cluster = cluster(3, 2);
     configure(&mut cluster, &configuration(1, &[1, 2, 3], &[])).unwrap();
