@@ -225,11 +225,12 @@ impl Replica {
 
     /// The last entry that this leader may send. Usually it sends entries while it writes them. But during a
     /// change to or from n = 1, it writes them first. After a crash, it may be the only node that can be
-    /// elected, and a follower with a longer log would refuse its vote.
+    /// elected, and a follower with a longer log would refuse its vote. A transfer of the leadership does not
+    /// wait for the disk, which may be full.
     pub(super) fn last_to_send(&self) -> Index {
         let is_changing = !self.voting.pending.is_empty();
         let has_quorum_of_1 = || self.voters().any(|voters| voters.quorums.quorum() == 1);
-        match is_changing && has_quorum_of_1() && !self.needs_every_vote() {
+        match is_changing && has_quorum_of_1() && !self.needs_every_vote() && !self.is_handing_over() {
             true => self.durable,
             false => self.last,
         }

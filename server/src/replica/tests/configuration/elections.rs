@@ -1,5 +1,7 @@
 //! Elections while not all nodes know that a change of the members is committed.
 
+use quorate_protocol::response::Obstacle;
+
 use super::super::cluster::LONG;
 use super::*;
 
@@ -173,6 +175,23 @@ fn the_quorum_falls_to_1_only_when_the_leaders_disk_has_the_entries_of_earlier_t
     assert_eq!(configure(&mut cluster, &target), Err(ConfigureError::Busy));
     cluster.sync(2);
     change(&mut cluster, &target);
+}
+
+#[test]
+fn a_leader_whose_disk_is_too_full_for_a_change_to_a_quorum_of_1_transfers_its_leadership() {
+    let mut cluster = cluster(3, 2);
+    let target = configuration(1, &[1, 2, 3], &[]);
+    configure(&mut cluster, &target).unwrap();
+    cluster.set_obstacle(1, Some(Obstacle::DiskFull));
+    for _ in 0..20 {
+        cluster.advance(HEARTBEAT);
+        for (from, to) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)].repeat(3) {
+            cluster.deliver(from, to);
+            [2, 3].into_iter().for_each(|id| cluster.sync(id));
+        }
+    }
+    let leader = cluster.leader().filter(|leader| *leader != 1).expect("another node leads");
+    assert!(has_settled(&cluster, leader, &target));
 }
 
 #[test]
