@@ -507,8 +507,9 @@ impl<'a> Check<'a> {
             }
             _ if self.is_backup => BAD_BACKUP,
             _ => {
-                "the disk has damaged it: a node starts only if its log reaches back to an intact older \
-                 checkpoint, or has all entries of this one as committed; damaged values are never served"
+                "the disk has damaged it: a node starts only if a newer checkpoint is intact, or its log \
+                 reaches back to an intact older one, or has all entries of this one as committed; damaged \
+                 values are never served"
             }
         };
         let offset = offset_in_checkpoint(self.disk, path, damage);
