@@ -18,10 +18,10 @@ use quorate_protocol::{
 
 use super::requests::Requester;
 use super::{Effects, Node};
-use crate::replica::{ConfigureError, Replica, Time};
+use crate::replica::{ConfigureError, ReadState, ReadTicket, Replica, Time};
 
 /// A change of the members or the quorum, whose client waits for the answer. The change is in the log, but
-/// not complete yet: quorums are still counted among the earlier members, too.
+/// may not be complete yet: quorums are then still counted among the earlier members, too.
 #[derive(Debug)]
 pub(super) struct Configuring {
     requester: Requester,
@@ -29,6 +29,9 @@ pub(super) struct Configuring {
     index: Index,
     /// Whether the change removes this node.
     removes_this: bool,
+    /// If the log had this configuration before, the others must confirm that this node still leads. A later
+    /// leader may have changed it.
+    confirmation: Option<ReadTicket>,
 }
 
 impl Configuring {
@@ -132,7 +135,7 @@ impl Node {
         Configuration::new(replica.quorums().quorum(), members).map_err(not_possible)
     }
 
-    /// Begins a change of the configuration, and answers the client if nothing has to change.
+    /// Begins a change of the configuration, or refuses it.
     pub(super) fn configure(
         &mut self,
         now: Time,
@@ -141,26 +144,25 @@ impl Node {
         effects: &mut impl Effects,
     ) {
         let removes_this = self.is_removed_by(change);
-        let outcome = match self.begin_to_configure(now, change) {
-            Ok(Some(index)) => {
-                return self.configuring.push(Configuring { requester, index, removes_this });
+        match self.begin_to_configure(now, change) {
+            Ok((index, confirmation)) => {
+                self.configuring.push(Configuring { requester, index, removes_this, confirmation });
             }
-            Ok(None) => self.members().map_or_else(Outcome::Refused, |its| Outcome::Members(Box::new(its))),
-            Err(refusal) => Outcome::Refused(refusal),
-        };
-        requester.tell(outcome, effects);
+            Err(refusal) => requester.tell(Outcome::Refused(refusal), effects),
+        }
     }
 
     fn is_removed_by(&self, change: &ConfigurationChange) -> bool {
         matches!(change, ConfigurationChange::Remove { node } if *node == self.formation.identity().node)
     }
 
-    /// Appends the changed configuration. Returns `None` if the cluster has it already.
+    /// Appends the changed configuration. Returns its index, and what has to confirm it if the log has it
+    /// already.
     fn begin_to_configure(
         &mut self,
         now: Time,
         change: &ConfigurationChange,
-    ) -> Result<Option<Index>, Refusal> {
+    ) -> Result<(Index, Option<ReadTicket>), Refusal> {
         let Some(replica) = &self.replica else { return Err(self.not_formed()) };
         if !replica.is_leader() {
             return Err(Refusal::NotLeader { leader: self.leader_hint() });
@@ -171,12 +173,12 @@ impl Node {
         let current = self.configuration_at(replica, Index::MAX)?;
         let changed = self.changed(replica, &current, change)?;
         if changed == current {
-            return match replica.members().is_settled(replica.commit()) && !self.is_removed_by(change) {
-                true => Ok(None),
-                // A client has repeated its request, and must wait: the change is not complete yet, or it
-                // removes this node, which still leads.
-                false => Ok(Some(replica.members().configured_at())),
-            };
+            let is_removed = self.is_removed_by(change);
+            let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
+            // A client may have repeated its request. It then waits until the change is complete.
+            let is_complete = replica.members().is_settled(replica.commit()) && !is_removed;
+            let confirmation = is_complete.then(|| replica.confirm_leadership(now));
+            return Ok((replica.members().configured_at(), confirmation));
         }
         let nameless = changed.members().iter().find(|member| member.address.is_empty());
         if let Some(member) = nameless.filter(|_| changed.members().len() > 1) {
@@ -194,7 +196,7 @@ impl Node {
             )));
         }
         let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
-        replica.configure(now, &changed).map(Some).map_err(|error| match error {
+        replica.configure(now, &changed).map(|index| (index, None)).map_err(|error| match error {
             ConfigureError::NotLeader => Refusal::NotLeader { leader: self.leader_hint() },
             ConfigureError::Fixed | ConfigureError::Leads(_) => Refusal::BadRequest(error.to_string()),
             ConfigureError::NotCaughtUp(_) | ConfigureError::Busy | ConfigureError::NoQuorum { .. } => {
@@ -254,8 +256,10 @@ impl Node {
         let holders = |index| replica.holders(index).len() as u8;
         let done = settled.then(|| self.members().ok()).flatten();
         let mut configuring = std::mem::take(&mut self.configuring);
-        configuring.retain(|Configuring { requester, index, removes_this }| {
-            let outcome = match &done {
+        configuring.retain(|Configuring { requester, index, removes_this, confirmation }| {
+            let confirmed = confirmation.map_or(ReadState::Ready, |ticket| replica.read_state(&ticket));
+            let leads = leads && confirmed != ReadState::Lost;
+            let outcome = match done.as_ref().filter(|_| confirmed == ReadState::Ready) {
                 // If the present configuration has a lower index than the client's entry, that entry was
                 // truncated. The client's change was then not made.
                 Some(members) if members.index >= *index && !(*removes_this && leads) => {

@@ -106,19 +106,28 @@ impl Replica {
     /// Accepts a linearizable read. It may be answered once [`read_state`](Self::read_state) returns
     /// [`ReadState::Ready`].
     pub fn request_read(&mut self, now: Time) -> Result<ReadTicket, ReadError> {
-        let may_commit = self.reachable(now) >= self.quorums().quorum();
+        let Role::Leader(leader) = &self.role else { return Err(ReadError::NotLeader) };
+        let (commit, first_of_term) = (self.commit, leader.first_of_term);
+        let may_commit = || self.reachable(now) >= self.quorums().quorum();
+        if commit < first_of_term && !may_commit() && !is_on(Mutant::ReadBeforeNoop) {
+            return Err(ReadError::NotReady);
+        }
+        let index = if is_on(Mutant::ReadBeforeNoop) { commit } else { commit.max(first_of_term) };
+        Ok(ReadTicket { index, ..self.confirm_leadership(now) })
+    }
+
+    /// Like [`request_read`](Self::request_read), for an answer from the leader's log instead of its store.
+    /// The log has every committed entry, so the answer need not wait until entries are applied.
+    pub(crate) fn confirm_leadership(&mut self, now: Time) -> ReadTicket {
         let own = self.settings.node;
         let needs_others =
             self.voters().any(|voters| voters.quorums.read_quorum() > u8::from(voters.nodes.contains(own)));
         let needs_round = self.is_elected() && needs_others && !self.has_lease(now);
-        let (term, commit) = (self.promise.term, self.commit);
-        let Role::Leader(leader) = &mut self.role else { return Err(ReadError::NotLeader) };
-        if commit < leader.first_of_term && !may_commit && !is_on(Mutant::ReadBeforeNoop) {
-            return Err(ReadError::NotReady);
+        let round = if needs_round { self.next_round() } else { 0 };
+        if let Role::Leader(leader) = &mut self.role {
+            leader.confirmations.wanted |= needs_round;
         }
-        let index = if is_on(Mutant::ReadBeforeNoop) { commit } else { commit.max(leader.first_of_term) };
-        leader.confirmations.wanted |= needs_round;
-        Ok(ReadTicket { term, round: if needs_round { leader.round + 1 } else { 0 }, index })
+        ReadTicket { term: self.promise.term, round, index: 0 }
     }
 
     /// The state of a read that [`request_read`](Self::request_read) has accepted.

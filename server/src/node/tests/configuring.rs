@@ -316,3 +316,28 @@ fn a_removed_node_can_be_stopped_only_when_another_one_leads() {
     let answers = world.answers(removed);
     assert!(matches!(&answers[..], [answer] if members(answer).settled));
 }
+
+#[test]
+fn a_leader_that_was_paused_does_not_confirm_a_quorum_that_was_changed_since() {
+    let (mut world, old) = cluster(3, 2);
+    world.links.retain(|(from, to)| *from != old && *to != old);
+    let others: Vec<_> = world.ids().filter(|id| *id != old).collect();
+    let pass = |world: &mut World| {
+        for _ in 0..60 {
+            world.now += HEARTBEAT;
+            others.iter().for_each(|id| world.event(*id, Event::Tick));
+            world.settle();
+        }
+    };
+    pass(&mut world);
+    let new = *others.iter().find(|id| world.machine(**id).node.replica().unwrap().is_leader()).unwrap();
+    world.request(new, 1, 1, Operation::Configure(ConfigurationChange::SetQuorum(1)));
+    pass(&mut world);
+    assert_eq!(members(&world.answers(new)[0]).configuration.quorums().quorum(), 1);
+
+    world.request(old, 1, 1, Operation::Configure(ConfigurationChange::SetQuorum(2)));
+    assert!(world.answers(old).is_empty());
+    world.advance(HEARTBEAT);
+    world.advance(world.settings.election_timeout);
+    assert!(matches!(world.answers(old)[0].outcome(), Outcome::Unknown { .. }));
+}
