@@ -12,6 +12,15 @@ const LINES_MAX: u32 = 10;
 /// After this time, the refusals that were only counted are logged in one line.
 const PERIOD: Duration = Duration::from_secs(1);
 
+/// Why a request was refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cause {
+    /// The client belongs to no user, whatever name it has claimed.
+    NoUser,
+    /// The client's user lacks a right.
+    NoRight,
+}
+
 /// The requests that were refused in the current [`PERIOD`].
 #[derive(Debug, Default)]
 pub(super) struct RefusalLog {
@@ -21,17 +30,20 @@ pub(super) struct RefusalLog {
 }
 
 impl RefusalLog {
-    /// Logs that a request was refused because its user lacks a right, or only counts it. The line has
-    /// neither the key nor the token.
-    pub(super) fn refused(&mut self, user: &str, operation: &'static str, remote: Option<SocketAddr>) {
+    /// Logs that a request was refused, or only counts it. The line has neither the key nor the token.
+    pub(super) fn refused(
+        &mut self,
+        cause: Cause,
+        user: &str,
+        operation: &'static str,
+        remote: Option<SocketAddr>,
+    ) {
         if self.has_room() {
-            let remote = shown(remote);
-            tracing::warn!(
-                user,
-                operation,
-                remote,
-                "refused a request, because the user lacks the right for it"
-            );
+            let why = match cause {
+                Cause::NoRight => "the user lacks the right for it",
+                Cause::NoUser => "the client has no valid token or certificate of this user",
+            };
+            tracing::warn!(user, operation, remote = shown(remote), "refused a request, because {why}");
         }
     }
 
@@ -40,7 +52,7 @@ impl RefusalLog {
         if let Some(refusals) = self.end_period(now) {
             tracing::warn!(
                 refusals,
-                "more requests were refused because the user lacks the right: the log shows only the first \
+                "more requests were refused for lack of a user or a right: the log shows only the first \
                  {LINES_MAX} in each second"
             );
         }

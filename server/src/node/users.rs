@@ -29,7 +29,7 @@ use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
 use quorate_protocol::{Index, NodeId, SessionId, Term};
 
 use super::ack_level::AckLevel;
-use super::audit::{RefusalLog, shown};
+use super::audit::{Cause, RefusalLog, shown};
 use super::rights::{self, MissingRight};
 use super::session_owners::SessionOwners;
 use super::user_changes::{UsersInLog, change};
@@ -112,13 +112,13 @@ impl Credentials {
                  with 'quorate users add {name} --no-token'"
             ),
             Self::Malformed => {
-                "the client's token is not complete: give it as 'quorate users' has printed it, \
+                "the client's token is not complete, or has other characters: give it as 'quorate users' has printed it, \
                  NAME.SECRET"
                     .into()
             }
             Self::Token { name, .. } => format!(
                 "the token of user \"{name}\" is not valid: an administrator can make a new one with 'quorate users \
-                 new-token {name}'"
+                 new-token {name}', or add the user if there is none"
             ),
         }
     }
@@ -240,14 +240,13 @@ impl Users {
             Some((users, rights::check(user, operation).err()?))
         })?;
         let name = client.credentials.name();
-        self.refusals.refused(name, rights::name(operation), client.remote);
-        Some(match missing {
-            MissingRight::Any => client.credentials.unknown(),
-            // No user has the name in the client's certificate. The client is told so, as this is why it
-            // lacks the right.
-            _ if !users.contains_key(name) => client.credentials.unknown(),
-            missing => missing.told_to(name),
-        })
+        // If no user has the name in the client's certificate, that is why it lacks the right.
+        let (cause, told) = match matches!(missing, MissingRight::Any) || !users.contains_key(name) {
+            true => (Cause::NoUser, client.credentials.unknown()),
+            false => (Cause::NoRight, missing.told_to(name)),
+        };
+        self.refusals.refused(cause, name, rights::name(operation), client.remote);
+        Some(told)
     }
 
     /// Whether a client asks for a write in the session of another user, or for the end of that session. An
@@ -272,7 +271,7 @@ impl Users {
         if self.owners.may_use(session, name, store, applied) || user.is_some_and(User::administers) {
             return false;
         }
-        self.refusals.refused(name, rights::name(operation), remote);
+        self.refusals.refused(Cause::NoRight, name, rights::name(operation), remote);
         true
     }
 
