@@ -63,15 +63,24 @@ impl Loaded {
         let authorities = files::certificates(&path, &files.authority)?;
         let domain = domain_of(&path, &authorities)?;
         let mut roots = RootCertStore::empty();
-        for authority in authorities {
-            roots.add(authority).or_else(|_| wrong(&path, "is damaged or incomplete: copy it again"))?;
+        for authority in &authorities {
+            roots
+                .add(authority.clone())
+                .or_else(|_| wrong(&path, "is damaged or incomplete: copy it again"))?;
         }
         let roots = Arc::new(roots);
         let (mut own, mut expiry, mut warning) = (None, None, None);
         if let Some(files) = &files.own {
             let path = directory.join(CERTIFICATE);
             let chain = files::certificates(&path, &files.certificate)?;
-            check_names(&path, owner, &names(&chain[0]), &domain)?;
+            let checked = check_names(&path, owner, &names(&chain[0]), &domain);
+            if checked.is_err() && authorities.contains(&chain[0]) {
+                let what = format!(
+                    "must be of a node or a client, but {AUTHORITY} has the same certificate: copy both files again"
+                );
+                return wrong(&path, what);
+            }
+            checked?;
             let invalid = check_uses(&path, owner, &chain, &roots, when_invalid)?;
             expiry = expires_at(&chain);
             warning = invalid.or_else(|| expires_soon(&path, &chain, &roots));

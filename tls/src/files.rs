@@ -85,10 +85,14 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => wrong(
-            path,
-            format!("cannot be read: {error}; the user of this program needs the right to read it"),
-        ),
+        Err(error) => {
+            let advice = match error.kind() {
+                ErrorKind::PermissionDenied => "; the user of this program needs the right to read it",
+                ErrorKind::NotADirectory => "; give the directory that has the files, and not one of them",
+                _ => "",
+            };
+            wrong(path, format!("cannot be read: {error}{advice}"))
+        }
         Ok(_) if bytes.len() as u64 > FILE_BYTES_MAX => wrong(
             path,
             format!("has more than {} KiB: it cannot be a certificate or a key", FILE_BYTES_MAX >> 10),
