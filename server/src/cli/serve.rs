@@ -2,6 +2,7 @@
 
 use std::iter;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::process::ExitCode;
 
 use quorate_protocol::{Leadership, Quorums};
@@ -10,9 +11,10 @@ use super::log_output::{Failure, LogOutput, run_with_log};
 use super::settings::Plan;
 use super::signals::stop_request;
 use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, notify};
-use crate::directory::DirectorySettings;
+use crate::directory::{self, DirectorySettings, Identity};
 use crate::net::address::joined;
 use crate::node::NodeError;
+use crate::replica::Membership;
 use crate::server::{self, Resolver, ServerError, ServerSettings, TlsSettings};
 
 /// File descriptors for uses other than connections and log segments, such as other files, threads and the
@@ -126,7 +128,8 @@ fn share_port(one: &str, other: &str, resolver: &Resolver) -> bool {
 
 /// Logs in one line what the settings mean.
 fn announce(server: &ServerSettings, clients: SocketAddr) {
-    let DirectorySettings { cluster, node, quorums, leadership, durability } = &server.identity;
+    let DirectorySettings { cluster, node, leadership, durability, .. } = &server.identity;
+    let quorums = stored_quorums(server).unwrap_or(server.identity.quorums);
     let (m, n, data) = (quorums.replicas(), quorums.quorum(), server.data.display());
     match &server.join {
         Some(address) => tracing::info!(
@@ -136,9 +139,12 @@ fn announce(server: &ServerSettings, clients: SocketAddr) {
         None => tracing::info!(
             "node {node} of the cluster \"{cluster}\" listens for clients at {clients}, and keeps its data \
              in {data}. A write is acknowledged when {n} of {m} replicas hold it ({durability}); {}; {}",
-            writes_stop(*quorums),
-            leader_lost(*quorums, *leadership),
+            writes_stop(quorums),
+            leader_lost(quorums, *leadership),
         ),
+    }
+    if let Some(warning) = unexpanded(&server.data) {
+        tracing::warn!("{warning}");
     }
     if let Some(lease) = server.node.lease.filter(|lease| !lease.is_zero()) {
         tracing::info!(
@@ -153,6 +159,27 @@ fn announce(server: &ServerSettings, clients: SocketAddr) {
         ),
         bytes => tracing::info!("the store may use {} MiB of memory", bytes >> 20),
     }
+}
+
+/// m and n from the data directory, if they no longer come from the settings. A directory that cannot be read
+/// is reported when it is opened.
+fn stored_quorums(server: &ServerSettings) -> Option<Quorums> {
+    let identity = Identity::load(&*server.disk, &server.data).ok()?;
+    let members = directory::load_members(&*server.disk, &server.data).ok()?;
+    let is_decided = identity.formed || members.as_ref().is_some_and(Membership::is_configured);
+    is_decided.then(|| identity.current_quorums(members.as_ref()))
+}
+
+/// A warning if a path begins with something that only a shell replaces. Files of settings and units of
+/// systemd leave it as it is.
+fn unexpanded(data: &Path) -> Option<String> {
+    let first = data.iter().next()?.to_str()?;
+    (first == "~" || first.starts_with('$')).then(|| {
+        format!(
+            "no shell has replaced {first:?}, so the data is in a directory of this name, below the working \
+             directory: give --data the full path"
+        )
+    })
 }
 
 /// A warning if other machines can reach this replica over connections that are not encrypted.
@@ -265,6 +292,15 @@ mod tests {
 
     use super::*;
     use crate::cli::Command;
+
+    #[test]
+    fn a_path_that_needed_a_shell_gets_a_warning() {
+        for (path, warns) in
+            [("~/q", true), ("$HOME/q", true), ("~", true), ("/srv/~/q", false), ("~q", false)]
+        {
+            assert_eq!(unexpanded(Path::new(path)).is_some(), warns, "{path}");
+        }
+    }
 
     #[test]
     fn a_log_has_descriptors_also_when_the_store_is_full() {
