@@ -449,8 +449,8 @@ fn describe_recovered(found: &Survivor, restored: &Restored) -> String {
         "recovered {}, which has {keys} keys and the log entries up to {last}\n\
          {} has a backup of the copy: remove it when the new cluster works.\n\
          The new cluster has another id: make new clients, and never start an old node with its old data.\n\
-         Start the node with this command. Add the addresses that it had, but not --replica, --quorum and --leader \
-         of the old cluster:\n",
+         Start the node with this command. Add its --listen, and --replica with its own address alone if other \
+         nodes are to join. Leave out --quorum, --leader and --join of the old cluster:\n",
         found.to.display(),
         found.backup.display()
     )

@@ -293,7 +293,7 @@ impl Settings {
         if let (Some(address), None, None) = (&server.listen_peers, &peer_address, &server.join) {
             return wrong(format!(
                 "--listen-peers is {address}, but there is no other replica: give --replica for every node, \
-                 this one included"
+                 this one included, or --join"
             ));
         }
         let (listen, advertise) = (self.replica.listen, self.replica.advertise);

@@ -128,8 +128,8 @@ pub fn open_or_create(
         identity.check(directory, settings, is_decided)?;
         if is_decided {
             tracing::info!(
-                "this node ignores --replica and --quorum ({} replicas, quorum {}), because they only \
-                 describe a new cluster: to change this one, use 'quorate members' and 'quorate quorum'",
+                "this node goes by the members and the quorum in its directory. Its settings (m = {}, n = {}) \
+                 only describe a new cluster: to change this one, use 'quorate members' and 'quorate quorum'",
                 settings.quorums.replicas(),
                 settings.quorums.quorum()
             );

@@ -171,7 +171,7 @@ impl Node {
         );
         tracing::info!(
             node = %identity.node, role = if replica.is_leader() { "leader" } else { "follower" },
-            term = replica.term(), last = replica.last(), "this node takes part in the cluster now"
+            term = replica.term(), last = replica.last(), "this node begins to replicate"
         );
         self.replica = Some(replica);
         self.find_users_in_log();

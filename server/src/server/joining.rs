@@ -123,8 +123,8 @@ async fn create(settings: &ServerSettings, answer: Answer) -> Result<(), ServerE
              which the members can connect to it. Until then they refuse it"
         ),
         Some(member) if member.is_voter() => tracing::info!(
-            "node {node} has a new, empty data directory, so it does not vote for now: once it has caught up \
-             with the leader, make it a voting member again with 'quorate admit {node}'"
+            "node {node} has a new, empty data directory, so it does not vote for now: make it a voting member \
+             again with 'quorate members replace {node}=HOST:PORT', with its address for the other members"
         ),
         Some(_) => {}
     }

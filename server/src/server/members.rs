@@ -68,8 +68,10 @@ pub(super) fn announce(settings: &ServerSettings, listening: &[SocketAddr]) {
         }
     }
     for node in others.iter().filter(|node| !addresses.contains_key(*node)) {
+        // With --join, --replica may only name this node.
+        let which = if settings.join.is_some() { format!("node {node}") } else { "this node".to_owned() };
         tracing::warn!(
-            "the address of node {node} is not known: restart this node with --replica {node}=HOST:PORT"
+            "the address of node {node} is not known: restart {which} with --replica {node}=HOST:PORT"
         );
     }
 }

@@ -681,5 +681,5 @@ fn nodes_that_were_not_restored_from_the_same_backup_form_no_cluster() {
         wait_for("a refusal", || server.log().contains("origin is ").then_some(()));
     }
     let log = restored.cluster.server(1).log();
-    assert!(!log.contains("this node takes part in the cluster now"), "{log}");
+    assert!(!log.contains("this node begins to replicate"), "{log}");
 }
