@@ -133,15 +133,17 @@ pub fn unknown_variables<C: CommandFactory>() -> Vec<String> {
 
 fn unknown(name: &str, known: &[String]) -> Option<String> {
     let is_known = known.iter().any(|known| known == name) || VARIABLES_OF_OTHERS.contains(&name);
-    if !name.starts_with(PREFIX) || is_known || is_of_kubernetes(name) {
+    // A file of variables may begin with a byte-order mark, which then belongs to the first name.
+    let meant = name.trim_start_matches('\u{feff}').to_uppercase();
+    if !meant.starts_with(PREFIX) || is_known || is_of_kubernetes(name) {
         return None;
     }
-    let near = |known: &&String| strsim::damerau_levenshtein(name, known);
+    let near = |known: &&String| strsim::damerau_levenshtein(&meant, known);
     let advice = match known.iter().min_by_key(near).filter(|known| near(known) <= 6) {
         Some(near) => format!("did you mean {near}?"),
         None => "see --help".into(),
     };
-    Some(format!("the variable {name} is not a setting, and has no effect: {advice}"))
+    Some(format!("the variable {} is not a setting, and has no effect: {advice}", name.escape_debug()))
 }
 
 /// Whether a variable was probably set by Kubernetes. For a service called `quorate`, Kubernetes gives every
@@ -235,6 +237,9 @@ mod tests {
         let told = unknown("QUORATE_REPLICA", &known).unwrap();
         assert!(told.ends_with("did you mean QUORATE_REPLICAS?"), "{told}");
         assert!(unknown("QUORATE_DATA_DIR", &known).unwrap().ends_with("did you mean QUORATE_DATA?"));
+        for name in ["quorate_data", "\u{feff}QUORATE_DATA"] {
+            assert!(unknown(name, &known).unwrap().ends_with("did you mean QUORATE_DATA?"));
+        }
         for silent in
             ["QUORATE_DATA", "QUORATE_SERVICE_HOST", "QUORATE_PORT_7401_TCP", "QUORATE_SEED", "HOME"]
         {

@@ -88,7 +88,7 @@ impl Configuration {
             let at = error.span().map_or(0, |span| span.start);
             let line = text.lines().nth(line_of(text, at) - 1).unwrap_or_default();
             let stray = text::stray(line).map_or_else(String::new, |stray| format!("; {stray}"));
-            (at, format!("{}{stray}: {FORM}", error.message().replace('\n', ", ")))
+            (at, format!("{}{stray}: {FORM}{}", error.message().replace('\n', ", "), of_backslashes(line)))
         })?;
         let mut entries: Vec<_> = table.into_inner().into_iter().collect();
         entries.sort_by_key(|(name, _)| name.span().start);
@@ -98,7 +98,8 @@ impl Configuration {
             let wrong = |why| (key.span().start, why);
             // `replicas` is accepted, too, because the environment variable is called `QUORATE_REPLICAS`.
             let name = if key.get_ref() == "replicas" { "replica" } else { key.get_ref() };
-            let values = values(name, value.get_ref()).map_err(wrong)?;
+            let written = &text[value.span()];
+            let values = values(name, value.get_ref()).map_err(|why| wrong(why + of_backslashes(written)))?;
             if values.is_empty() && name != "replica" {
                 return Err(wrong(format!("{name} is empty: give a value, or leave it out")));
             }
@@ -118,6 +119,14 @@ impl Configuration {
 /// Returns the line of a byte, counted from 1.
 fn line_of(text: &str, at: usize) -> usize {
     1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count()
+}
+
+/// Advice to add to an error about `text`, if it has backslashes in double quotes, as paths from Windows do.
+fn of_backslashes(text: &str) -> &'static str {
+    match text.contains('"') && text.contains('\\') {
+        true => ". In double quotes, a backslash begins an escape such as \\n: use single quotes for a path",
+        false => "",
+    }
 }
 
 /// The flags with which the settings of a file are checked. They ignore the environment variables: a mistake
@@ -219,6 +228,14 @@ mod tests {
             ("--quorum is missing", None),
         ] {
             assert_eq!(configuration.places(error).as_deref(), places, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_path_with_backslashes_is_told_to_take_single_quotes() {
+        for text in [r#"data = "C:\temp\new""#, r#"data = "C:\Users\me""#] {
+            let (_, why) = Configuration::parse(text).unwrap_err();
+            assert!(why.ends_with("use single quotes for a path"), "{why}");
         }
     }
 

@@ -21,6 +21,10 @@ pub(super) fn parse(setting: &str) -> (Targets, Option<String>) {
     let directives = setting.split(',').map(str::trim).filter(|text| !text.is_empty());
     match directives.map(directive).collect::<Result<Vec<_>, _>>() {
         Ok(directives) if directives.is_empty() => (default(), None),
+        Ok(directives) if directives.iter().all(|(part, _)| part.is_some_and(is_of_another_program)) => {
+            let remark = format!("RUST_LOG is {setting:?}, which names no part of this program: {FORM}");
+            (default(), Some(format!("{remark}. This value is ignored, and the level is {DEFAULT}")))
+        }
         Ok(directives) => {
             let errors = Targets::new().with_default(LevelFilter::ERROR);
             let filter = directives.into_iter().fold(errors, |filter, (part, level)| match part {
@@ -36,6 +40,12 @@ pub(super) fn parse(setting: &str) -> (Targets, Option<String>) {
             )),
         ),
     }
+}
+
+/// Whether a filter for `part` selects no line. A part selects all lines whose module begins with it.
+fn is_of_another_program(part: &str) -> bool {
+    const PROGRAM: &str = env!("CARGO_CRATE_NAME");
+    !part.starts_with(PROGRAM) && !PROGRAM.starts_with(part)
 }
 
 /// Reads one item of the filter. Returns its level, and the part of the program to which the level applies;
@@ -68,6 +78,17 @@ mod tests {
     use tracing::Level;
 
     use super::*;
+
+    #[test]
+    fn a_filter_for_other_programs_hides_no_warning() {
+        for setting in ["myapp=debug", "quorate_sever=debug"] {
+            let (filter, remark) = parse(setting);
+            assert!(
+                filter.would_enable("quorate_server::node", &Level::WARN) && remark.is_some(),
+                "{setting}"
+            );
+        }
+    }
 
     #[test]
     fn levels_are_for_everything_or_for_a_part_of_the_program() {
