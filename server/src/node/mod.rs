@@ -569,7 +569,7 @@ impl Node {
             Output::Members(members) => {
                 effects.store_members(&members)?;
                 self.members_changed(effects);
-                self.notice_removal();
+                self.announce_removal();
                 self.lag.follow(self.replica.iter().flat_map(Replica::followers).map(|(node, _)| node));
             }
             Output::Append { generation, first, last, commit, entries } => {

@@ -61,6 +61,17 @@ impl Node {
         self.removal.is_in_log = committed.is_some_and(|its| !its.nodes().contains(own));
     }
 
+    /// Like [`notice_removal`](Self::notice_removal), and logs a removal that is new to this node.
+    pub(super) fn announce_removal(&mut self) {
+        let was_in_log = self.removal.is_in_log;
+        self.notice_removal();
+        if self.removal.is_in_log && !was_in_log {
+            tracing::info!(
+                "the members no longer include this node: stop it once 'quorate members remove' says so"
+            );
+        }
+    }
+
     /// Whether this node is no member of the cluster, as far as it can tell.
     pub(super) fn is_removed(&self) -> bool {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.leader().is_none()) else {

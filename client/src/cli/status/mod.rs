@@ -22,7 +22,9 @@ use super::arguments::{Arguments, Format};
 use super::builder;
 use super::exit::{Exit, Failure, say};
 use crate::deadline::Deadline;
-use crate::{Builder, Client, Error, ErrorKind, NodeId, NodeSet, NodeStatus, Obstacle, Role, Status};
+use crate::{
+    Builder, Client, Configuration, Error, ErrorKind, NodeId, NodeSet, NodeStatus, Obstacle, Role, Status,
+};
 
 pub(super) use self::summary::{checkpoint_words, entries_words, time};
 
@@ -46,6 +48,8 @@ struct Answer {
     nodes: Vec<(NodeId, Arc<str>)>,
     /// The learners: members that store all writes, but never vote.
     learners: NodeSet,
+    /// Whether the node is missing among the members that it knows: it was removed, or is not added yet.
+    is_outside: bool,
     /// What is wrong with the node's machine, although the node works.
     warnings: Vec<String>,
 }
@@ -117,22 +121,23 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     // All requests together keep to the time limit of the command.
     let mut deadline = Deadline::after(client.deadline);
     let status = client.status(false).await?;
-    let learners = learners(&client.with_deadline(deadline.refresh()), &status).await;
+    let members = configuration(&client.with_deadline(deadline.refresh()), &status).await;
+    let learners = members.iter().flat_map(Configuration::members).filter(|member| !member.is_voter());
+    let learners = learners.map(|member| member.node).collect();
+    let is_outside = members.is_some_and(|members| members.member(status.view().node).is_none());
     // A node of an older release does not know this request, and only logs its warnings.
     let warnings = client.with_deadline(deadline.refresh()).warnings().await.unwrap_or_default();
     let (cluster, nodes) = client.handle.shared.cluster();
-    Ok(Answer { status, cluster, nodes, learners, warnings })
+    Ok(Answer { status, cluster, nodes, learners, is_outside, warnings })
 }
 
-/// Returns the learners that a node knows. Asks the node for them only if some member does not vote. Returns
-/// none if the node runs an older release, which has no learners.
-async fn learners(client: &Client, status: &NodeStatus) -> NodeSet {
+/// Returns the members that a node knows. Asks the node for them only if some node does not vote. Returns none
+/// if the node runs an older release, in which the members never change.
+async fn configuration(client: &Client, status: &NodeStatus) -> Option<Configuration> {
     if !has_member_without_vote(&status.view()) {
-        return NodeSet::default();
+        return None;
     }
-    let Ok(members) = client.members().await else { return NodeSet::default() };
-    let learners = members.configuration.members().iter().filter(|member| !member.is_voter());
-    learners.map(|member| member.node).collect()
+    client.members().await.ok().map(|members| members.configuration)
 }
 
 /// Whether the node itself or a follower that it reports does not vote.

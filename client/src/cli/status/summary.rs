@@ -97,6 +97,8 @@ struct Node<'a> {
     /// The status that the leader reports about this node.
     seen: Option<FollowerStatus<'a>>,
     is_learner: bool,
+    /// Whether the node runs, but is no member.
+    is_outside: bool,
 }
 
 impl<'a> Cluster<'a> {
@@ -115,7 +117,20 @@ impl<'a> Cluster<'a> {
                 let own = asked.answer.as_ref().ok().map(|answer| answer.status.view());
                 let by_address = || addresses.iter().find(|(_, address)| **address == *asked.server);
                 let id = own.as_ref().map(|own| own.node).or_else(|| by_address().map(|(id, _)| *id));
-                Node { id, server: &asked.server, was_asked: true, own, seen: None, is_learner: false }
+                // The leader knows best. It has no follower that is not a member.
+                let is_outside = match &leader {
+                    Some(leader) => own.as_ref().is_some_and(|own| !is_with(leader, own.node)),
+                    None => asked.answer.as_ref().is_ok_and(|answer| answer.is_outside),
+                };
+                Node {
+                    id,
+                    server: &asked.server,
+                    was_asked: true,
+                    own,
+                    seen: None,
+                    is_learner: false,
+                    is_outside,
+                }
             })
             .collect();
         let missing = |nodes: &[Node<'a>]| {
@@ -140,6 +155,7 @@ impl<'a> Cluster<'a> {
                 own: None,
                 seen: None,
                 is_learner: false,
+                is_outside: false,
             });
         }
         for node in &mut nodes {
@@ -172,7 +188,7 @@ impl<'a> Cluster<'a> {
         let Some(any) = self.nodes.iter().find_map(|node| node.own.as_ref()) else {
             return "no node was reached".into();
         };
-        let quorums = any.quorums;
+        let quorums = self.leader.as_ref().unwrap_or(any).quorums;
         if self.nodes.iter().filter_map(|node| node.own.as_ref()).all(|own| !own.formed) {
             return format!(
                 "the cluster has not formed: it waits until all {} nodes have met",
@@ -212,8 +228,12 @@ impl<'a> Cluster<'a> {
 
     /// Describes a cluster whose leader has not answered, or that has no leader.
     fn without_leader(&self) -> String {
-        let own = self.nodes.iter().filter_map(|node| node.own.as_ref());
-        let newest = own.max_by_key(|own| own.term).expect("one has answered");
+        let own = self.nodes.iter().filter(|node| !node.is_outside).filter_map(|node| node.own.as_ref());
+        let Some(newest) = own.max_by_key(|own| own.term) else {
+            return "no member was reached, only nodes that were removed or are not added yet: add a member to \
+                    --servers"
+                .into();
+        };
         match &newest.leader {
             Some(leader) => {
                 let (node, term) = (leader.node, newest.term);
@@ -231,6 +251,11 @@ impl<'a> Cluster<'a> {
             }
         }
     }
+}
+
+/// Whether a node is this leader or one of its followers.
+fn is_with(leader: &Status<'_>, node: NodeId) -> bool {
+    leader.node == node || leader.followers.iter().any(|follower| follower.node == node)
 }
 
 impl Node<'_> {
@@ -260,6 +285,7 @@ impl Node<'_> {
             (None, Some(seen)) if !seen.reachable && checkpoint.is_none() => "down".into(),
             (None, None) => "not reached".into(),
             (Some(own), _) if !own.formed => "waits for the others".into(),
+            _ if self.is_outside => "not a member".into(),
             (Some(own), _) if own.repairing => "repairs its log".into(),
             _ if checkpoint.is_some() => checkpoint.as_ref().map(checkpoint_words).unwrap_or_default(),
             (Some(Status { voting: false, .. }), _) | (_, Some(FollowerStatus { voting: false, .. }))

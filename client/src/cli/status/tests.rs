@@ -96,7 +96,10 @@ fn answered(status: Status<'_>) -> QueriedServer {
     let reply::Answer::Reply(Reply::Status(status)) = reply else { panic!("it is a status") };
     let nodes = (1..=3).map(|node| (id(node), address(node).into())).collect();
     let (cluster, learners) = (Some(ClusterId([1; 16])), NodeSet::default());
-    QueriedServer { server, answer: Ok(Answer { status, cluster, nodes, learners, warnings: Vec::new() }) }
+    QueriedServer {
+        server,
+        answer: Ok(Answer { status, cluster, nodes, learners, is_outside: false, warnings: Vec::new() }),
+    }
 }
 
 fn silent(node: u8) -> QueriedServer {
@@ -177,6 +180,18 @@ fn a_learner_is_no_problem_but_a_node_that_waits_to_be_admitted_is() {
     let (first, rows) = said(&[QueriedServer { answer, ..silent(1) }, learner]);
     assert_eq!(first, "well: node 1 leads in term 3, and all 4 nodes are up");
     assert_eq!(rows[3][2..4], ["learner", "up"]);
+}
+
+#[test]
+fn a_node_that_was_removed_is_no_member_and_says_nothing_about_the_cluster() {
+    let removed = || answered(Status { voting: false, leader: None, ..status(4) });
+    let (first, rows) = said(&[answered(status(1)), removed()]);
+    assert!(first.starts_with("takes writes, but has a problem (node 4: not a member)"), "{first}");
+    assert_eq!(rows[3][3], "not a member");
+    let QueriedServer { server, answer } = removed();
+    let answer = answer.map(|answer| Answer { is_outside: true, ..answer });
+    let (first, _) = said(&[QueriedServer { server, answer }]);
+    assert!(first.starts_with("no member was reached"), "{first}");
 }
 
 #[test]
