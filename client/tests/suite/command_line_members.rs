@@ -44,13 +44,13 @@ fn the_members_are_shown_with_what_the_cluster_survives() {
     let text = stdout(quorate(&cluster.address, &["members"]).success());
     let expected = "\
 writes need 2 of 3 voting members: writes go on while any 1 is down
-┌──────┬───────┬────────────────┬────────────────────┐
-│ node ┆ role  ┆ address        ┆ state              │
-╞══════╪═══════╪════════════════╪════════════════════╡
-│ 1    ┆ voter ┆ 127.0.0.1:7501 ┆ leads              │
-│ 2    ┆ voter ┆ 127.0.0.1:7502 ┆ up                 │
-│ 3    ┆ voter ┆ 127.0.0.1:7503 ┆ 120 entries behind │
-└──────┴───────┴────────────────┴────────────────────┘
+┌──────┬───────┬────────────────┬────────────────────────────────────────┐
+│ node ┆ role  ┆ address        ┆ state                                  │
+╞══════╪═══════╪════════════════╪════════════════════════════════════════╡
+│ 1    ┆ voter ┆ 127.0.0.1:7501 ┆ leads                                  │
+│ 2    ┆ voter ┆ 127.0.0.1:7502 ┆ up                                     │
+│ 3    ┆ voter ┆ 127.0.0.1:7503 ┆ down or catching up: lacks 120 entries │
+└──────┴───────┴────────────────┴────────────────────────────────────────┘
 ";
     assert_eq!(text, expected);
     let json = stdout(quorate(&cluster.address, &["members", "--format", "json"]).success());

@@ -380,7 +380,8 @@ pub enum ConfigureError {
     Busy,
     /// Too few voting replicas are reachable to commit the change.
     #[error(
-        "{have} of the {need} voting replicas needed for this change are reachable: start more of them first"
+        "{have} of the {need} voting replicas needed for this change are reachable: start more of them first. \
+         If writes need more replicas than are left, 'quorate quorum' can lower that number"
     )]
     NoQuorum {
         /// How many voting replicas are reachable, this node included.

@@ -107,6 +107,7 @@ impl Progress {
         self.lacks = match (follower.checkpoint, follower.obstacle) {
             (Some(checkpoint), _) => checkpoint_words(&checkpoint),
             (None, Some(obstacle)) => format!("takes no entries ({obstacle})"),
+            (None, None) if follower.entries_behind == 0 => "does not answer the leader".into(),
             (None, None) => format!("lacks {}", entries_words(follower.entries_behind)),
         };
         if !has_moved {
@@ -136,7 +137,7 @@ impl Progress {
         }
         format!(
             "node {node} has made no progress for {}, and {lacks}: check that it runs (`quorate-server --id \
-             {node} --join HOST:PORT`), and that the other nodes reach it at {address}; then {RUN_AGAIN}",
+             {node} --listen-peers {address} --join HOST:PORT`), and that the other nodes reach it at {address}; then {RUN_AGAIN}",
             time(idle)
         )
     }

@@ -48,6 +48,13 @@ pub(super) async fn set_quorum(
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let change = ConfigurationChange::SetQuorum(quorum);
+    let failure = |error: Error| match exit_of(&error) {
+        Exit::Unknown => {
+            let advice = "If a node is down, `quorate quorum` with the earlier n takes the change back";
+            Failure::new(Exit::Unknown, format!("{error}; {RUN_AGAIN}. {advice}"))
+        }
+        _ => error.into(),
+    };
     finish(async { client.configure(change).await.map_err(failure) }, format, out).await
 }
 

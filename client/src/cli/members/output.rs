@@ -39,7 +39,7 @@ pub(super) fn members(
     }
     result(out, format, members)?;
     if !members.settled {
-        writeln!(out, "the latest change of the members is not complete yet")?;
+        writeln!(out, "the latest change of the members or the quorum is not complete yet")?;
     }
     writeln!(out, "{table}")
 }
@@ -102,7 +102,9 @@ impl<'a> State<'a> {
             Self::Up => "up".into(),
             Self::NotAdmitted => "not admitted".into(),
             Self::Behind(FollowerStatus { checkpoint: Some(sent), .. }) => checkpoint_words(sent),
-            Self::Behind(follower) => format!("{} behind", entries_words(follower.entries_behind)),
+            Self::Behind(follower) => {
+                format!("down or catching up: lacks {}", entries_words(follower.entries_behind))
+            }
             Self::NotReached => "not reached by leader".into(),
         }
     }
