@@ -184,7 +184,7 @@ impl Checkpoints {
 
 /// The members at the index of a checkpoint. A checkpoint that was restored from a backup names no members.
 /// Its members are the replicas that formed the cluster.
-pub(super) fn members_at(header: &CheckpointHeader, identity: &Identity) -> Membership {
+pub(crate) fn members_at(header: &CheckpointHeader, identity: &Identity) -> Membership {
     match &header.configuration {
         Some(configuration) => Membership::configured(configuration.clone()),
         None if header.members.is_empty() => identity.membership(),

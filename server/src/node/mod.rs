@@ -86,6 +86,7 @@ use watches::Watches;
 
 pub use calls::Calls;
 pub(crate) use calls::{CallFigures, CallGroup};
+pub(crate) use checkpoints::members_at;
 /// The earlier name of [`Effects`], for programs that still use it.
 pub use effects::Effects as Outside;
 pub use effects::{ClientId, Effects};

@@ -4,30 +4,26 @@
 //! because the files would change while they are read. In this case, a backup of the directory can be checked
 //! instead.
 
+mod data;
 mod summary;
 
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quorate_protocol::{Durability, Index, NodeId, Term};
 use serde::Serialize;
 
 use super::manifest::Manifest;
-use super::{
-    OfflineError, checkpoints_of, hex, list_existing, log_of, newest_vote, promised, relative, wrong_use,
-};
-use crate::checkpoint::{self, CheckpointError, CheckpointHeader, CheckpointInfo, Damage, NO_CLUSTER, Owner};
+use super::{OfflineError, checkpoints_of, list_existing, log_of, promised, relative, wrong_use};
+use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{
     BACKUP, BACKUP_TEMPORARY, BOOT, BOOT_TEMPORARY, BootId, CHECKPOINT, DAMAGED, DirectoryError,
     FILE_SYSTEM_DIRECTORIES, HELD, HELD_TEMPORARY, IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG,
     MEMBERS, MEMBERS_COPY, MEMBERS_TEMPORARY, RESTORE_TEMPORARY, SharedLock, VOTE_TEMPORARY, VOTES,
-    check_boot, check_votes, load_held, load_joined, load_members,
+    check_boot, check_votes, load_joined, load_members,
 };
 use crate::disk::Disk;
-use crate::log::LogError;
-use crate::log::inspect::{Inspected, LogItem, inspect};
 use crate::log::newest;
-use crate::node::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint};
+use crate::node::{can_be_repaired, members_at, must_have_log};
 use crate::replica::Membership;
 
 pub use summary::{CurrentMember, IdentitySummary, MemberSummary, MembershipSummary, OriginSummary};
@@ -42,8 +38,6 @@ const LOST_VOTE: &str = "this replica's term and vote are lost, so it does not v
 const LOST_VOTE_ALONE: &str = "this replica's term and vote are lost, so no node starts with this directory \
                                (exit code 4): make a backup of the directory, and restore the backup into an \
                                empty directory";
-const OBSOLETE: &str = "the disk has damaged this segment: a node starts without it, because the checkpoints \
-                        contain its entries; followers get no entries from it";
 const BAD_BACKUP: &str = "this backup cannot be restored: use another copy of it, or another backup";
 
 /// The result of a check: the content of a directory, and all problems.
@@ -56,7 +50,8 @@ pub struct Checked {
     /// The identity of the data directory. For a backup, this is the identity of the directory that was
     /// copied. `None` if it cannot be read.
     pub identity: Option<IdentitySummary>,
-    /// The members and the quorum now. `None` if the cluster has not formed, or the directory is a backup.
+    /// The members and the quorum now. For a backup, these are the ones after its last entry. `None` if the
+    /// cluster has not formed.
     pub membership: Option<MembershipSummary>,
     /// A summary of the manifest; `None` if the directory is not a backup.
     pub backup: Option<BackupSummary>,
@@ -194,7 +189,14 @@ pub fn check(disk: &dyn Disk, directory: &Path) -> Result<Checked, OfflineError>
         identity.as_ref().map(|identity| Owner { cluster: identity.cluster_id(), origin: identity.origin });
     let whole = check.checkpoints(owner);
     let must_reach = identity.as_ref().is_some_and(|own| check.must_reach_checkpoint(own));
-    let log = check.log(&whole, must_reach, may_be_absent);
+    // A backup has no files for the members, so they are taken from its checkpoint and its log.
+    let source = identity.as_ref().filter(|own| is_backup && own.formed);
+    let at_checkpoint = |own| check.newest.as_ref().map(|newest| members_at(newest, own));
+    let mut members = source.map(|own| at_checkpoint(own).unwrap_or_else(|| own.membership()));
+    let log = check.log(&whole, must_reach, may_be_absent, members.as_mut());
+    if let Some(own) = source {
+        check.checked.membership = Some(MembershipSummary::new(own, members.as_ref()));
+    }
     if let Some(manifest) = &manifest {
         check.against_manifest(manifest, &whole, log.as_ref());
     }
@@ -451,246 +453,6 @@ impl<'a> Check<'a> {
             self.find(Severity::Wrong, &self.directory.join(VOTES[0]), None, what, act);
         }
     }
-
-    /// Checks every checkpoint, and returns the intact ones, oldest first.
-    fn checkpoints(&mut self, owner: Option<Owner>) -> Vec<CheckpointInfo> {
-        let directory = checkpoints_of(self.directory);
-        let indexes = match checkpoint::list(self.disk, &directory) {
-            Ok(indexes) => indexes,
-            Err(CheckpointError::Io { source, .. }) => {
-                let act = "without it no checkpoint can be found: make it readable, or put it back";
-                self.find(Severity::Wrong, &directory, None, format!("cannot be listed: {source}"), act);
-                return Vec::new();
-            }
-            Err(error) => unreachable!("only an I/O error can end the listing of checkpoints: {error}"),
-        };
-        let mut whole = Vec::new();
-        for index in indexes {
-            let path = checkpoint::path(&directory, index);
-            let verified = checkpoint::verify(self.disk, &path, index);
-            let file = relative(self.directory, &path);
-            self.checked.checkpoints.push(CheckpointSummary { file, index, whole: None });
-            match verified {
-                Ok((header, info)) => {
-                    let CheckpointInfo { term, sessions, keys, bytes, hash, .. } = info;
-                    self.checked.checkpoints.last_mut().expect("the summary was just added").whole =
-                        Some(WholeCheckpoint {
-                            term,
-                            sessions,
-                            keys,
-                            bytes,
-                            blake3: hex(&hash),
-                            is_origin: header.cluster == NO_CLUSTER,
-                        });
-                    match owner.map(|owner| owner.check(&path, &header, &info)) {
-                        Some(Err(error)) => {
-                            let act = "no node starts with this directory (exit code 4): remove the file, or \
-                                       use the right directory";
-                            self.find(Severity::Wrong, &path, Some(28), error.to_string(), act);
-                        }
-                        Some(Ok(())) | None => {
-                            whole.push(info);
-                            self.newest = Some(header);
-                        }
-                    }
-                }
-                Err(damage) => self.damaged_checkpoint(&path, &damage),
-            }
-        }
-        whole
-    }
-
-    fn damaged_checkpoint(&mut self, path: &Path, damage: &Damage) {
-        let act = match damage {
-            Damage::Version(_) => {
-                "no node of this version starts with this directory: use the program that wrote the file"
-            }
-            _ if self.is_backup => BAD_BACKUP,
-            _ => {
-                "the disk has damaged it: a node starts only if a newer checkpoint is intact, or its log \
-                 reaches back to an intact older one, or has all entries of this one as committed; damaged \
-                 values are never served"
-            }
-        };
-        let offset = offset_in_checkpoint(self.disk, path, damage);
-        let what = match damage {
-            Damage::Block { problem, .. } => problem.to_string(),
-            other => other.to_string(),
-        };
-        self.find(Severity::Wrong, path, offset, what, act);
-    }
-
-    /// Whether the log is damaged if it ends before the newest intact checkpoint. On some nodes, a crash can
-    /// cause this without any damage.
-    fn must_reach_checkpoint(&self, identity: &Identity) -> bool {
-        let evidence = Evidence {
-            newest: self.newest.as_ref(),
-            has_older: self.older_checkpoint().is_some(),
-            vote: newest_vote(self.disk, self.directory, identity),
-            held: load_held(self.disk, self.directory).unwrap_or_default(),
-        };
-        must_reach_checkpoint(identity, &evidence)
-    }
-
-    /// Checks the log. `whole` contains the intact checkpoints. If `must_reach` is true, a log that ends
-    /// before the newest of them is damaged.
-    fn log(&mut self, whole: &[CheckpointInfo], must_reach: bool, may_be_absent: bool) -> Option<LogEnd> {
-        let directory = log_of(self.directory);
-        let newest = whole.last().map_or(0, |info| info.index);
-        let base = self.base(newest);
-        let refuses = self.refuses();
-        // A node whose checkpoints are all damaged needs an intact log, and does not repair it.
-        let has_only_damaged = whole.is_empty() && !self.checked.checkpoints.is_empty();
-        let of_damage = if has_only_damaged { refuses } else { self.of_damaged_log() };
-        let mut problems = Vec::new();
-        let inspected = inspect(self.disk, &directory, base, may_be_absent, |seen| match seen {
-            LogItem::Problem(error) => problems.push((error, of_damage)),
-            LogItem::ObsoleteProblem(error) => problems.push((error, OBSOLETE)),
-            LogItem::Segment { .. } | LogItem::Batch(_) | LogItem::Entry { .. } => {}
-        });
-        for (error, act) in problems {
-            self.log_problem(error, act);
-        }
-        let inspected = match inspected {
-            Ok(inspected) => inspected,
-            Err(LogError::Io { source, .. }) if source.kind() == ErrorKind::NotFound && !self.is_backup => {
-                if !may_be_absent {
-                    self.log_problem(newest::absent(&directory), of_damage);
-                }
-                return None;
-            }
-            Err(error) => {
-                self.find(Severity::Wrong, &directory, None, error.to_string(), refuses);
-                return None;
-            }
-        };
-        self.log_leftovers(&inspected);
-        if inspected.segments > 0 && inspected.last < newest {
-            let what = format!("the log ends at entry {}, before the checkpoint of {newest}", inspected.last);
-            if must_reach && !self.is_backup {
-                self.find(Severity::Wrong, &directory, None, what, of_damage);
-            } else {
-                let act =
-                    "a crash can cause this on a follower: the next start continues after the checkpoint";
-                self.find(Severity::Note, &directory, None, what, act);
-            }
-        }
-        let Inspected { first, last, last_term, mark, commit, segments, bytes, .. } = inspected;
-        self.checked.log =
-            Some(LogSummary { first, last, last_term, mark, committed: commit.max(newest), segments, bytes });
-        Some(LogEnd { last, last_term })
-    }
-
-    /// The index after which the log must have all entries. This is the index of the older checkpoint,
-    /// because a node needs the entries after it if the newest checkpoint is damaged. Without an older
-    /// checkpoint, it is `newest`.
-    fn base(&self, newest: Index) -> Index {
-        match self.older_checkpoint() {
-            Some(older) if !self.is_backup => older,
-            _ => newest,
-        }
-    }
-
-    /// The index of the checkpoint before the newest one. `None` if the newest one is damaged: the next start
-    /// then uses the newest intact checkpoint, and none before it.
-    fn older_checkpoint(&self) -> Option<Index> {
-        let newest_intact = self.newest.as_ref()?.index;
-        match self.checked.checkpoints.as_slice() {
-            [.., older, newest] if newest.index == newest_intact => Some(older.index),
-            _ => None,
-        }
-    }
-
-    fn log_problem(&mut self, error: LogError, act: &'static str) {
-        match error {
-            LogError::Damaged { file, offset, what } => {
-                self.find(Severity::Wrong, &file, Some(offset), what, act);
-            }
-            LogError::Missing { file, what } => self.find(Severity::Wrong, &file, None, what, act),
-            LogError::Io { operation, file, source } => {
-                let what = format!("cannot {operation} it: {source}");
-                self.find(
-                    Severity::Wrong,
-                    &file,
-                    None,
-                    what,
-                    format!("make it readable; otherwise {}", self.refuses()),
-                );
-            }
-            LogError::Version { ref file, .. } => {
-                let file = file.clone();
-                self.find(
-                    Severity::Wrong,
-                    &file,
-                    Some(8),
-                    error.to_string(),
-                    "no node of this version starts with this directory: use the program that wrote the file",
-                );
-            }
-            other => {
-                self.find(Severity::Wrong, &log_of(self.directory), None, other.to_string(), self.refuses())
-            }
-        }
-    }
-
-    fn log_leftovers(&mut self, inspected: &Inspected) {
-        for path in &inspected.temporary {
-            self.leftover(path, "an unused segment");
-        }
-        for path in &inspected.cut_off {
-            let what = "an intact segment before a damaged one; the checkpoints contain its entries";
-            self.find(
-                Severity::Note,
-                path,
-                None,
-                what,
-                "it is kept until there are newer checkpoints, but followers get no entries from it",
-            );
-        }
-        for path in &inspected.obsolete {
-            self.leftover(path, "a removed segment that reappeared; the checkpoints contain its entries");
-        }
-        if let Some(torn) = &inspected.torn {
-            let what = format!("a write of {} bytes that a crash has torn", torn.bytes);
-            let (severity, act) = if self.is_backup {
-                (Severity::Wrong, BAD_BACKUP)
-            } else {
-                (Severity::Note, "the next start removes it: this node has acknowledged none of its entries")
-            };
-            self.find(severity, &torn.file, Some(torn.offset), what, act);
-        }
-    }
-
-    fn against_manifest(&mut self, manifest: &Manifest, whole: &[CheckpointInfo], log: Option<&LogEnd>) {
-        let path: PathBuf = self.directory.join(BACKUP);
-        if let Some(wanted) = manifest.checkpoint
-            && !whole.iter().any(|info| info.index == wanted.index && info.hash == wanted.hash)
-        {
-            let what = format!(
-                "the checkpoint of entry {} is missing, or is not the one that was backed up",
-                wanted.index
-            );
-            self.find(Severity::Wrong, &path, None, what, BAD_BACKUP);
-        }
-        let newest = whole.last().map_or((0, 0), |info| (info.index, info.term));
-        let last = match log {
-            Some(log) if log.last > newest.0 => (log.last, log.last_term),
-            _ => newest,
-        };
-        if last != (manifest.last, manifest.last_term) {
-            let what = format!(
-                "the backup was made with entries up to {} of term {}, but now ends at entry {} of term {}",
-                manifest.last, manifest.last_term, last.0, last.1
-            );
-            self.find(Severity::Wrong, &path, None, what, BAD_BACKUP);
-        }
-    }
-}
-
-/// The position of the last entry in the log.
-struct LogEnd {
-    last: Index,
-    last_term: Term,
 }
 
 fn is_checkpoint(name: &str) -> bool {
@@ -700,17 +462,4 @@ fn is_checkpoint(name: &str) -> bool {
 /// Whether a file in the log's directory belongs to the log, or was prepared for it.
 fn is_log(name: &str) -> bool {
     name.ends_with(".log") || name.ends_with(".tmp") || name == newest::NAME
-}
-
-fn offset_in_checkpoint(disk: &dyn Disk, path: &Path, damage: &Damage) -> Option<u64> {
-    let footer = || Some(disk.open_read(path).ok()?.length().ok()?.saturating_sub(checkpoint::FOOTER_BYTES));
-    match damage {
-        Damage::Unreadable(_) => None,
-        Damage::Short(bytes) => Some(*bytes),
-        Damage::Header => Some(0),
-        Damage::Version(_) => Some(8),
-        Damage::Name(_) => Some(12),
-        Damage::Block { offset, .. } => Some(*offset),
-        Damage::Footer | Damage::Counts | Damage::Hash => footer(),
-    }
 }

@@ -318,6 +318,23 @@ fn a_configuration_is_found_again_in_the_log_and_in_a_checkpoint() {
 }
 
 #[test]
+fn the_check_of_a_backup_shows_the_configuration_after_its_last_entry() {
+    let disk = elected_with_entries();
+    let mut opened = open_led(&disk, Leadership::Elected).unwrap();
+    append_entry(&mut opened.log, 11, &Payload::Configure(configuration(3)));
+    append_entry(&mut opened.log, 12, &Payload::Configure(configuration(1)));
+    opened.log.truncate(11).unwrap();
+    drop(opened);
+    let quorum_of_backup = |to: &str| {
+        offline::backup(&disk, Path::new("/data"), Path::new(to)).unwrap();
+        offline::check(&disk, Path::new(to)).unwrap().membership.unwrap().quorum
+    };
+    assert_eq!(quorum_of_backup("/from-log"), 3);
+    write_configured_checkpoint(&disk, 20, vec![(1, 1)], Some(configuration(1)));
+    assert_eq!(quorum_of_backup("/from-checkpoint"), 1);
+}
+
+#[test]
 fn a_configuration_counts_also_if_the_checkpoint_after_it_is_damaged_later() {
     let (disk, mut opened) = follower_with_entries(4);
     append_entry(&mut opened.log, 5, &Payload::Configure(configuration(3)));
