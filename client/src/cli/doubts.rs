@@ -12,6 +12,7 @@ enum Doubt {
     Quotes,
     CellQuotes,
     Path,
+    Spaces,
     Title,
 }
 
@@ -21,7 +22,8 @@ impl Doubt {
         match self {
             Self::Quotes => "has quotes around its key and value: both are written with them",
             Self::CellQuotes => "has quotes as a spreadsheet adds them: they are written, too",
-            Self::Path => r"has a tab or a line end after a drive letter: write a backslash of a path as \\",
+            Self::Path => r"has a tab or a line end in what looks like a path: write a backslash as \\",
+            Self::Spaces => "has a space before or after its key: the key is written with it",
             Self::Title => "looks like the title of a table: it is written like all others",
         }
     }
@@ -73,8 +75,21 @@ fn doubt(Pair { key, value }: &Pair) -> Option<Doubt> {
     if is_cell(key) || is_cell(value) {
         return Some(Doubt::CellQuotes);
     }
-    let is_path = matches!(value.as_slice(), [b'A'..=b'Z' | b'a'..=b'z', b':', b'\t' | b'\n' | b'\r', ..]);
-    is_path.then_some(Doubt::Path)
+    if is_escaped_path(value) {
+        return Some(Doubt::Path);
+    }
+    (key.starts_with(b" ") || key.ends_with(b" ")).then_some(Doubt::Spaces)
+}
+
+/// Whether a value looks like a path of Windows in which a backslash was taken for an escape. Such a path
+/// begins with a drive letter, or with the backslash before the name of a server.
+fn is_escaped_path(value: &[u8]) -> bool {
+    let is_escaped = |byte: &u8| b"\t\n\r".contains(byte);
+    match value {
+        [b'A'..=b'Z' | b'a'..=b'z', b':', next, ..] => is_escaped(next),
+        [b'\\', rest @ ..] => rest.iter().any(is_escaped),
+        _ => false,
+    }
 }
 
 /// Whether a text has quotes as spreadsheets write them: around a cell with a comma, a quote or a line end. A
@@ -109,7 +124,9 @@ mod tests {
             (("a", "\"say \"\"ja\"\"\""), ("b", "2"), "has quotes as a spreadsheet adds them"),
             (("a", "\"a cell that goes on"), ("b", "2"), "has quotes as a spreadsheet adds them"),
             (("\"a,b\"", "1"), ("b", "2"), "has quotes as a spreadsheet adds them"),
-            (("a", "C:\temp"), ("b", "D:\new"), "has a tab or a line end after a drive letter"),
+            (("a", "C:\temp"), ("b", "D:\new"), "has a tab or a line end in what looks like a path"),
+            (("a", "\\server\tmp"), ("b", "2"), "has a tab or a line end in what looks like a path"),
+            (("a ", "1"), (" b", "2"), "has a space before or after its key"),
         ] {
             let remarks = remarks(&[("first", "1"), first, second]);
             assert!(

@@ -55,7 +55,7 @@ fn parse_text(line: &str) -> Result<Pair, String> {
     }
     let (key, value) = line
         .split_once('\t')
-        .ok_or("there is no tab between key and value (if the lines are JSON, use --format json)")?;
+        .ok_or("there is no tab between key and value (save a table with tabs between its columns; if the lines are JSON, use --format json)")?;
     if is_change(key, value) {
         return Err(FROM_WATCH.into());
     }
