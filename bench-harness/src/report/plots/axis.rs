@@ -11,12 +11,12 @@ pub(super) enum Scale {
     /// A logarithmic axis between two round numbers. Numbers below the lower one, zero included, are drawn at
     /// the beginning of the axis.
     Log,
-    /// An axis for quantiles from 0 to 0.9999. Each further nine takes the same space: from 0 % to 90 %, from
-    /// 90 % to 99 %, and so on.
+    /// An axis for quantiles from 0 to the highest that is known, but at least to 0.9. Each further nine takes
+    /// the same space: from 0 % to 90 %, from 90 % to 99 %, and so on.
     Quantile,
 }
 
-/// An axis with its range. Its first and last tick enclose all data.
+/// An axis with its range, which encloses all data.
 #[derive(Clone, Debug)]
 pub(super) struct Axis {
     /// What the axis shows, with the unit if the ticks have none.
@@ -67,14 +67,15 @@ impl Axis {
             .fold((MOST, 0.0_f64), |(least, most), number| (least.min(number), most.max(number)));
         let is_empty = most == 0.0;
         let ticks = match scale {
-            Scale::Quantile => vec![0.5, 0.9, 0.99, 0.999, QUANTILE_MAX],
+            Scale::Quantile => quantiles(most),
             Scale::Log if is_empty => vec![1.0, 10.0],
             Scale::Log => logarithmic(least, most),
             Scale::Linear => even(if is_empty { 1.0 } else { most }),
             Scale::Time => times(if is_empty { 1.0 } else { most }),
         };
         let min = if scale == Scale::Log { ticks[0] } else { 0.0 };
-        let max = ticks[ticks.len() - 1];
+        let last = ticks[ticks.len() - 1];
+        let max = if scale == Scale::Quantile { most.clamp(last, QUANTILE_MAX) } else { last };
         let ticks = ticks.into_iter().map(|number| (number, shown(number))).collect();
         Self { label, scale, min, max, ticks }
     }
@@ -84,7 +85,7 @@ impl Axis {
         let position = match self.scale {
             Scale::Linear | Scale::Time => number / self.max,
             Scale::Log => (number.max(self.min) / self.min).log10() / (self.max / self.min).log10(),
-            Scale::Quantile => nines(number) / nines(QUANTILE_MAX),
+            Scale::Quantile => nines(number) / nines(self.max),
         };
         position.clamp(0.0, 1.0)
     }
@@ -143,6 +144,12 @@ fn logarithmic(least: f64, most: f64) -> Vec<f64> {
     }
 }
 
+/// Returns ticks at 0.5, at 0.9, and at each further nine that is not above `most`.
+fn quantiles(most: f64) -> Vec<f64> {
+    let further = [0.99, 0.999, QUANTILE_MAX].into_iter().filter(|tick| *tick <= most * (1.0 + INEXACT));
+    [0.5, 0.9].into_iter().chain(further).collect()
+}
+
 fn power_of_ten(power: i32) -> f64 {
     10f64.powi(power)
 }
@@ -198,8 +205,14 @@ mod tests {
     }
 
     #[test]
+    fn an_axis_of_quantiles_ends_at_the_last_known_one() {
+        assert_eq!(ticks(Scale::Quantile, &[0.5, 0.995]), [0.5, 0.9, 0.99]);
+        assert_eq!(axis(Scale::Quantile, &[0.5, 0.995]).position(0.995), 1.0);
+    }
+
+    #[test]
     fn each_nine_takes_as_much_room() {
-        let axis = axis(Scale::Quantile, &[]);
+        let axis = axis(Scale::Quantile, &[QUANTILE_MAX]);
         let positions: Vec<_> = [0.9, 0.99, 0.999, 0.9999].map(|quantile| axis.position(quantile)).into();
         for (position, expected) in positions.iter().zip([0.25, 0.5, 0.75, 1.0]) {
             assert!((position - expected).abs() < 1e-6, "{positions:?}");

@@ -6,6 +6,7 @@
 //! dark mode need no different charts.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use super::super::html::Escaped;
 use super::axis::Axis;
@@ -23,6 +24,10 @@ pub(super) const BOTTOM: f64 = 38.0;
 
 /// Height of the row above a plot in which letters mark the faults.
 pub(super) const MARK_ROW: f64 = 13.0;
+
+/// Height of a row below the plot that shows when the writes of one case stopped, and of the bars in it.
+const STOP_ROW: f64 = 20.0;
+const STOP_BAR: f64 = 5.0;
 
 /// Highest width of a letter, used to keep texts inside the chart.
 const LETTER: f64 = 7.4;
@@ -44,6 +49,17 @@ pub(super) struct Chart {
     pub(super) series: Vec<Series>,
     /// Faults that are marked on the x axis.
     pub(super) marks: Vec<Mark>,
+    /// The rows of bars between the plot and the numbers of the x axis.
+    pub(super) stops: Vec<Stops>,
+}
+
+/// The times in which no write of one case was acknowledged.
+pub(super) struct Stops {
+    /// The text above the bars.
+    pub(super) text: String,
+    /// Number of the case's style.
+    pub(super) style: usize,
+    pub(super) times_s: Vec<Range<f64>>,
 }
 
 /// Points that are drawn in a common style.
@@ -81,9 +97,10 @@ pub(super) enum Kind {
 impl Chart {
     /// Renders the chart as SVG. `id` must be unique on the page.
     pub(super) fn svg(&self, id: &str) -> String {
-        let mut svg = begin(HEIGHT, id, &self.title, &self.description);
+        let mut svg = begin(HEIGHT + self.stops_height(), id, &self.title, &self.description);
         self.draw_axes(&mut svg);
         self.draw_marks(&mut svg);
+        self.draw_stops(&mut svg);
         self.series.iter().for_each(|series| self.draw_series(&mut svg, series));
         svg.push_str("</svg>");
         svg
@@ -121,6 +138,10 @@ impl Chart {
         if self.marks.is_empty() { TOP } else { TOP + MARK_ROW }
     }
 
+    fn stops_height(&self) -> f64 {
+        STOP_ROW * self.stops.len() as f64
+    }
+
     fn place_x(&self, number: f64) -> f64 {
         let left = left(&self.y);
         left + self.x.position(number) * (WIDTH - left - RIGHT)
@@ -145,7 +166,7 @@ impl Chart {
                 Escaped(text)
             );
         }
-        draw_x_axis(svg, &self.x, (left, end), (top, bottom));
+        draw_x_axis(svg, &self.x, (left, end), (top, bottom + self.stops_height()));
         let _ = write!(svg, "<path class=\"frame\" d=\"M{left} {top}V{bottom}H{end}\"/>");
     }
 
@@ -157,6 +178,23 @@ impl Chart {
                 let _ = write!(svg, "<path class=\"mark\" d=\"M{:.1} {top}V{bottom}\"/>", self.place_x(*t_s));
             }
             draw_letter(svg, mark, self.place_x(mark.lines[0].1), top - 4.0);
+        }
+    }
+
+    fn draw_stops(&self, svg: &mut String) {
+        let (left, mut y) = (left(&self.y), HEIGHT - BOTTOM - STOP_BAR);
+        for stops in &self.stops {
+            y += STOP_ROW;
+            let _ = write!(svg, "<text x=\"{left}\" y=\"{:.1}\">{}</text>", y - 3.0, Escaped(&stops.text));
+            for time in &stops.times_s {
+                let (style, from) = (stops.style % STYLES, self.place_x(time.start));
+                // In a long run, a short stop would be too narrow to see.
+                let width = (self.place_x(time.end) - from).max(1.0);
+                let _ = write!(
+                    svg,
+                    "<rect class=\"d{style}\" x=\"{from:.1}\" y=\"{y}\" width=\"{width:.1}\" height=\"{STOP_BAR}\"/>"
+                );
+            }
         }
     }
 
@@ -302,7 +340,15 @@ mod tests {
             |label| Axis::fitted(label, Scale::Linear, |number| number.to_string(), [0.0, 10.0].into_iter());
         let series = Series { name: Some("a <line>".to_owned()), style: 0, kind: Kind::Line, lines };
         let (title, description) = ("A & B".to_owned(), "how".to_owned());
-        Chart { title, description, x: axis("time"), y: axis("lag"), series: vec![series], marks }
+        Chart {
+            title,
+            description,
+            x: axis("time"),
+            y: axis("lag"),
+            series: vec![series],
+            marks,
+            stops: Vec::new(),
+        }
     }
 
     #[test]

@@ -34,9 +34,9 @@ impl Figures {
             quantile_chart(title, description, "until held durably", "percentile of writes", series.collect()),
             format!(
                 "From sending a write until 1, 2 and more replicas held it durably, the leader included. All curves are of \
-                 the same {} writes, made with {name}: what lies between two curves is what another copy costs, and no \
-                 difference between runs.{lacking} Do not compare them with the latency of the load, which is measured \
-                 in another way.",
+                 the same {} writes, made with {name}. So the distance between two curves is what another copy cost \
+                 these writes.{lacking} Do not compare the times with the latency of the load, which is measured in \
+                 another way.",
                 show_count(writes)
             ),
         );
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copies_are_curves_of_the_same_writes() {
+    fn copies_are_curves_of_the_same_writes_and_come_first() {
         let mut report = whole();
         let latency_us = report.runs[2].writes.latency_us.clone();
         let copies = |copies| Copies { copies, latency_us: latency_us.clone() };
@@ -72,7 +72,9 @@ mod tests {
         repeat.receipts.as_mut().unwrap().truncate(2);
         report.runs.push(repeat);
         let figures = figures(&rows(&report));
-        let figure = figures.iter().find(|figure| figure.title.starts_with("Time until 1, 2")).unwrap();
+        let figure = &figures[0];
+        assert!(figure.title.starts_with("Time until 1, 2"), "{}", figure.title);
+        assert!(figures[1].title.starts_with("Write latency by percentile"), "{}", figures[1].title);
         let said = format!("{} {}", figure.legend, figure.explanation);
         for phrase in [
             "1 copy, median 1.",

@@ -1,10 +1,10 @@
 //! The charts of a report, with explanations of how to read them:
 //!
 //! - the latency of writes for each quorum, at the top of the page;
+//! - the time until 1, 2 and more replicas hold a write;
 //! - latency percentiles, with one curve per case;
 //! - throughput, latency and lag over time, with the times of faults;
 //! - the parts of each follower's lag;
-//! - the time until 1, 2 and more replicas hold a write;
 //! - latency against throughput;
 //! - the time until an acknowledged write can be read from a follower.
 //!
@@ -123,17 +123,18 @@ fn is_measured_by(answer: &AnswerRow, row: &Row<'_>) -> bool {
 pub(super) fn figures(rows: &[Row<'_>]) -> Vec<Figure> {
     let mut figures = Figures::default();
     let groups = groups(rows);
-    for group in &groups {
-        figures.percentiles(group);
+    // The copies of one run stand beside the separate runs, as both show what a further copy costs.
+    for (number, section) in sections(rows).enumerate() {
+        figures.copies(section);
+        if let Some(group) = groups.get(number) {
+            figures.percentiles(group);
+        }
     }
     for group in &groups {
         figures.over_time(group);
     }
     for section in sections(rows) {
         figures.stages(section);
-    }
-    for section in sections(rows) {
-        figures.copies(section);
     }
     figures.throughput_against_latency(rows);
     for group in &groups {
@@ -304,7 +305,7 @@ impl Figures {
             format!("{}: {rate}/s at a median of {}", row.name, us(row.latency_us(|l| l.p50)))
         }));
         self.add(
-            Chart { title, description, x, y, series, marks: Vec::new() },
+            Chart { title, description, x, y, series, marks: Vec::new(), stops: Vec::new() },
             "Each case is a filled point at its median latency and a hollow one at its 99th percentile; small points \
              are single repeats. Right and low is better. Where several rates or numbers of clients were measured, \
              a curve that turns upwards shows the rate beyond which writes queue.",
@@ -357,10 +358,10 @@ fn quantile_chart(
     of: &'static str,
     series: Vec<Series>,
 ) -> Chart {
-    let numbers = series.iter().flat_map(Series::points).map(|(_, y)| *y);
-    let y = Axis::fitted(label, Scale::Log, short_us, numbers);
-    let x = Axis::fitted(of, Scale::Quantile, short_percent, std::iter::empty());
-    Chart { title, description, x, y, series, marks: Vec::new() }
+    let points = || series.iter().flat_map(Series::points);
+    let y = Axis::fitted(label, Scale::Log, short_us, points().map(|(_, y)| *y));
+    let x = Axis::fitted(of, Scale::Quantile, short_percent, points().map(|(x, _)| *x));
+    Chart { title, description, x, y, series, marks: Vec::new(), stops: Vec::new() }
 }
 
 /// Returns the latency at each quantile for which there are enough values. Empty if the histogram cannot be

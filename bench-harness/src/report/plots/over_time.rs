@@ -3,11 +3,13 @@
 //! If nothing was measured in a second, the lines have a gap there. Runs under three seconds are shown only
 //! if they had faults, as their lines would have only one or two points.
 
-use super::super::rows::Row;
+use std::ops::Range;
+
+use super::super::rows::{Row, without_writes};
 use super::super::{Run, Second};
 use super::axis::{Axis, Scale};
 use super::bands::{BandChart, Lane, Span};
-use super::chart::{Chart, Kind, Series};
+use super::chart::{Chart, Kind, Series, Stops};
 use super::faults::{Mark, marks};
 use super::{Figures, names, short_count, short_us, titled};
 
@@ -28,6 +30,10 @@ const SHORT_S: f64 = 3.0;
 const SAMPLED_S: f64 = 0.1;
 const GAP_S: f64 = 0.3;
 
+/// A report says how long the longest gap after a fault was, but not when it began. A gap of at least this
+/// many seconds is taken to begin with its fault. A shorter one may be a chance delay at any later time.
+const STOP_MIN_S: f64 = 0.1;
+
 impl Figures {
     /// Adds the charts over time for rows that share a chart.
     pub(super) fn over_time(&mut self, rows: &[Row<'_>]) {
@@ -38,15 +44,12 @@ impl Figures {
 
     fn throughput(&mut self, rows: &[Row<'_>]) {
         let names = names(rows);
-        // If there were faults, the lines are drawn in steps. A sloping line would look as if writes had
-        // become fewer before the fault.
-        let has_faults = shown(rows).any(|(_, row)| !row.typical().events.is_empty());
         let series = shown(rows).map(|(style, row)| {
             let run = row.typical();
             let is_old = lacks_answered(run);
             let writes = |second: &Second| if is_old { second.writes } else { second.answered };
-            let lines = lines(run, |second| Some(writes(second) as f64));
-            let lines = if has_faults { lines.into_iter().map(steps).collect() } else { lines };
+            let lines = drawn(rows, lines(run, |second| Some(writes(second) as f64)));
+            let lines = lines.into_iter().map(|line| stop_times(run).iter().fold(line, with_stop)).collect();
             Series { name: Some(names[style].clone()), style, kind: Kind::Line, lines }
         });
         let when = match rows.iter().all(|row| lacks_answered(row.typical())) {
@@ -61,7 +64,8 @@ impl Figures {
             series.collect(),
             format!(
                 "Acknowledged writes, each in the second in which it {when}. The runs were made one after another, so a dip \
-                 in a single curve may come from another program on the machine."
+                 in a single curve may come from another program on the machine. Each level counts a whole second, so it \
+                 is lower if writes stopped for a part of that second."
             ),
         );
     }
@@ -71,7 +75,7 @@ impl Figures {
         let of = |figure: fn(&Second) -> u64, kind, named: bool| {
             shown(rows).map(move |(style, row)| {
                 let latency = |second: &Second| (second.writes > 0).then(|| figure(second) as f64);
-                (style, kind, named, lines(row.typical(), latency))
+                (style, kind, named, drawn(rows, lines(row.typical(), latency)))
             })
         };
         let p99 = of(|second| second.p99_us, Kind::Line, true);
@@ -101,14 +105,22 @@ impl Figures {
         scale: Scale,
         rows: &[Row<'_>],
         series: Vec<Series>,
-        explanation: String,
+        mut explanation: String,
     ) {
-        let shown: fn(f64) -> String = if scale == Scale::Log { short_us } else { short_count };
+        let written: fn(f64) -> String = if scale == Scale::Log { short_us } else { short_count };
         let points = series.iter().flat_map(Series::points);
-        let y = Axis::fitted(label, scale, shown, points.map(|(_, y)| *y));
+        let y = Axis::fitted(label, scale, written, points.map(|(_, y)| *y));
         let marks = marks(rows);
         let (title, description) = (titled(title, rows), described(label, &marks));
-        self.add(Chart { title, description, x: time_axis(rows), y, series, marks }, explanation);
+        let stops: Vec<_> = shown(rows).filter_map(|(style, row)| stops(style, row)).collect();
+        if !stops.is_empty() {
+            explanation += &format!(
+                " A bar is the longest time without an acknowledged write after a fault, if it was at least {}. It is \
+                 drawn from the fault on.",
+                short_us(STOP_MIN_S * 1e6)
+            );
+        }
+        self.add(Chart { title, description, x: time_axis(rows), y, series, marks, stops }, explanation);
     }
 
     fn lag(&mut self, rows: &[Row<'_>]) {
@@ -130,8 +142,10 @@ impl Figures {
             |id| chart.svg(id),
             chart.legend(),
             "From the lowest to the highest sample of all followers in each second. At the bottom of a lane a follower \
-             lacked nothing. There is a gap where nothing could be sampled. These are samples of single moments, so the \
-             greatest lag in the table can be higher."
+             lacked nothing. There is a gap where nothing could be sampled. The table's greatest lag can be higher, as \
+             samples miss short peaks. It can also be far lower, as the table has only the writes that the last leader \
+             took. The chart also has earlier leaders, and the time in which a new leader's first entry, which is \
+             no write, waits for a node that is down."
                 .to_owned(),
         );
     }
@@ -177,6 +191,51 @@ fn lines(run: &Run, figure: impl Fn(&Second) -> Option<f64>) -> Vec<Vec<(f64, f6
         few.iter().filter_map(|(x, y)| Some((*x, (*y)?))).max_by(|one, other| one.1.total_cmp(&other.1))
     };
     lines.map(|line| line.chunks(together).filter_map(highest).collect()).collect()
+}
+
+/// Turns lines into steps if any run of the chart had faults. A sloping line would look as if a figure had
+/// changed before the fault.
+fn drawn(rows: &[Row<'_>], lines: Vec<Vec<(f64, f64)>>) -> Vec<Vec<(f64, f64)>> {
+    let has_faults = rows.iter().any(|row| !row.typical().events.is_empty());
+    if has_faults { lines.into_iter().map(steps).collect() } else { lines }
+}
+
+/// Returns the times in which faults stopped the writes of a run. Times that overlap are merged, as a fault
+/// during a stop has the rest of this stop as its own.
+fn stop_times(run: &Run) -> Vec<Range<f64>> {
+    let mut times: Vec<Range<f64>> = Vec::new();
+    for effect in &run.effects {
+        let end = effect.without_writes_s.map_or(run.duration_s, |length_s| effect.t_s + length_s);
+        match times.last_mut().filter(|time| time.contains(&effect.t_s)) {
+            Some(time) => time.end = time.end.max(end),
+            None if end - effect.t_s >= STOP_MIN_S => times.push(effect.t_s..end),
+            None => {}
+        }
+    }
+    times
+}
+
+/// Returns the bars of a case with their text. None if its writes never stopped.
+fn stops(style: usize, row: &Row<'_>) -> Option<Stops> {
+    let (run, times_s) = (row.typical(), stop_times(row.typical()));
+    let longest = without_writes(times_s.iter().map(|time| time.end - time.start).reduce(f64::max)?);
+    let length = match times_s.len() {
+        _ if run.effects.iter().any(|effect| effect.without_writes_s.is_none()) => {
+            "until the run ended".to_owned()
+        }
+        1 => format!("for {longest}"),
+        _ => format!("for up to {longest}"),
+    };
+    Some(Stops { text: format!("n = {}: no write {length}", row.case.quorum), style, times_s })
+}
+
+/// Lowers a line of steps to 0 during a stop. The steps alone would hide a stop that fills no whole second.
+fn with_stop(line: Vec<(f64, f64)>, stop: &Range<f64>) -> Vec<(f64, f64)> {
+    let (before, rest) = line.split_at(line.partition_point(|(x, _)| *x < stop.start));
+    let after = &rest[rest.partition_point(|(x, _)| *x <= stop.end)..];
+    let down = before.last().map(|(_, y)| (stop.start, *y));
+    let up = after.first().map(|(_, y)| (stop.end, *y));
+    [before, down.as_slice(), &[(stop.start, 0.0), (stop.end, 0.0)], up.as_slice(), after].concat()
 }
 
 /// Replaces the point in the middle of each second by a horizontal line that lasts for this second.
@@ -250,6 +309,37 @@ mod tests {
     fn with_faults_each_second_is_a_level() {
         let levels = steps(vec![(0.5, 5.0), (1.5, 0.0)]);
         assert_eq!(levels, [(0.0, 5.0), (1.0, 5.0), (1.0, 0.0), (2.0, 0.0)]);
+    }
+
+    #[test]
+    fn a_stop_lasts_from_its_fault_until_writes_go_on() {
+        let times = |kill_s, restart_s| {
+            let mut run = Run { duration_s: 8.0, ..run_with_a_kill(2, 0.0) };
+            (run.effects[0].without_writes_s, run.effects[1].without_writes_s) = (kill_s, restart_s);
+            stop_times(&run).into_iter().map(|time| (time.start, time.end)).collect::<Vec<_>>()
+        };
+        assert_eq!(times(Some(0.5), Some(0.016)), [(2.5, 3.0)]);
+        assert_eq!(times(Some(0.5), Some(0.25)), [(2.5, 3.0), (5.0, 5.25)]);
+        assert_eq!(times(Some(3.0), Some(0.5)), [(2.5, 5.5)]);
+        assert_eq!(times(None, None), [(2.5, 8.0)]);
+    }
+
+    #[test]
+    fn throughput_is_zero_during_a_stop_within_a_second() {
+        let line = with_stop(steps(vec![(0.5, 5.0)]), &(0.25..0.75));
+        assert_eq!(line, [(0.0, 5.0), (0.25, 5.0), (0.25, 0.0), (0.75, 0.0), (0.75, 5.0), (1.0, 5.0)]);
+    }
+
+    #[test]
+    fn throughput_and_latency_have_a_labelled_bar_for_each_stop() {
+        let mut report = report();
+        report.runs = vec![run(1), run_with_a_kill(2, 0.5)];
+        let mut figures = Figures::default();
+        figures.over_time(&rows(&report));
+        for svg in figures.0[..2].iter().map(|figure| &figure.svg) {
+            assert!(svg.contains(">n = 2: no write for 500 ms</text><rect class=\"d1\""), "{svg}");
+            assert_eq!(svg.matches("<rect").count(), 1, "{svg}");
+        }
     }
 
     #[test]
