@@ -10,6 +10,11 @@ use crate::units::counted;
 /// Number of warnings that are shown at once. The others are collapsed.
 const WARNINGS_SHOWN: usize = 2;
 
+/// Number of quorums that fit side by side on a phone.
+const PHONE_QUORUMS: usize = 3;
+
+const CAPTION: &str = "n of m replicas, the leader included, hold a write durably before it is acknowledged";
+
 pub(super) fn write(page: &mut Page, report: &Report, rows: &[Row<'_>]) {
     page.html("<header>\n<h1>What a quorum costs</h1>\n");
     warnings(page, report);
@@ -20,6 +25,7 @@ pub(super) fn write(page: &mut Page, report: &Report, rows: &[Row<'_>]) {
     let answer = answer::rows(report);
     if !answer.is_empty() {
         table(page, &answer);
+        phone_tables(page, &answer);
     }
     sentence(page, &answer::sentence(report));
     for acknowledgement in answer::acknowledgements(report) {
@@ -61,6 +67,28 @@ fn table(page: &mut Page, answer: &[AnswerRow]) {
         |row: &AnswerRow| -> Vec<String> { columns.iter().map(|column| (column.cell)(row)).collect() };
     let sections = answer.chunk_by(|one, next| one.section == next.section);
     let sections = sections.map(|rows| (&*rows[0].section, rows.iter().map(cells).collect::<Vec<_>>()));
-    let caption = "n of m replicas, the leader included, hold a write durably before it is acknowledged";
-    page.sections(caption, &header, &sections.collect::<Vec<_>>());
+    page.html("<div class=\"no-phone\">\n");
+    page.sections(CAPTION, &header, &sections.collect::<Vec<_>>());
+    page.html("</div>\n");
+}
+
+/// Adds the summary table again, with a column for each quorum. A phone shows only this form, as the other
+/// would hide the columns on failures beyond the edge of the screen.
+fn phone_tables(page: &mut Page, answer: &[AnswerRow]) {
+    let columns = answer::shown(answer);
+    let sections = answer.chunk_by(|one, next| one.section == next.section);
+    page.html("<div class=\"phone\">\n");
+    for (number, rows) in sections.flat_map(|rows| rows.chunks(PHONE_QUORUMS)).enumerate() {
+        let mut lines = columns.iter().map(|column| -> Vec<String> {
+            std::iter::once(column.title.to_owned()).chain(rows.iter().map(column.cell)).collect()
+        });
+        let header = lines.next().unwrap_or_default();
+        let header: Vec<_> = header.iter().map(String::as_str).collect();
+        page.sections(
+            if number == 0 { CAPTION } else { "" },
+            &header,
+            &[(&rows[0].section, lines.collect())],
+        );
+    }
+    page.html("</div>\n");
 }

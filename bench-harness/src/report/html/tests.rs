@@ -67,6 +67,17 @@ fn the_answer_comes_first_as_a_table_a_sentence_and_a_chart() {
 }
 
 #[test]
+fn a_phone_has_the_summary_with_a_column_for_each_quorum() {
+    let page = render(&whole());
+    for phrase in [
+        "<th scope=\"col\">2 of 3</th><th scope=\"col\">3 of 3</th></tr>",
+        "<th scope=\"row\">disks may be lost</th><td>0</td><td>1</td><td>2</td></tr>",
+    ] {
+        assert!(page.contains(phrase), "{phrase}");
+    }
+}
+
+#[test]
 fn the_table_says_who_led() {
     let mut report = whole();
     assert!(render(&report).contains("<td>1</td><td>99,512</td>"));
@@ -218,6 +229,8 @@ addEventListener('load', () => {{
     screen: page.documentElement.clientWidth,
     answers: page.querySelectorAll('header table tbody tr').length,
     first: page.querySelector('.first > svg').getBoundingClientRect().bottom,
+    clipped: [...page.querySelectorAll('header .scroll, .scroll:not(.wide)')]
+      .filter(table => table.scrollWidth > table.clientWidth).map(table => table.innerText).join(' '),
     pictures: pictures.length,
     letters: Math.min(...letters),
     outside: outside.map(text => text.textContent).join(' '),
@@ -307,6 +320,7 @@ fn on_a_phone_and_a_laptop_nothing_is_too_wide_or_too_small() {
         for (width, height) in SCREENS {
             let seen = seen(&browser, &page, (width, height));
             assert_eq!(seen["width"], seen["screen"], "the page is as wide as the screen: {seen}");
+            assert_eq!(seen["clipped"], "", "only wide tables below the summary scroll: {seen}");
             assert_eq!(seen["pictures"], figures_of(&page), "{seen}");
             assert!(seen["answers"].as_u64().unwrap() >= 3, "{seen}");
             assert!(seen["letters"].as_f64().unwrap() >= LETTERS_MIN, "{seen}");
