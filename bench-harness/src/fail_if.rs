@@ -2,8 +2,9 @@
 //! the report.
 //!
 //! Each case is checked by itself: the median of its repeats is compared with the limit. Failed calls are
-//! added up instead, as a median would hide those of a single run. After a search for the highest rate
-//! (--slo), only the rate that was found is checked, as the search has also tried rates that miss its goal.
+//! added up instead, as a median would hide those of a single run. For the same reason, one run in which writes
+//! never went on exceeds every limit. After a search for the highest rate (--slo), only the rate that was found
+//! is checked, as the search has also tried rates that miss its goal.
 
 use std::fmt;
 use std::str::FromStr;
@@ -57,6 +58,9 @@ const NO_RUN: &str = "no run of it is complete: measure again";
 
 /// Name of the figure that says how long writes stopped. Only cases with faults have it.
 const STOPPED: &str = "stopped";
+
+/// How long writes stopped if the run ended before they went on. The stop may have had any length.
+const ENDLESS: f64 = f64::INFINITY;
 
 const FIGURES: [Figure; 13] = [
     Figure::time("p50", |run| percentile(&run.writes, 0.5, |latency| latency.p50), FEW_WRITES),
@@ -209,12 +213,14 @@ impl Unit {
     fn of_repeats(self, values: &[f64]) -> Option<f64> {
         match self {
             Self::FailedCalls if !values.is_empty() => Some(values.iter().sum()),
+            _ if values.contains(&ENDLESS) => Some(ENDLESS),
             _ => median(values),
         }
     }
 
     fn show(self, value: f64) -> String {
         match self {
+            _ if value == ENDLESS => "no writes until the run ended".to_owned(),
             Self::Microseconds => show_us(value.round() as u64),
             Self::PerSecond | Self::FailedCalls => show_count(value.round() as u64),
         }
@@ -236,7 +242,7 @@ fn lag_us(run: &Run) -> Option<f64> {
 
 /// The longest time without an acknowledged write after a fault.
 fn stopped_us(run: &Run) -> Option<f64> {
-    run.without_writes_max_s().map(|seconds| seconds * 1e6)
+    run.effects.iter().map(|effect| effect.without_writes_s.unwrap_or(ENDLESS) * 1e6).reduce(f64::max)
 }
 
 fn failed(run: &Run, number: fn(&Calls) -> u64) -> Option<f64> {
@@ -326,14 +332,14 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_stop_counts_and_one_without_an_end_lasts_until_the_end_of_the_run() {
+    fn the_longest_stop_counts() {
         let stopped = |times: &[Option<f64>]| {
             let effects = times.iter().copied().map(effect).collect();
             stopped_us(&Run { effects, ..sample::run(2) })
         };
         assert_eq!(stopped(&[]), None);
         assert_eq!(stopped(&[Some(0.5), Some(0.25)]), Some(500_000.0));
-        assert_eq!(stopped(&[Some(0.5), None]), Some(7_000_000.0));
+        assert_eq!(stopped(&[Some(0.5), None]), Some(ENDLESS));
     }
 
     #[test]
@@ -361,5 +367,18 @@ mod tests {
             assert!(what.contains(condition) && what.contains(advice), "{what}");
         }
         checked(&["p90>1s"], few).unwrap();
+    }
+
+    #[test]
+    fn a_stop_without_an_end_in_one_repeat_exceeds_every_limit() {
+        let mut report = sample::whole();
+        report.plan.cases[1].faults = vec!["3s kill leader".parse().unwrap()];
+        report.runs = [Some(0.4), None, Some(0.4)]
+            .map(|stop| Run { effects: vec![effect(stop)], ..sample::run(2) })
+            .into();
+        let check = |text: &str| check(&[text.parse().unwrap()], &report);
+        check("stopped<100s").unwrap();
+        let Err(Failure::Condition(what)) = check("stopped>100s") else { panic!("it passed") };
+        assert!(what.starts_with("stopped>100s: no writes until the run ended with quorum 2"), "{what}");
     }
 }
