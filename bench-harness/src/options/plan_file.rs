@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_command_line::text::{self, TextError};
 use serde::de::IgnoredAny;
 
-use crate::plan::Plan;
+use crate::plan::{Case, Plan};
 
 /// Highest size of a plan file. No plan comes near it.
 const BYTES_MAX: u64 = 64 << 20;
@@ -25,6 +25,7 @@ pub(super) fn read(file: &Path) -> Result<Plan, String> {
         serde_json::from_str(&text).map_err(|error| format!("{}; {advice}", not_a_plan(&text, &error)))?;
     plan.check().map_err(|error| {
         let case = plan.cases.iter().position(|case| case.check().as_ref() == Err(&error));
+        let error = case.and_then(|case| reads_in_percent(&plan.cases[case])).unwrap_or(error);
         match case.and_then(|case| line_of_case(&text, case)) {
             Some(line) => format!("the case at line {line}: {error}"),
             None => match line_of_field(&text, &error) {
@@ -43,12 +44,39 @@ fn not_a_plan(text: &str, error: &serde_json::Error) -> String {
     // otherwise seem to belong to the last words of the reason.
     let reason = reason.rsplit_once(" at line ").map_or(reason.as_str(), |(reason, _)| reason);
     let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
-    let stray = text::stray(line).map_or_else(String::new, |stray| format!("; {stray}"));
+    let cause = hint(line, error).map(str::to_owned).or_else(|| Some(text::stray(line)?.to_string()));
+    let cause = cause.map_or_else(String::new, |cause| format!("; {cause}"));
     format!(
-        "the file is not a plan: error at line {} column {}: {reason}{stray}",
+        "the file is not a plan: error at line {} column {}: {reason}{cause}",
         error.line(),
         error.column()
     )
+}
+
+/// Names the cause of an error in this line, if it is a usual mistake in JSON that is written by hand.
+fn hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
+    const SEPARATORS: [char; 4] = [',', '_', '\'', ' '];
+    let reason = error.to_string();
+    let expects_number =
+        ["u8", "u16", "u32", "u64", "f64"].iter().any(|kind| reason.contains(&format!("expected {kind}")));
+    if reason.starts_with("invalid type: string") && expects_number {
+        return Some("write the number without quotes");
+    }
+    let (before, after) = line.split_at_checked(error.column().saturating_sub(1))?;
+    if error.is_syntax() && after.starts_with(['/', '#']) {
+        return Some("JSON has no comments, so remove this one");
+    }
+    let (left, right) = (before.trim_end_matches(SEPARATORS), after.trim_start_matches(SEPARATORS));
+    let is_in_number = left.ends_with(char::is_numeric) && right.starts_with(char::is_numeric);
+    let is_separated = error.is_syntax() && is_in_number && left.len() + right.len() < line.len();
+    is_separated.then_some("write the number without thousands separators")
+}
+
+/// Refuses a share of reads in the words of the file. The check of the plan advises percent, as `--reads` takes.
+fn reads_in_percent(case: &Case) -> Option<String> {
+    let reads = case.load.reads;
+    (!(0.0..=1.0).contains(&reads))
+        .then(|| format!("\"reads\": {reads} is out of range: the file takes 0 to 1, such as 0.5 for 50 %"))
 }
 
 /// Returns the line of the field that an error names, counted from 1. Finds only fields of the plan itself,
@@ -136,5 +164,25 @@ mod tests {
             assert!(said.contains(&format!("at line {line} ")), "{said}");
         }
         assert!(read(b"{\n\"Z\xFCrich\": 1}").unwrap_err().contains("line 2: byte 3 is 0xFC"));
+    }
+
+    #[test]
+    fn usual_mistakes_in_a_plan_are_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let json = plan_of("--quorum 2").unwrap().json();
+        let keys = "\"keys\": 100000";
+        for (right, wrong, hint) in [
+            ("{", "# My plan\n{", "JSON has no comments"),
+            (keys, "// many\n\"keys\": 100000", "JSON has no comments"),
+            (keys, "\"keys\": 100000 /* many */", "JSON has no comments"),
+            (keys, "\"keys\": \"100000\"", "without quotes"),
+            (keys, "\"keys\": 100,000", "without thousands separators"),
+            (keys, "\"keys\": 100_000", "without thousands separators"),
+            ("\"reads\": 0.0", "\"reads\": 50", "\"reads\": 50 is out of range: the file takes 0 to 1"),
+        ] {
+            std::fs::write(&file, json.replacen(right, wrong, 1)).unwrap();
+            let said = super::read(file.path()).unwrap_err();
+            assert!(said.contains(hint), "{wrong}: {said}");
+        }
     }
 }
