@@ -217,7 +217,13 @@ fn measured(runs: &[&Run]) -> Option<String> {
     };
     let medians: Vec<_> = medians_us.into_iter().filter_map(of_quorum).collect();
     let medians: Vec<_> = medians.iter().map(String::as_str).collect();
-    (!medians.is_empty()).then(|| format!("There, the median write took {}.", listed(&medians)))
+    (!medians.is_empty()).then(|| {
+        format!(
+            "Under that load, the median write took {}. The table predicts single writes without load, which can be much \
+             faster.",
+            listed(&medians)
+        )
+    })
 }
 
 #[cfg(test)]
@@ -267,7 +273,11 @@ mod tests {
         report.runs[0].case.load.in_flight = 64;
         let remarks = Costs::of_runs(&report, &[]).unwrap().remarks;
         assert!(remarks[0].contains("2 runs in the report, with fsync and 64 clients × 1 in"), "{remarks:?}");
-        assert!(remarks[1].contains(" at n = 2 and ") && remarks[1].ends_with(" at n = 3."), "{remarks:?}");
+        assert!(
+            remarks[1].contains(" at n = 2 and ")
+                && remarks[1].contains(" at n = 3. The table predicts single"),
+            "{remarks:?}"
+        );
     }
 
     #[test]

@@ -63,9 +63,8 @@ pub(super) fn predict(
 ) -> Result<ClusterPrediction, String> {
     let replicas = quorums.first().map_or(0, |quorums| quorums.replicas());
     let leaders = leader.map_or(1..=replicas, |leader| leader..=leader);
-    let by_leader: Vec<_> = leaders
-        .filter_map(|node| Some((node, latencies(node, replicas, leader.is_some(), links, costs)?)))
-        .collect();
+    let by_leader: Vec<_> =
+        leaders.filter_map(|node| Some((node, latencies(node, replicas, links, costs)?))).collect();
     if by_leader.is_empty() {
         let leader = leader.map_or_else(String::new, |leader| format!(" with leader {leader}"));
         return Err(format!(
@@ -94,13 +93,7 @@ pub(super) fn predict(
 
 /// Simulates writes with one leader. Returns the median and the 99th percentile of their latency for each
 /// quorum, beginning with 1. None if the times of a follower are unknown.
-fn latencies(
-    leader: u8,
-    replicas: u8,
-    is_configured: bool,
-    links: &[NodeLink],
-    costs: &Costs,
-) -> Option<Vec<[u64; 2]>> {
+fn latencies(leader: u8, replicas: u8, links: &[NodeLink], costs: &Costs) -> Option<Vec<[u64; 2]>> {
     let path = |node| Some((link_between(links, leader, node), costs.follower(leader, node)?));
     let paths = (1..=replicas).filter(|node| *node != leader).map(path);
     let mut paths: Vec<(LinkSettings, &[Times])> = paths.collect::<Option<_>>()?;
@@ -115,7 +108,7 @@ fn latencies(
         let mut followers_us: Vec<u64> =
             paths.iter().map(|(link, parts)| follower_us(link, parts, &mut random)).collect();
         for (quorum, latencies) in (1..).zip(&mut latencies) {
-            latencies.push(client_us + held_us(quorum, leader_us, &mut followers_us, is_configured)?);
+            latencies.push(client_us + held_us(quorum, leader_us, &mut followers_us)?);
         }
     }
     let percentiles = |mut latencies: Vec<u64>| {
@@ -137,16 +130,15 @@ fn way_us(link: &LinkSettings, random: &mut Rng) -> u64 {
     delay - jitter + (2.0 * jitter as f64 * random.f64()).round() as u64
 }
 
-/// Time until `quorum` replicas hold a write. None if the cluster has fewer replicas.
-fn held_us(quorum: usize, leader_us: u64, followers_us: &mut [u64], is_configured: bool) -> Option<u64> {
+/// Time until the leader and `quorum` − 1 followers hold a write. None if the cluster has fewer replicas.
+///
+/// An elected leader also commits a write that n followers hold before its own disk does. This is left out: the
+/// syncs are drawn independently, so followers would often win, and a larger quorum would seem faster.
+fn held_us(quorum: usize, leader_us: u64, followers_us: &mut [u64]) -> Option<u64> {
     if quorum == 1 {
         return Some(leader_us);
     }
-    let with_leader = leader_us.max(nth_smallest(followers_us, quorum - 1)?);
-    // The leader also commits a write that n followers hold before its own disk does. A leader that
-    // `--leader` fixes must not do so: after a restart it leads again, with only what its disk holds (R13).
-    let without_leader = nth_smallest(followers_us, quorum).filter(|_| !is_configured);
-    Some(without_leader.map_or(with_leader, |without_leader| without_leader.min(with_leader)))
+    Some(leader_us.max(nth_smallest(followers_us, quorum - 1)?))
 }
 
 #[cfg(test)]
@@ -167,7 +159,7 @@ mod tests {
     /// Median and 99th percentile of the latency at each quorum, if node `leader` leads and a sync takes a
     /// millisecond. `far` has the slow links.
     fn latencies_with(leader: u8, replicas: u8, far: &[&str]) -> Vec<[u64; 2]> {
-        latencies(leader, replicas, false, &links(far), &costs(0, 1_000)).unwrap()
+        latencies(leader, replicas, &links(far), &costs(0, 1_000)).unwrap()
     }
 
     #[test]
@@ -198,17 +190,17 @@ mod tests {
     }
 
     #[test]
-    fn a_configured_leader_always_counts_its_own_disk() {
-        let held = |quorum, is_configured| held_us(quorum, 100, &mut [7, 5], is_configured);
-        assert_eq!([1, 2, 3].map(|quorum| held(quorum, false)), [100, 7, 100].map(Some));
-        assert_eq!([1, 2, 3].map(|quorum| held(quorum, true)), [100, 100, 100].map(Some));
-        assert_eq!(held(4, false), None);
+    fn a_larger_quorum_is_never_faster_even_if_the_leaders_disk_is_slow() {
+        let held = |leader_us| [1, 2, 3].map(|quorum| held_us(quorum, leader_us, &mut [7, 5]));
+        assert_eq!(held(100), [100, 100, 100].map(Some));
+        assert_eq!(held(6), [6, 6, 7].map(Some));
+        assert_eq!(held_us(4, 100, &mut [7, 5]), None);
     }
 
     #[test]
     fn with_constant_times_the_prediction_is_the_floor() {
         let far = links(&["2=5ms", "4=1ms", "5=40ms"]);
-        let latencies = latencies(1, 5, false, &far, &costs(50, 120)).unwrap();
+        let latencies = latencies(1, 5, &far, &costs(50, 120)).unwrap();
         let follower_delay_us = vec![5_000, 0, 1_000, 40_000];
         let inputs = FloorInputs { loopback_rtt_us: 50, sync_us: 120, follower_delay_us };
         for (quorum, latency) in (1..).zip(latencies) {

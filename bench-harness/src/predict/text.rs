@@ -10,15 +10,11 @@ use super::model::{ClusterPrediction, Latency, QuorumPrediction};
 use crate::terminal::{OptionalColumn, glossary, kept, wrapped};
 use crate::units::{counted, listed, show_us};
 
-const HEADER: [&str; 7] = [
-    "n",
-    "e",
-    "failed nodes\nthat stop writes",
-    "lost disks\nthat lose data",
-    "median",
-    "p99",
-    "quickest\nleader",
-];
+const HEADER: [&str; 7] =
+    ["n", "e", "nodes\nmay fail", "disks may\nbe lost", "median", "p99", "quickest\nleader"];
+
+/// The column that is left out if all writes take the same time, as they do with `--sync` and no jitter.
+const P99: OptionalColumn = (5, "p99");
 
 /// The column that is left out if it makes no difference which node leads.
 const QUICKEST: OptionalColumn = (6, "quickest leader");
@@ -30,10 +26,11 @@ const EXPLANATION: [(&str, &str); 5] = [
     ("n", "replicas, the leader included, that hold a write durably before it is acknowledged"),
     ("e", "nodes that it takes to elect a leader"),
     (
-        "failed",
-        "the first number counts if the leader is among the failed nodes, the one after \"or\" if not",
+        "nodes",
+        "how many may fail, whichever they are, while writes go on; the number after \"or\" counts if the leader is not \
+         among them",
     ),
-    ("lost", "for good, so that no copy of an acknowledged write may be left"),
+    ("disks", "how many may be lost, whichever they are, without the loss of an acknowledged write"),
     (
         "median",
         "latency of a write for a client beside the leader; the range is over all nodes that may lead",
@@ -74,12 +71,15 @@ fn title(cluster: &ClusterPrediction) -> String {
 
 fn table(cluster: &ClusterPrediction) -> Table {
     let depends_on_leader = cluster.quorums.iter().any(|row| quickest(&row.latencies).is_some());
-    let left_out: &[OptionalColumn] = if depends_on_leader { &[] } else { &[QUICKEST] };
+    let varies =
+        cluster.quorums.iter().flat_map(|row| &row.latencies).any(|latency| latency.p99_us != latency.p50_us);
+    let left_out = [(!varies).then_some(P99), (!depends_on_leader).then_some(QUICKEST)];
+    let left_out: Vec<_> = left_out.into_iter().flatten().collect();
     let mut table = Table::new();
     table.load_style(presets::UTF8_HORIZONTAL_ONLY).set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(kept(HEADER, left_out));
+    table.set_header(kept(HEADER, &left_out));
     for row in &cluster.quorums {
-        table.add_row(kept(cells(row), left_out));
+        table.add_row(kept(cells(row, cluster.replicas), &left_out));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 1));
@@ -88,13 +88,14 @@ fn table(cluster: &ClusterPrediction) -> Table {
     table
 }
 
-fn cells(row: &QuorumPrediction) -> [Cell; 7] {
+/// The cells count the failures that a quorum survives, as the table of a report does.
+fn cells(row: &QuorumPrediction, replicas: u8) -> [Cell; 7] {
     let Failures { election_quorum, lost_disks_lose_data, .. } = row.failures;
     [
         row.quorum.to_string(),
         election_quorum.map_or("–".to_owned(), |votes| votes.to_string()),
-        failed_nodes(&row.failures),
-        if row.quorum == 1 { "the leader's".to_owned() } else { lost_disks_lose_data.to_string() },
+        nodes_may_fail(&row.failures, replicas),
+        (lost_disks_lose_data - 1).to_string(),
         range(&row.latencies, |latency| latency.p50_us),
         range(&row.latencies, |latency| latency.p99_us),
         quickest(&row.latencies).unwrap_or("any".to_owned()),
@@ -102,13 +103,11 @@ fn cells(row: &QuorumPrediction) -> [Cell; 7] {
     .map(Cell::new)
 }
 
-fn failed_nodes(failures: &Failures) -> String {
-    let Failures { failed_nodes_stop_writes: nodes, failed_followers_stop_writes: followers, .. } = *failures;
-    let with_leader = if nodes == 1 { "the leader".to_owned() } else { nodes.to_string() };
-    match followers {
-        None => with_leader,
-        Some(followers) if followers == nodes => nodes.to_string(),
-        Some(followers) => format!("{with_leader},\nor {}", counted(followers.into(), "follower")),
+fn nodes_may_fail(failures: &Failures, replicas: u8) -> String {
+    let nodes = failures.failed_nodes_stop_writes - 1;
+    match failures.failed_followers_stop_writes.unwrap_or(replicas) - 1 {
+        followers if followers == nodes => nodes.to_string(),
+        followers => format!("{nodes},\nor {}", counted(followers.into(), "follower")),
     }
 }
 
@@ -202,11 +201,11 @@ mod tests {
         let lines: Vec<_> =
             text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         for line in [
-            "1 5 the leader the leader's 1.00 ms 1.00 ms any",
-            "2 4 2, 2 1.00 ms 1.00 ms 1 4 5",
-            "or 4 followers to 81.0 ms to 81.0 ms",
-            "4 3 2 4 11.0 ms 11.0 ms 1 2 4 5",
-            "5 3 1 5 81.0 ms 81.0 ms any",
+            "1 5 0, 0 1.00 ms any",
+            "2 4 1, 1 1.00 ms 1 4 5",
+            "or 3 followers to 81.0 ms",
+            "4 3 1 3 11.0 ms 1 2 4 5",
+            "5 3 0 4 81.0 ms any",
         ] {
             assert!(lines.iter().any(|shown| shown == line), "{line}: {text}");
         }
@@ -230,7 +229,7 @@ mod tests {
         let text = words("--quorum 2 --leader 1 --link 3=40ms --sync 1ms");
         for part in [
             "3 replicas, node 1 leads, link 3 = 40ms:",
-            "2 – the leader, 2 1.00 ms 1.00 ms",
+            "2 – 0, 1 1.00 ms or 1 follower",
             "If the leader dies, writes stop until it is back.",
             "Of single failures, only that of the leader stops writes.",
         ] {
@@ -242,5 +241,11 @@ mod tests {
     #[test]
     fn no_line_is_too_long_for_a_terminal() {
         rendered("--replicas 1,2,7 --link 2=5ms±1ms --link 7=20s --sync 100s");
+    }
+
+    #[test]
+    fn the_p99_is_shown_only_if_writes_take_different_times() {
+        assert!(!rendered("--sync 1ms --link 3=5ms").contains("p99"));
+        assert!(rendered("--sync 1ms --link 3=5ms±1ms").contains("p99"));
     }
 }
