@@ -19,7 +19,7 @@ mod rows;
 pub(crate) mod sample;
 pub mod table;
 
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -68,10 +68,19 @@ const NAMES_MAX: u32 = 10_000;
 /// Default directory for results. Each report gets a directory of its own in it.
 const RESULTS: &str = "results";
 
-/// The directory in which a report is saved.
-#[derive(Clone, Debug)]
+/// The directory in which a report is saved. No other harness can save a report there while this value lives.
+#[derive(Debug)]
 pub struct Output {
     directory: PathBuf,
+    /// The open directory, which holds the lock. Unlike a lock file, it leaves nothing if the harness is killed.
+    lock: File,
+}
+
+impl Drop for Output {
+    fn drop(&mut self) {
+        // Closing is not enough, as a child process that is just starting shares the open directory.
+        let _ = self.lock.unlock();
+    }
 }
 
 impl Output {
@@ -93,13 +102,22 @@ impl Output {
         };
         let tried = made.and_then(|(directory, made)| {
             try_out(&directory)?;
+            let lock = File::open(&directory)?;
             made.keep();
-            Ok(Self { directory })
+            Ok(Self { directory, lock })
         });
-        tried.map_err(|error| {
+        let output = tried.map_err(|error| {
             let (wanted, advice) = (wanted.display(), advice(&error));
             Failure::WrongUse(format!("no report can be written to {wanted} ({error}): {advice}"))
-        })
+        })?;
+        match output.lock.try_lock() {
+            Err(TryLockError::WouldBlock) => Err(Failure::WrongUse(format!(
+                "another bench-harness is writing its report to {}: wait until it ends, or choose another --output",
+                output.directory.display()
+            ))),
+            // Some network file systems cannot lock a directory, which is no reason to refuse a measurement.
+            Ok(()) | Err(TryLockError::Error(_)) => Ok(output),
+        }
     }
 
     /// Path of the report's JSON file.
@@ -327,6 +345,18 @@ pub(crate) mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let Err(Failure::WrongUse(advice)) = Output::prepare(Some(file.path())) else { panic!("it passed") };
         assert!(advice.contains("choose another --output"), "{advice}");
+    }
+
+    #[test]
+    fn a_directory_takes_one_report_at_a_time() {
+        let directory = tempfile::tempdir().unwrap();
+        let prepare = || Output::prepare(Some(directory.path()));
+        let first = prepare().unwrap();
+        let Err(Failure::WrongUse(advice)) = prepare() else { panic!("it passed") };
+        assert!(advice.starts_with("another bench-harness is writing its report to "), "{advice}");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+        drop(first);
+        prepare().unwrap();
     }
 
     #[test]
