@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 
 use super::answer::{self, AnswerRow};
-use super::rows::{FollowerRow, NOT_MEASURED, Row, count, rate, rows, us};
+use super::rows::{FollowerRow, NOT_MEASURED, OF_REPEATS, Row, count, rate, rows, us};
 use super::{Report, headline, remarks, table};
 
 const HEADER: [&str; 13] = [
@@ -44,6 +44,9 @@ pub fn render(report: &Report) -> String {
          from when a write was due to its answer. × floor: the median latency as a multiple of the lowest that this \
          machine allows. Lag: from a write's append at the leader until it knows of the follower's copy.\n",
     );
+    if rows.iter().any(|row| row.runs.len() > 1) {
+        let _ = writeln!(text, "{OF_REPEATS}");
+    }
     let remarks: Vec<_> = remarks::of_rows(&rows);
     if !remarks.is_empty() {
         text.push('\n');
@@ -110,9 +113,9 @@ fn cells(row: &Row<'_>) -> [String; HEADER.len()] {
         us(row.latency_us(|latency| latency.p90)),
         us(row.latency_us(|latency| latency.p99)),
         us(row.latency_us(|latency| latency.p99_9)),
-        us(row.latency_us(|latency| latency.max)),
+        us(row.latency_max_us()),
         count(row.times_floor()),
-        each(&|follower| follower.node.to_string()),
+        each(&|follower| follower.name("")),
         each(&|follower| us(follower.lag_p50_us)),
         each(&|follower| us(follower.lag_p99_us)),
         each(&|follower| count(follower.entries_behind_max)),

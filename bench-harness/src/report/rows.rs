@@ -16,6 +16,15 @@ use crate::units::{counted, format_duration, show_count, show_us};
 /// Shown in place of a value that was not measured.
 pub(super) const NOT_MEASURED: &str = "–";
 
+/// Says how the tables combine the repeats of a case.
+pub(super) const OF_REPEATS: &str = "\
+Figures are medians over the repeats, but max and entries behind are the greatest in any repeat. As nodes change their \
+roles, the followers of each repeat are ranked by their lag p99, and a line combines those of one rank. It names a node \
+only if this node had that rank in all repeats.";
+
+/// A rate has a ± only from this number of runs on. Two runs say too little about how much runs differ.
+const SPREAD_RUNS_MIN: usize = 3;
+
 /// A row: a case with the runs that measured it. There is at least one run.
 pub(super) struct Row<'a> {
     /// The case that was measured.
@@ -33,10 +42,12 @@ pub(super) struct Row<'a> {
     case_number: usize,
 }
 
-/// Results of one follower, as medians over the repeated runs.
+/// Results of the followers that had the same rank in the repeated runs, such as the slowest of each run.
 pub(super) struct FollowerRow {
-    /// Number of the follower.
-    pub(super) node: u8,
+    /// Number of the follower. None if different nodes had this rank.
+    node: Option<u8>,
+    /// The rank in words.
+    rank: &'static str,
     /// Median, 99th percentile and maximum of the lag, in microseconds. None if the follower acknowledged
     /// nothing.
     pub(super) lag_p50_us: Option<f64>,
@@ -44,6 +55,39 @@ pub(super) struct FollowerRow {
     pub(super) lag_max_us: Option<f64>,
     /// Highest number of log entries that the follower was behind.
     pub(super) entries_behind_max: Option<f64>,
+}
+
+impl FollowerRow {
+    /// Returns the number of the node after `prefix`, or the rank if different nodes had it.
+    pub(super) fn name(&self, prefix: &str) -> String {
+        self.node.map_or(self.rank.to_owned(), |node| format!("{prefix}{node}"))
+    }
+
+    fn of(followers: &[&Follower], rank: &'static str) -> Self {
+        let lags = |figure: fn(&Distribution) -> f64| {
+            followers.iter().filter_map(move |follower| evidence::value(follower.lag_us.as_ref()?, figure))
+        };
+        let mut nodes = followers.iter().map(|follower| follower.node);
+        Self {
+            node: nodes.next().filter(|first| nodes.all(|node| node == *first)),
+            rank,
+            lag_p50_us: median(lags(|lag| lag.p50).collect()),
+            lag_p99_us: median(lags(|lag| lag.p99).collect()),
+            lag_max_us: lags(|lag| lag.max).reduce(f64::max),
+            entries_behind_max: followers
+                .iter()
+                .map(|follower| follower.entries_behind_max as f64)
+                .reduce(f64::max),
+        }
+    }
+}
+
+/// Returns the followers of a run by falling p99 of their lag. One that acknowledged nothing is the slowest.
+fn slowest_first(run: &Run) -> Vec<&Follower> {
+    let lag = |follower: &Follower| follower.lag_us.as_ref().map_or(f64::INFINITY, |lag| lag.p99);
+    let mut followers: Vec<_> = run.followers.iter().collect();
+    followers.sort_by(|one, other| lag(other).total_cmp(&lag(one)));
+    followers
 }
 
 /// Returns all rows in the order of the plan, but keeps rows together that differ only in their quorum.
@@ -262,6 +306,26 @@ impl<'a> Row<'a> {
         self.median(|run| evidence::value_of_calls(run.reads.as_ref()?, &figure))
     }
 
+    /// The longest latency of a write in any run, in microseconds.
+    pub(super) fn latency_max_us(&self) -> Option<f64> {
+        self.longest_us(|run| Some(&run.writes))
+    }
+
+    /// The longest latency of a read in any run, in microseconds.
+    pub(super) fn read_max_us(&self) -> Option<f64> {
+        self.longest_us(|run| run.reads.as_ref())
+    }
+
+    fn longest_us(&self, calls: fn(&Run) -> Option<&Calls>) -> Option<f64> {
+        let longest = |run: &&Run| evidence::value(&calls(run)?.latency_us, |latency| latency.max);
+        self.runs.iter().filter_map(longest).reduce(f64::max)
+    }
+
+    /// The [spread](Self::spread) that tables show after a ±. None if there are too few runs for it.
+    pub(super) fn shown_spread(&self) -> Option<f64> {
+        self.spread().filter(|_| self.runs.len() >= SPREAD_RUNS_MIN)
+    }
+
     /// Largest difference between the throughput of a run and the median, as a fraction of the median. None
     /// for a single run.
     pub(super) fn spread(&self) -> Option<f64> {
@@ -283,29 +347,21 @@ impl<'a> Row<'a> {
         self.median(|run| run.floor.as_ref()?.multiple(run.writes.latency_us.p50 as u64))
     }
 
-    /// Returns the results of every follower in the runs of this row.
+    /// Returns the results of the followers, from the fastest to the slowest. The runs are combined by rank, as
+    /// a node that follows in one run may lead in the next.
     pub(super) fn followers(&self) -> Vec<FollowerRow> {
-        let mut nodes: Vec<u8> =
-            self.runs.iter().flat_map(|run| &run.followers).map(|follower| follower.node).collect();
-        nodes.sort_unstable();
-        nodes.dedup();
-        nodes.into_iter().map(|node| self.follower(node)).collect()
-    }
-
-    fn follower(&self, node: u8) -> FollowerRow {
-        let of = |figure: &dyn Fn(&Follower) -> Option<f64>| {
-            self.median(|run| run.followers.iter().find(|follower| follower.node == node).and_then(figure))
+        let runs: Vec<_> = self.runs.iter().map(|run| slowest_first(run)).collect();
+        let ranks = runs.iter().map(Vec::len).max().unwrap_or(0);
+        let of_rank = |rank: usize| {
+            let followers: Vec<_> = runs.iter().filter_map(|run| run.get(rank).copied()).collect();
+            let name = match rank {
+                0 => "slowest",
+                _ if rank + 1 == ranks => "fastest",
+                _ => "next",
+            };
+            FollowerRow::of(&followers, name)
         };
-        let lag = |figure: fn(&Distribution) -> f64| {
-            of(&|follower| evidence::value(follower.lag_us.as_ref()?, figure))
-        };
-        FollowerRow {
-            node,
-            lag_p50_us: lag(|lag| lag.p50),
-            lag_p99_us: lag(|lag| lag.p99),
-            lag_max_us: lag(|lag| lag.max),
-            entries_behind_max: of(&|follower| Some(follower.entries_behind_max as f64)),
-        }
+        (0..ranks).rev().map(of_rank).collect()
     }
 
     /// Whether the load was a closed loop.
@@ -341,6 +397,11 @@ pub(super) fn median(mut numbers: Vec<f64>) -> Option<f64> {
         odd if odd % 2 == 1 => Some(numbers[middle]),
         _ => Some((numbers[middle - 1] + numbers[middle]) / 2.0),
     }
+}
+
+/// Removes the error that sums of decimals have in their last digits, as in 1.2665000000000002.
+pub(super) fn rounded(number: f64) -> f64 {
+    (number * 1e6).round() / 1e6
 }
 
 /// Formats microseconds, or returns [`NOT_MEASURED`].
@@ -380,10 +441,10 @@ impl fmt::Display for Percent {
     }
 }
 
-/// Formats the throughput of a row. If there are several runs, the text also says how far they differ.
+/// Formats the throughput of a row. If there are enough runs, the text also says how far they differ.
 pub(super) fn rate(row: &Row<'_>) -> String {
     let rate = count(row.writes_per_second());
-    match row.spread() {
+    match row.shown_spread() {
         Some(spread) => format!("{rate} ±{} %", percent(spread)),
         None => rate,
     }
@@ -476,5 +537,48 @@ mod tests {
         assert_eq!((median(vec![]), median(vec![4.0, 1.0, 2.0, 3.0])), (None, Some(2.5)));
         assert_eq!([0.0, 1.25, 12.3].map(|n| count(Some(n))), ["0", "1.2", "12"]);
         assert_eq!([0.0, 0.66].map(without_writes), ["under 10.0 ms", "660 ms"]);
+    }
+
+    #[test]
+    fn followers_are_combined_by_rank_and_named_only_if_a_rank_has_one_node() {
+        let of_lags = |lags: [(u8, f64); 2]| {
+            let mut run = run(2);
+            for (follower, (node, p99)) in run.followers.iter_mut().zip(lags) {
+                (follower.node, follower.lag_us.as_mut().unwrap().p99) = (node, p99);
+            }
+            run
+        };
+        let followers = |runs: &[[(u8, f64); 2]]| -> Vec<String> {
+            let report = Report { runs: runs.iter().copied().map(of_lags).collect(), ..report() };
+            let followers = rows(&report)[0].followers();
+            followers.iter().map(|row| format!("{} {}", row.name("node "), us(row.lag_p99_us))).collect()
+        };
+        let runs = [[(2, 900.0), (3, 100.0)], [(1, 200.0), (3, 700.0)], [(1, 300.0), (2, 800.0)]];
+        assert_eq!(followers(&runs), ["fastest 200 µs", "slowest 800 µs"]);
+        assert_eq!(followers(&[runs[0], runs[2]]), ["fastest 200 µs", "node 2 850 µs"]);
+    }
+
+    #[test]
+    fn a_maximum_is_the_greatest_of_all_repeats() {
+        let mut report = report();
+        report.runs = vec![run(2); 3];
+        let worst = &mut report.runs[0];
+        worst.writes.latency_us.max = 9e6;
+        worst.reads = Some(worst.writes.clone());
+        for follower in &mut worst.followers {
+            (follower.entries_behind_max, follower.lag_us.as_mut().unwrap().max) = (4_711, 8e6);
+        }
+        let row = &rows(&report)[0];
+        assert_eq!([row.latency_max_us(), row.read_max_us()], [Some(9e6); 2]);
+        let follower = &row.followers()[0];
+        assert_eq!((follower.lag_max_us, follower.entries_behind_max), (Some(8e6), Some(4_711.0)));
+    }
+
+    #[test]
+    fn the_rate_of_two_runs_has_no_spread() {
+        let mut report = report();
+        report.runs = vec![run(2); 2];
+        report.runs[0].writes.per_second = 41_000.0;
+        assert_eq!(rate(&rows(&report)[0]), "40,000");
     }
 }

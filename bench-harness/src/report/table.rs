@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
 
 use super::answer::{self, AnswerRow, Column};
-use super::rows::{FollowerRow, Row, count, rate, rows, us};
+use super::rows::{FollowerRow, OF_REPEATS, Row, count, rate, rows, us};
 use super::{Distribution, Report, headline, remarks};
 use crate::plan::Case;
 use crate::terminal::{OptionalColumn, fitting, glossary, kept, wrapped};
@@ -29,7 +29,7 @@ const HEADER: [&str; 13] = [
     "\nmax",
     "node",
     "lag\np50",
-    "\np99",
+    "lag\np99",
     "\nmax",
     "entries\nbehind",
     "keys\nverified",
@@ -42,7 +42,7 @@ const EXPLANATION: [(&str, &str); 4] = [
     ("behind", "the most entries that the follower lacked"),
 ];
 
-const REPEATS: (&str, &str) = ("±", "the run that is furthest from the median of all runs");
+const SPREAD: (&str, &str) = ("±", "the run that is furthest from the median of all runs");
 
 /// Layouts of the summary table: the width of its titles, and the space between its columns. The first one
 /// that fits the terminal is used.
@@ -68,7 +68,8 @@ pub fn render(report: &Report, width: usize) -> String {
     let has_repeats = rows.iter().any(|row| row.runs.len() > 1);
     let has_reads = rows.iter().any(|row| row.typical().reads.is_some());
     let more = [
-        has_repeats.then_some(REPEATS),
+        has_repeats.then_some(("repeats", OF_REPEATS)),
+        rows.iter().any(|row| row.shown_spread().is_some()).then_some(SPREAD),
         has_reads.then_some(READS),
         left_out.as_deref().map(|text| ("…", text)),
     ];
@@ -239,8 +240,8 @@ fn cells(row: &Row<'_>) -> [String; 13] {
         latency(|latency| latency.p90),
         latency(|latency| latency.p99),
         latency(|latency| latency.p99_9),
-        latency(|latency| latency.max),
-        each(&|follower| follower.node.to_string()),
+        calls(us(row.latency_max_us()), &|| us(row.read_max_us())),
+        each(&|follower| follower.name("")),
         each(&|follower| us(follower.lag_p50_us)),
         each(&|follower| us(follower.lag_p99_us)),
         each(&|follower| us(follower.lag_max_us)),
@@ -382,7 +383,7 @@ mod tests {
         repeats[0].reads.as_mut().unwrap().per_second = 7.0;
         let text = rendered(repeats.into());
         assert!(
-            text.contains("1,200,000 ±8.3 %") && text.contains(REPEATS.1) && text.contains(READS.1),
+            text.contains("1,200,000 ±8.3 %") && text.contains(SPREAD.1) && text.contains(READS.1),
             "{text}"
         );
         assert!(

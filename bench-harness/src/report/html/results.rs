@@ -1,7 +1,7 @@
 //! The results on the HTML page: findings in words, tables for each group of cases that differ only in their
 //! quorum, and remarks.
 
-use super::super::rows::{NOT_MEASURED, Row, count, rate, sections, us};
+use super::super::rows::{NOT_MEASURED, OF_REPEATS, Row, count, rate, sections, us};
 use super::super::{Report, headline, remarks};
 use super::Page;
 use crate::floor;
@@ -23,6 +23,9 @@ pub(super) fn write(page: &mut Page, report: &Report, rows: &[Row<'_>]) {
          behind are the most that the follower lacked at a time. \
          Verified keys were read back from every replica after the load.",
     );
+    if rows.iter().any(|row| row.runs.len() > 1) {
+        page.text("p", OF_REPEATS);
+    }
     if rows.iter().any(|row| row.times_floor().is_some()) {
         page.text("p", floor::EXPLANATION);
     }
@@ -71,7 +74,7 @@ fn cells(row: &Row<'_>) -> [String; 10] {
         us(row.latency_us(|latency| latency.p90)),
         us(row.latency_us(|latency| latency.p99)),
         us(row.latency_us(|latency| latency.p99_9)),
-        us(row.latency_us(|latency| latency.max)),
+        us(row.latency_max_us()),
         count(row.times_floor()),
         leaders(row),
         row.verified(),
@@ -101,7 +104,7 @@ fn leaders(row: &Row<'_>) -> String {
 fn follower_cells(row: &Row<'_>) -> Vec<[String; 5]> {
     let followers = row.followers().into_iter().map(|follower| {
         [
-            format!("{}, node {}", quorum(row), follower.node),
+            format!("{}, {}", quorum(row), follower.name("node ")),
             us(follower.lag_p50_us),
             us(follower.lag_p99_us),
             us(follower.lag_max_us),
@@ -117,6 +120,6 @@ fn read_cells(row: &Row<'_>) -> [String; 5] {
         count(row.reads(|reads| reads.per_second)),
         us(row.reads(|reads| reads.latency_us.p50)),
         us(row.reads(|reads| reads.latency_us.p99)),
-        us(row.reads(|reads| reads.latency_us.max)),
+        us(row.read_max_us()),
     ]
 }
