@@ -8,7 +8,7 @@
 use csv::Writer;
 
 use super::answer::{self, AnswerRow};
-use super::rows::system;
+use super::rows::{rounded, system};
 use super::{Calls, Distribution, Follower, Report, Run, Second};
 use crate::plan::Arrivals;
 
@@ -16,7 +16,7 @@ use crate::plan::Arrivals;
 type Column<T> = (&'static str, fn(&T) -> String);
 
 /// The columns of the summary table. Each has the name of its field in the JSON file.
-const QUORUM: [Column<AnswerRow>; 13] = [
+const QUORUM: [Column<AnswerRow>; 14] = [
     ("quorum", |row| row.quorum.to_string()),
     ("replicas", |row| row.replicas.to_string()),
     ("durability", |row| row.durability.to_string()),
@@ -30,6 +30,7 @@ const QUORUM: [Column<AnswerRow>; 13] = [
     ("writes_went_on", |row| optional(row.writes_went_on)),
     ("node_losses", |row| row.node_losses.to_string()),
     ("disk_losses", |row| row.disk_losses.to_string()),
+    ("until_back", |row| optional(row.until_back)),
 ];
 
 const CASE: [Column<Run>; 4] = [
@@ -92,7 +93,7 @@ const RUN: [Column<Run>; 38] = [
 /// Newer columns stand last, for programs that find a column by its position.
 const RUN_LAST: [Column<Run>; 2] = [
     ("tls", |run| run.case.tls.to_string()),
-    ("without_writes_max_s", |run| optional(run.without_writes_max_s())),
+    ("without_writes_max_s", |run| optional(run.without_writes_max_s().map(rounded))),
 ];
 
 const FOLLOWER: [Column<Follower>; 14] = [
@@ -311,5 +312,15 @@ mod tests {
         assert_eq!(read(&runs(&report())).len(), 1);
         assert_eq!(read(&seconds(&report())).len(), 1);
         assert_eq!(read(&quorums(&report())).len(), 1);
+    }
+
+    #[test]
+    fn the_last_column_tells_a_wait_for_the_leader_from_a_failover_and_medians_are_rounded() {
+        let mut report = report();
+        report.runs = vec![run_with_a_kill(1, 0.1), run_with_a_kill(1, 0.2), run_with_a_kill(2, 0.4), run(3)];
+        let lines = read(&quorums(&report));
+        let last: Vec<_> = lines.iter().filter_map(|line| line.last()).collect();
+        assert_eq!(last, ["until_back", "true", "false", ""]);
+        assert_eq!(field(&lines, 1, "writes_stopped_s"), "0.15");
     }
 }

@@ -17,7 +17,9 @@ use quorate_protocol::Durability;
 use serde::Serialize;
 
 use super::evidence;
-use super::rows::{NOT_MEASURED, Row, count, median, rows as cases, settings_of, us, without_writes};
+use super::rows::{
+    NOT_MEASURED, Row, count, median, rounded, rows as cases, settings_of, us, without_writes,
+};
 use super::{FaultEffect, Report, Run};
 use crate::plan::{Arrivals, Case, durability_text};
 
@@ -64,6 +66,8 @@ pub(super) struct AnswerRow {
     pub(super) node_losses: u8,
     /// Number of disks that can be lost, whichever they are, without losing an acknowledged write.
     pub(super) disk_losses: u8,
+    /// Whether writes had to wait until the failed leader was back. None if it never failed.
+    pub(super) until_back: Option<bool>,
 }
 
 /// A column of the report's summary table.
@@ -85,7 +89,8 @@ static COLUMNS: [Column; 9] = [
         .explained("the most that any of the loads reached"),
     Column::new("follower lag p99", |row| us(row.lag_p99_us))
         .explained("the slowest follower holds 99 of 100 writes within this time after the leader got them"),
-    Column::new("no writes if leader fails", AnswerRow::stopped),
+    Column::new("no writes if leader fails", AnswerRow::stopped)
+        .explained("the time until the first acknowledged write; single calls can wait longer"),
     Column::new("nodes may fail", |row| row.node_losses.to_string())
         .explained("how many, whichever they are, while writes go on"),
     Column::new("disks may be lost", |row| row.disk_losses.to_string())
@@ -108,7 +113,7 @@ impl AnswerRow {
     fn stopped(&self) -> String {
         match (self.writes_stopped_s, self.writes_went_on) {
             (None, _) => NOT_MEASURED.to_owned(),
-            (Some(_), _) if self.node_losses == 0 => "until back".to_owned(),
+            (Some(_), _) if self.until_back == Some(true) => "until back".to_owned(),
             (Some(seconds), Some(false)) => format!("over {}", us(Some(seconds * 1e6))),
             (Some(seconds), _) => without_writes(seconds),
         }
@@ -230,21 +235,22 @@ impl<'a> Quorum<'a> {
             quorum,
             durability,
             section: self.section.clone(),
-            writes_per_second: row.and_then(Row::writes_per_second),
-            p50_us: row.and_then(|row| row.latency_us(|latency| latency.p50)),
-            p99_us: row.and_then(|row| row.latency_us(|latency| latency.p99)),
-            highest_per_second: self.highest_per_second(usual),
-            lag_p99_us: row.and_then(|row| row.median(slowest_lag)),
-            writes_stopped_s: median(stops.iter().map(|stop| stop.seconds).collect()),
+            writes_per_second: row.and_then(Row::writes_per_second).map(rounded),
+            p50_us: row.and_then(|row| row.latency_us(|latency| latency.p50)).map(rounded),
+            p99_us: row.and_then(|row| row.latency_us(|latency| latency.p99)).map(rounded),
+            highest_per_second: self.highest(usual).and_then(Row::writes_per_second).map(rounded),
+            lag_p99_us: row.and_then(|row| row.median(slowest_lag)).map(rounded),
+            writes_stopped_s: median(stops.iter().map(|stop| stop.seconds).collect()).map(rounded),
             writes_went_on: (!stops.is_empty()).then(|| stops.iter().all(|stop| stop.has_ended)),
             node_losses: self.node_losses(),
             disk_losses: quorum.saturating_sub(1),
+            until_back: (!stops.is_empty()).then(|| self.node_losses() == 0),
         }
     }
 
-    /// The highest rate of acknowledged writes in all runs without faults. None if no load was high enough to
-    /// show the limit of the cluster.
-    fn highest_per_second(&self, usual: &Case) -> Option<f64> {
+    /// The case without faults that has the highest rate of acknowledged writes. None if no load was high
+    /// enough to show the limit of the cluster.
+    fn highest(&self, usual: &Case) -> Option<&Row<'a>> {
         let rows = || self.rows.iter().filter(|row| row.case.faults.is_empty());
         let asks_for_more = |row: &Row<'_>| match row.case.load.arrivals {
             Arrivals::Closed => unanswered(row.case) > unanswered(usual),
@@ -253,7 +259,8 @@ impl<'a> Quorum<'a> {
                 row.writes_per_second().is_some_and(|rate| rate < offered * KEPT_UP)
             }
         };
-        let highest = || rows().filter_map(Row::writes_per_second).reduce(f64::max);
+        let rate = |row: &Row<'_>| row.writes_per_second().unwrap_or(0.0);
+        let highest = || rows().max_by(|one, other| rate(one).total_cmp(&rate(other)));
         rows().any(asks_for_more).then(highest).flatten()
     }
 
@@ -394,7 +401,7 @@ mod tests {
         let read: serde_json::Value = serde_json::from_str(&json).unwrap();
         let page = include_str!("../../../../docs/report.md");
         let row = read["answer"]["quorums"][1].as_object().unwrap();
-        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (13, &2.into(), &"fsync".into()));
+        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (14, &2.into(), &"fsync".into()));
         for name in row.keys() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

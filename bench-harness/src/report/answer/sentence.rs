@@ -79,19 +79,31 @@ fn cost(runs: &[(u8, Vec<f64>)]) -> Vec<String> {
             Difference::Faster => {} // The function `faster` reports this.
         }
     }
+    let slower = (!slower.is_empty()).then(|| format!("{} than at n = {least}", list(&slower)));
+    let longer: Vec<_> = slower.into_iter().chain(largest_step(others)).collect();
     let mut clauses = Vec::new();
-    if !slower.is_empty() {
-        clauses.push(format!("the median write took {} than at n = {least}", list(&slower)));
+    if !longer.is_empty() {
+        clauses.push(format!("the median write took {}", longer.join(", and ")));
     }
     if !alike.is_empty() {
         let spread = runs.iter().map(|(_, runs)| evidence::spread(runs)).fold(0.0, f64::max);
         clauses.push(format!(
-            "no difference from n = {least} could be shown at n = {} (equal runs are up to {} % from their median)",
+            "no difference from n = {least} could be shown at n = {} (median latency varies by up to ±{} % between repeats)",
             list(&alike),
             percent(spread)
         ));
     }
     clauses
+}
+
+/// Says how much longer writes take at a quorum than at the one before it, if the repeats show that. Only the
+/// largest such step is named, as the sentence would otherwise grow with the number of replicas.
+fn largest_step(runs: &[(u8, Vec<f64>)]) -> Option<String> {
+    let steps = runs.iter().zip(runs.iter().skip(1)).filter_map(|((smaller, before), (larger, after))| {
+        let Difference::Slower(part) = Difference::between(before, after) else { return None };
+        Some((part, format!("{} % longer at n = {larger} than at n = {smaller}", percent(part))))
+    });
+    steps.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, words)| words)
 }
 
 /// Names the quorums at which writes were faster than at a smaller quorum. As waiting for more replicas
@@ -169,7 +181,7 @@ fn stopped(section: &[AnswerRow]) -> Option<String> {
     for row in section {
         match row.writes_stopped_s {
             None => {}
-            Some(_) if row.node_losses == 0 => until_back.push(row.quorum.to_string()),
+            Some(_) if row.until_back == Some(true) => until_back.push(row.quorum.to_string()),
             Some(_) => times.push(format!("for {} at n = {}", row.stopped(), row.quorum)),
         }
     }
@@ -210,12 +222,40 @@ pub(in crate::report) fn notes(report: &Report) -> Vec<String> {
             Some(about("", &format!("{}: {meaning}.", column.title)))
         });
         notes.push(meanings.collect::<Vec<_>>().join(" "));
+        notes.extend(highest(&quorums, &rows, usual));
         notes.extend(with_os(&rows));
         notes.extend(not_measured(&rows, usual));
     }
     notes.extend(one_machine(report));
     notes.extend(report.goal.as_ref().filter(|goal| !goal.trials.is_empty()).map(tried));
     notes
+}
+
+/// Says from which loads and how many runs the highest rates come. If a larger quorum has a higher one, the note
+/// says that this is no gain. None if no highest rate was measured.
+fn highest(quorums: &[Quorum<'_>], rows: &[AnswerRow], usual: &Case) -> Option<String> {
+    let mut sources = Vec::new();
+    for row in quorums.iter().filter_map(|quorum| quorum.highest(usual)) {
+        let source = format!("{} of a quorum with {}", counted(row.runs.len() as u64, "run"), load(row.case));
+        if !sources.contains(&source) {
+            sources.push(source);
+        }
+    }
+    let is_faster = |row: &AnswerRow| {
+        let smaller = rows.iter().filter(|other| other.section == row.section && other.quorum < row.quorum);
+        smaller.filter_map(|other| other.highest_per_second).any(|rate| row.highest_per_second > Some(rate))
+    };
+    let cause = match usual.system {
+        System::Connected(_) => "the machines and the load",
+        _ => "sharing one machine",
+    };
+    let doubt = match rows.iter().any(is_faster) {
+        true => format!(
+            " Waiting for more replicas cannot be faster, so a higher figure at a larger n is noise or an effect of {cause}."
+        ),
+        false => String::new(),
+    };
+    (!sources.is_empty()).then(|| format!("Highest writes/s come from {}.{doubt}", sources.join(", or ")))
 }
 
 /// Says what the durability `os` does to the number of disks that may be lost. None if all rows have `fsync`.
@@ -319,7 +359,8 @@ mod tests {
             (2, &[1_190.0, 1_200.0, 1_210.0, 1_195.0, 1_205.0]),
             (3, &[1_390.0, 1_400.0, 1_410.0, 1_395.0, 1_405.0]),
         ]);
-        let cost = "The median write took 20 % longer at n = 2 and 40 % longer at n = 3 than at n = 1; ";
+        let cost = "The median write took 20 % longer at n = 2 and 40 % longer at n = 3 than at n = 1, and 17 % longer \
+                    at n = 3 than at n = 2; ";
         assert_eq!(said, format!("{cost}{SURVIVAL}"));
     }
 
@@ -330,8 +371,8 @@ mod tests {
             (2, &[700.0, 1_100.0, 1_300.0, 1_000.0, 1_200.0]),
             (3, &[500.0, 800.0, 900.0, 700.0, 850.0]),
         ]);
-        let cost = "No difference from n = 1 could be shown at n = 2 and 3 (equal runs are up to 40 % from their median); \
-                    that n = 3 seems faster than a smaller quorum is noise; ";
+        let cost = "No difference from n = 1 could be shown at n = 2 and 3 (median latency varies by up to ±40 % between \
+                    repeats); that n = 3 seems faster than a smaller quorum is noise; ";
         assert_eq!(said, format!("{cost}{SURVIVAL}"));
     }
 
@@ -441,5 +482,37 @@ mod tests {
         connected.case.system = System::Connected(vec!["10.0.0.1:7401".to_owned()]);
         let notes = notes(&report_of(vec![connected]));
         assert!(!notes.iter().any(|note| note.contains("one machine")), "{notes:?}");
+    }
+
+    #[test]
+    fn a_step_between_larger_quorums_is_told_only_if_the_repeats_show_it() {
+        let said = |third: &[f64]| {
+            sentence_of(&[
+                (1, &[600.0, 1_000.0, 1_400.0, 900.0, 1_100.0]),
+                (2, &[990.0, 1_000.0, 1_010.0, 995.0, 1_005.0]),
+                (3, third),
+            ])
+        };
+        let shown = said(&[1_290.0, 1_300.0, 1_310.0, 1_295.0, 1_305.0]);
+        let step = "The median write took 30 % longer at n = 3 than at n = 2; no difference from n = 1 could";
+        assert!(shown.starts_with(step), "{shown}");
+        let overlapping = said(&[1_001.0, 1_300.0, 1_310.0, 1_295.0, 1_305.0]);
+        assert!(!overlapping.contains("longer"), "{overlapping}");
+    }
+
+    #[test]
+    fn the_highest_rates_name_their_runs_and_a_higher_one_at_a_larger_quorum_is_no_gain() {
+        let note = |rates: [f64; 2]| {
+            let mut runs = vec![run(1), run(3)];
+            for (quorum, rate) in [1, 3].into_iter().zip(rates) {
+                let mut run = run(quorum);
+                (run.case.load.in_flight, run.writes.per_second) = (64, rate);
+                runs.push(run);
+            }
+            notes(&report_of(runs)).remove(2)
+        };
+        let source = "Highest writes/s come from 1 run of a quorum with 64 clients × 64 unanswered calls.";
+        assert_eq!(note([300_000.0, 280_000.0]), source);
+        assert!(note([280_000.0, 300_000.0]).ends_with("is noise or an effect of sharing one machine."));
     }
 }
