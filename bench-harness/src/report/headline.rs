@@ -119,9 +119,10 @@ fn kept(report: &Report) -> Option<String> {
     if verified.is_empty() || verified.iter().any(|verified| !verified.is_clean()) {
         return None;
     }
-    let runs = match verified.len() == report.runs.len() {
-        true => String::new(),
-        false => format!(", of the {} of {} runs that were verified", verified.len(), report.runs.len()),
+    let runs = match (verified.len(), report.runs.len()) {
+        (1, 1) => String::new(),
+        (checked, all) if checked == all => format!(", summed over {all} runs"),
+        (checked, all) => format!(", summed over the {checked} of {all} runs that were verified"),
     };
     Some(format!(
         "No lost write was found: after the load, every replica had the last acknowledged write of each key, or a later \
@@ -138,7 +139,7 @@ fn certainty(rows: &[Row<'_>]) -> String {
         None => "Each case was measured once, so differences may be chance: --repeats 5 shows how much."
             .to_owned(),
         Some(spread) => format!(
-            "Figures are medians of up to {repeats} runs, whose rates were within {} % of their median. Differences \
+            "Figures other than maxima are medians of up to {repeats} runs, whose rates were within {} % of their median. Differences \
              that this report does not state in words may be chance.",
             percent(spread)
         ),
@@ -233,7 +234,7 @@ mod tests {
             ),
             "{said}"
         );
-        assert!(said.contains("of the 1 of 2 runs that were verified"), "{said}");
+        assert!(said.contains("over the 1 of 2 runs that were verified"), "{said}");
     }
 
     #[test]
@@ -244,6 +245,12 @@ mod tests {
         assert!(said.starts_with("ACKNOWLEDGED WRITES WERE LOST"), "{said}");
         assert!(!said.contains("No lost write was found"), "{said}");
         assert!(of(vec![run(1)]).contains("No lost write was found"));
+    }
+
+    #[test]
+    fn the_keys_of_several_runs_are_called_a_sum() {
+        assert!(of(vec![run(1)]).contains("(99,512 keys)"));
+        assert!(of(vec![run(1), run(2)]).contains("(199,024 keys, summed over 2 runs)"));
     }
 
     #[test]

@@ -201,10 +201,12 @@ fn leaders(run: &Run) -> Option<String> {
     if is_of_a_cluster && !run.nodes.iter().any(|node| node.leader) {
         return Some("there was no leader at the end of the run, so the lag is unknown".to_owned());
     }
-    let changes =
-        run.leaders.iter().map(|seen| format!("node {} led from {} on", seen.node, show_seconds(seen.t_s)));
+    let changes = run
+        .leaders
+        .iter()
+        .map(|seen| format!("node {} was seen to lead at {}", seen.node, show_seconds(seen.t_s)));
     let changes = changes.collect::<Vec<_>>().join(", ");
-    (!changes.is_empty()).then(|| format!("{changes}, and the lag is since then"))
+    (!changes.is_empty()).then(|| format!("{changes}, and the lag counts from the last election"))
 }
 
 /// Describes how a follower caught up.
@@ -218,7 +220,7 @@ pub(super) fn catch_up(catch_up: &CatchUp) -> String {
     );
     match catch_up.drained_s {
         Some(drained) if drained < 0.05 => format!("{behind} and caught up at once"),
-        Some(drained) => format!("{behind} and caught up within {}", show_seconds(drained)),
+        Some(drained) => format!("{behind} and from then caught up within {}", show_seconds(drained)),
         None => format!("{behind} and had not caught up when the run ended"),
     }
 }
@@ -311,7 +313,7 @@ mod tests {
             of_rows(&rows(&report)),
             [
                 "quorum 2, repeat 2: injected faults: leader (node 1) killed at 2.5 s (no writes for 660 ms), node 1 \
-                 restarted at 5 s; node 2 led from 3.1 s on, and the lag is since then",
+                 restarted at 5 s; node 2 was seen to lead at 3.1 s, and the lag counts from the last election",
             ]
         );
     }

@@ -24,14 +24,19 @@ fn case(page: &mut Page, row: &Row<'_>) {
     faults(page, row);
     if row.runs.len() > 1 {
         repeats(page, row);
-        page.text(
-            "p",
-            format!("What follows is of repeat {}, whose rate is in the middle.", row.typical().repeat),
-        );
+        let rate = match row.runs.len() {
+            2 => "the lower one",
+            runs if runs % 2 == 0 => "the lower of the two in the middle",
+            _ => "in the middle",
+        };
+        page.text("p", format!("What follows is of repeat {}, whose rate is {rate}.", row.typical().repeat));
     }
     let run = row.typical();
     outcomes(page, run);
-    generator(page, run);
+    // A closed loop has no schedule that the generator could miss.
+    if !row.is_closed() {
+        generator(page, run);
+    }
     followers(page, run);
     nodes(page, run);
     machine(page, run);
@@ -75,7 +80,7 @@ fn faults(page: &mut Page, row: &Row<'_>) {
         "refused",
         "outcome unknown",
         "new leader",
-        "followers caught up after",
+        "from the fault until followers caught up",
     ];
     page.table("Injected faults, and what each did to the writes", header, lines);
     page.text(
