@@ -63,8 +63,8 @@ impl TlsSettings {
         let (found, expected) = (files.domain(), cluster.map(quorate_tls::domain));
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(TlsError::Wrong(format!(
-                "{} is of the cluster {found}, but this node is of the cluster {expected}: start it with --cluster \
-                 {found}, or give --tls the files of {expected}",
+                "{} is of the cluster {found}, but this node is of the cluster {expected}: start it with the \
+                 --cluster for which the files were made, or give --tls the files of {expected}",
                 directory.join(AUTHORITY).display()
             )));
         }

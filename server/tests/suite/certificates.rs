@@ -343,7 +343,7 @@ fn two_commands_make_the_files_of_a_node_and_replace_none() {
     assert!(!path.join("other").exists());
 
     refused("--id 1 --tls node-2 --cluster Orders", 2, "is the certificate of node 2, and this is node 1");
-    refused("--id 2 --tls node-2", 2, "this node is of the cluster quorate: start it with --cluster orders");
+    refused("--id 2 --tls node-2", 2, "this node is of the cluster quorate: start it with the --cluster");
     refused("--id 2 --tls node-2/key.pem --cluster Orders", 2, "give the directory that has the files");
     fs::copy(path.join("node-2/certificate.pem"), path.join("node-2").join(AUTHORITY)).unwrap();
     refused("--id 2 --tls node-2 --cluster Orders", 2, "authority.pem has the same certificate");
