@@ -39,7 +39,8 @@ pub struct Resources {
     pub machine: Option<MachineUsage>,
     /// Fraction of the time of all processors that other programs used, from 0 to 1. This includes work of the
     /// kernel that belongs to no process. It is accurate to about 0.02, as the kernel counts the time of the
-    /// machine and of processes differently.
+    /// machine and of processes differently. None if a process has ended with its counters unread, as its
+    /// time would count as that of other programs.
     pub others_share: Option<f64>,
 }
 
@@ -71,6 +72,13 @@ impl Snapshot {
         Self { killed, ..self }
     }
 
+    /// Whether this snapshot has the counters of every process of an earlier one. It may lack some, for
+    /// instance because PostgreSQL ends a process with each connection.
+    fn has_all_of(&self, earlier: &Self) -> bool {
+        let processes = || self.killed.iter().chain(&self.nodes);
+        earlier.nodes.iter().all(|(_, first)| processes().any(|(_, last)| first.is_same_process(last)))
+    }
+
     fn node(&self, node: u8) -> Option<&Sample> {
         self.nodes.iter().find(|(id, _)| *id == node).map(|(_, sample)| sample)
     }
@@ -84,7 +92,8 @@ impl Resources {
         let nodes = NodeUsage::between(begin, end);
         let machine = begin.machine.as_ref().zip(end.machine.as_ref());
         let machine = machine.map(|(begin, end)| MachineUsage::between(begin, end));
-        let others_share = machine.as_ref().zip(harness.as_ref()).map(|(machine, harness)| {
+        let known = machine.as_ref().filter(|_| end.has_all_of(begin));
+        let others_share = known.zip(harness.as_ref()).map(|(machine, harness)| {
             let nodes_cpu_s: f64 = nodes.iter().map(|node| node.usage.cpu_s()).sum();
             machine.share_beside(harness.cpu_s() + nodes_cpu_s)
         });
@@ -149,6 +158,12 @@ mod tests {
         assert!((0.0..=1.0).contains(&resources.others_share.unwrap()), "{resources:?}");
         let json = serde_json::to_string(&resources).unwrap();
         assert_eq!(serde_json::from_str::<Resources>(&json).unwrap(), resources);
+    }
+
+    #[test]
+    fn the_time_of_a_process_that_has_vanished_is_not_called_that_of_other_programs() {
+        let begin = Snapshot::take([(1, std::process::id())]);
+        assert_eq!(Resources::between(&begin, &Snapshot::take([])).others_share, None);
     }
 
     #[test]

@@ -91,7 +91,7 @@ impl Sample {
         })
     }
 
-    fn is_same_process(&self, other: &Self) -> bool {
+    pub(super) fn is_same_process(&self, other: &Self) -> bool {
         (self.id, self.stat.start_ticks) == (other.id, other.stat.start_ticks)
     }
 }
