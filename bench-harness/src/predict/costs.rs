@@ -9,10 +9,12 @@ use anyhow::{Context, bail};
 use fastrand::Rng;
 use quorate_protocol::Durability;
 
+use super::model::latencies;
 use crate::compare::statistics::median;
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::plan::{Arrivals, Case, NodeLink, System};
+use crate::proxy::LinkSettings;
 use crate::report::{Distribution, Report, Run};
 use crate::units::{counted, format_duration, listed, show_us};
 
@@ -21,8 +23,8 @@ Left out: load and batching, as each write is alone and waits for no other; the 
 be slow at the same time. Under load writes take longer.";
 
 const LEFT_OUT_OF_REPORTS: &str = "\
-Left out: the time that requests and answers wait at the leader, which grows with the load, and that nodes may be \
-slow at the same time. The leader's disk is assumed to be as fast as those of its followers.";
+Left out: that the load changes with the latency, and that nodes may be slow at the same \
+time. The leader's disk is assumed to be as fast as those of its followers.";
 
 /// A distribution of times: quantiles from 0 to 1 in ascending order, with their times in microseconds.
 #[derive(Clone, PartialEq, Debug)]
@@ -166,7 +168,8 @@ impl Costs {
         let runs: Vec<_> = report.runs.iter().filter(is_usable).filter(is_like_first).collect();
         // If the cluster was already running, or if its links have delays, each pair of leader and follower
         // has its own lag. The lags of different pairs are then not mixed.
-        let are_alike = first.system == System::Quorate && first.links.is_empty();
+        let are_alike = first.system == System::Quorate
+            && first.links.iter().all(|its| its.link == LinkSettings::default());
         if !are_alike && !links.is_empty() {
             bail!("the lag in the report already includes the delays of its links: leave out --link");
         }
@@ -195,13 +198,25 @@ impl Costs {
         )];
         remarks.extend(measured(&runs));
         remarks.push(LEFT_OUT_OF_REPORTS.to_owned());
-        Ok(Self {
-            client: Times::constant(report.environment.loopback.p50_us),
+        let replication = Self {
+            client: Times::constant(0),
             sync: Times::of(&syncs)?,
             followers: followers.collect::<anyhow::Result<_>>()?,
             replicas: Some(first.replicas),
             remarks,
-        })
+        };
+        let outside_us: Vec<_> = runs.iter().filter_map(|run| replication.outside_us(run)).collect();
+        let client_us = (median(&outside_us).unwrap_or(0.0) as u64).max(report.environment.loopback.p50_us);
+        Ok(Self { client: Times::constant(client_us), ..replication })
+    }
+
+    /// How much longer the median write of a run took than these costs explain. This is the way between
+    /// client and leader, with the time that requests and answers waited there.
+    fn outside_us(&self, run: &Run) -> Option<f64> {
+        let leader = run.nodes.iter().find(|node| node.leader).filter(|_| run.writes.latency_us.count > 0)?;
+        let by_quorum = latencies(leader.node, run.case.replicas, &[], self)?;
+        let [explained_us, _] = by_quorum.get(usize::from(run.case.quorum).checked_sub(1)?)?;
+        Some(run.writes.latency_us.p50 - *explained_us as f64)
     }
 }
 
@@ -219,8 +234,7 @@ fn measured(runs: &[&Run]) -> Option<String> {
     let medians: Vec<_> = medians.iter().map(String::as_str).collect();
     (!medians.is_empty()).then(|| {
         format!(
-            "Under that load, the median write took {}. The table predicts single writes without load, which can be much \
-             faster.",
+            "Under that load, the median write took {}. The table is for the same load.",
             listed(&medians)
         )
     })
@@ -268,6 +282,23 @@ mod tests {
     }
 
     #[test]
+    fn what_the_lag_does_not_explain_of_a_write_counts_for_its_client() {
+        let client_us = |more_us: f64| {
+            let mut report = sample::whole();
+            report.runs.iter_mut().for_each(|run| run.writes.latency_us.p50 += more_us);
+            Costs::of_runs(&report, &[]).unwrap().client.at(0.5)
+        };
+        assert_eq!(client_us(9_000.0) - client_us(5_000.0), 4_000);
+    }
+
+    #[test]
+    fn a_link_without_delay_in_the_report_does_not_keep_others_from_being_added() {
+        let mut report = sample::whole();
+        report.runs.iter_mut().for_each(|run| run.case.links = vec!["3=0s".parse().unwrap()]);
+        assert!(Costs::of_runs(&report, &["3=5ms".parse().unwrap()]).is_ok());
+    }
+
+    #[test]
     fn the_least_load_counts_and_what_was_measured_with_it_is_told() {
         let mut report = sample::whole();
         report.runs[0].case.load.in_flight = 64;
@@ -275,7 +306,7 @@ mod tests {
         assert!(remarks[0].contains("2 runs in the report, with fsync and 64 clients × 1 in"), "{remarks:?}");
         assert!(
             remarks[1].contains(" at n = 2 and ")
-                && remarks[1].contains(" at n = 3. The table predicts single"),
+                && remarks[1].contains(" at n = 3. The table is for the same"),
             "{remarks:?}"
         );
     }

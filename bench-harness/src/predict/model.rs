@@ -93,7 +93,12 @@ pub(super) fn predict(
 
 /// Simulates writes with one leader. Returns the median and the 99th percentile of their latency for each
 /// quorum, beginning with 1. None if the times of a follower are unknown.
-fn latencies(leader: u8, replicas: u8, links: &[NodeLink], costs: &Costs) -> Option<Vec<[u64; 2]>> {
+pub(super) fn latencies(
+    leader: u8,
+    replicas: u8,
+    links: &[NodeLink],
+    costs: &Costs,
+) -> Option<Vec<[u64; 2]>> {
     let path = |node| Some((link_between(links, leader, node), costs.follower(leader, node)?));
     let paths = (1..=replicas).filter(|node| *node != leader).map(path);
     let mut paths: Vec<(LinkSettings, &[Times])> = paths.collect::<Option<_>>()?;
