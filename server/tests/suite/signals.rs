@@ -57,8 +57,8 @@ fn a_second_request_ends_a_server_that_waits_for_its_disk() {
         let client = client(server.announced_address());
         assert_serves(&client);
         drop(fault);
-        // This write gets no answer.
-        let write = thread::spawn(move || smol::block_on(client.set("key", "value")));
+        // The fault begins a moment later. The first write that meets it gets no answer.
+        let writes = thread::spawn(move || while smol::block_on(client.set("key", "value")).is_ok() {});
         wait_for("a write that hangs", || server.log().contains("the disk has its fault").then_some(()));
         // Signals that follow each other quickly count as one request, so the test repeats the signal until
         // the process has ended.
@@ -67,6 +67,6 @@ fn a_second_request_ends_a_server_that_waits_for_its_disk() {
             server.try_wait()
         });
         assert_eq!(status.code(), Some(code), "{}", server.log());
-        write.join().unwrap().unwrap_err();
+        writes.join().unwrap();
     }
 }
