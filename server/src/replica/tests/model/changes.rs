@@ -6,31 +6,32 @@
 //!
 //! ```text
 //! change     m  terms  entries  crashes  reads  models  unique states       largest  depth
-//! n to n'    2      3        1        1      0       2         41,306        23,134     32
-//! n to n'    3      3        0        0      0       6      3,266,146     1,276,419     68
-//! n to n'    3      2        0        1      0       6      1,365,356       590,681     55
-//! n to n'    3      2        0        0      1       6      2,565,736     1,060,980     69
-//! n to n'    4      2        0        0      0      12     29,230,780     7,651,975     77
-//! add        1      3        1        1      0       1         14,237        14,237     28
-//! add        2      3        0        0      0       2        961,135       946,897     53
-//! add        2      2        0        1      0       2        551,367       451,203     47
-//! add        3      2        0        0      0       3     25,283,062    24,067,317     72
-//! remove     2      3        1        1      0       1         27,384        27,384     27
-//! remove     3      3        0        0      0       2        575,049       558,595     54
-//! remove     3      2        0        1      0       2        305,819       203,894     46
-//! remove     4      2        0        0      0       3     28,787,130    27,860,074     73
-//! exchange   2      3        0        0      0       2         18,692        11,934     37
-//! exchange   2      2        0        1      0       2        110,610        81,015     40
-//! exchange   3      2        0        0      0       3      7,210,667     5,428,799     63
-//! exchange   4      1        0        0      0       4         57,524        27,049     53
+//! n to n'    2      3        1        1      0       2         42,385        24,054     32
+//! n to n'    3      3        0        0      0       6      2,940,083     1,101,140     67
+//! n to n'    3      2        0        1      0       6      1,178,995       517,109     55
+//! n to n'    3      2        0        0      1       6      2,309,395       968,258     71
+//! n to n'    4      2        0        0      0      12     27,937,917     7,478,749     76
+//! add        1      3        1        1      0       1         14,436        14,436     30
+//! add        2      3        0        0      0       2        961,710       947,488     53
+//! add        2      2        0        1      0       2        557,311       456,731     47
+//! add        3      2        0        0      0       3     24,768,688    23,515,178     71
+//! remove     2      3        1        1      0       1         27,277        27,277     27
+//! remove     3      3        0        0      0       2        574,608       558,169     54
+//! remove     3      2        0        1      0       2        308,632       206,598     46
+//! remove     4      2        0        0      0       3     29,261,028    28,361,567     77
+//! exchange   2      3        0        0      0       2         18,642        11,892     37
+//! exchange   2      2        0        1      0       2        112,658        82,198     40
+//! exchange   3      2        0        0      0       3      7,556,675     5,715,043     65
+//! exchange   4      1        0        0      0       4         57,490        27,015     53
 //!
 //! rarer events
-//! m=2, one removed; terms 4, crash 1, read 1                   39,508                   33
-//! m=1, one added; terms 4, crashes 3                          102,946                   33
-//! m=3, n from 2 to 1; terms 2, replaced 1                     783,475                   62
-//! m=3, n from 2 to 3; terms 2, late 1                         653,508                   59
-//! m=3, n from 2 to 3 and to 1; terms 2                         88,661                   60
-//! m=3, one or another removed; terms 3                      2,308,966                   70
+//! m=2, one removed; terms 4, crash 1, read 1                   39,521                   33
+//! m=1, one added; terms 4, crashes 3                          108,676                   35
+//! m=3, n from 2 to 1; terms 2, replaced 1                     650,762                   62
+//! m=3, n from 2 to 1; terms 3, crash 1                      2,415,081                   72
+//! m=3, n from 2 to 3; terms 2, late 1                         653,230                   60
+//! m=3, n from 2 to 3 and to 1; terms 2                         64,024                   61
+//! m=3, one or another removed; terms 3                      2,338,654                   71
 //! m=3, n from 2 to 3; terms 2, delayed messages               353,934                   60
 //! m=1, one added; terms 2, delayed messages                       179                   22
 //! ```
