@@ -23,8 +23,7 @@ Left out: load and batching, as each write is alone and waits for no other; the 
 be slow at the same time. Under load writes take longer.";
 
 const LEFT_OUT_OF_REPORTS: &str = "\
-Left out: that the load changes with the latency, and that nodes may be slow at the same \
-time. The leader's disk is assumed to be as fast as those of its followers.";
+Left out: that the load changes with the latency. The leader's disk is assumed to be as fast as those of its followers.";
 
 /// A distribution of times: quantiles from 0 to 1 in ascending order, with their times in microseconds.
 #[derive(Clone, PartialEq, Debug)]
@@ -48,7 +47,7 @@ impl Times {
     }
 
     /// The time at a quantile. Between known quantiles it is interpolated.
-    fn at(&self, quantile: f64) -> u64 {
+    pub(super) fn at(&self, quantile: f64) -> u64 {
         let above = self.0.partition_point(|(known, _)| *known < quantile);
         let below = above.checked_sub(1).and_then(|below| self.0.get(below));
         match (below, self.0.get(above)) {
@@ -79,6 +78,9 @@ pub(super) struct Costs {
     /// The key is a leader and a follower. The times under the key None are for all pairs that have no key of
     /// their own.
     followers: BTreeMap<Option<(u8, u8)>, Vec<Times>>,
+    /// Whether all followers are slow at the same time, as those on one machine are: they share its disk and its
+    /// processors. Otherwise their times are independent.
+    pub(super) are_slow_together: bool,
     /// The number of replicas of the measured cluster. None if no cluster was measured.
     pub(super) replicas: Option<u8>,
     /// Notes for the user: where these times come from, and what they leave out.
@@ -96,7 +98,7 @@ impl Costs {
     /// The costs if all nodes have the same times for syncs and messages.
     pub(super) fn alike(round_trip: Times, sync: Times, remarks: Vec<String>) -> Self {
         let followers = BTreeMap::from([(None, vec![round_trip.clone(), sync.clone()])]);
-        Self { client: round_trip, sync, followers, replicas: None, remarks }
+        Self { client: round_trip, sync, followers, are_slow_together: false, replicas: None, remarks }
     }
 
     /// The costs if every sync takes this time, and messages take no time.
@@ -198,10 +200,18 @@ impl Costs {
         )];
         remarks.extend(measured(&runs));
         remarks.push(LEFT_OUT_OF_REPORTS.to_owned());
+        let are_slow_together = first.system == System::Quorate;
+        remarks.push(match are_slow_together {
+            true => {
+                "The followers shared one machine, so they are taken to be slow at the same time.".to_owned()
+            }
+            false => "The followers are taken to be slow independently of each other.".to_owned(),
+        });
         let replication = Self {
             client: Times::constant(0),
             sync: Times::of(&syncs)?,
             followers: followers.collect::<anyhow::Result<_>>()?,
+            are_slow_together,
             replicas: Some(first.replicas),
             remarks,
         };
@@ -289,6 +299,20 @@ mod tests {
             Costs::of_runs(&report, &[]).unwrap().client.at(0.5)
         };
         assert_eq!(client_us(9_000.0) - client_us(5_000.0), 4_000);
+    }
+
+    #[test]
+    fn followers_that_shared_a_machine_are_slow_together() {
+        let mut costs = Costs::of_runs(&sample::whole(), &[]).unwrap();
+        let medians_us = |costs: &Costs| {
+            let by_quorum = latencies(1, 3, &[], costs).unwrap();
+            (by_quorum[1][0], by_quorum[2][0])
+        };
+        let (two, three) = medians_us(&costs);
+        assert_eq!(two, three);
+        costs.are_slow_together = false;
+        let (sooner, later) = medians_us(&costs);
+        assert!(sooner < two && later > three, "{sooner} {two} {later}");
     }
 
     #[test]

@@ -110,8 +110,9 @@ pub(super) fn latencies(
     for _ in 0..WRITES {
         let client_us = costs.client.draw(&mut random);
         let leader_us = costs.sync.draw(&mut random);
+        let shared = costs.are_slow_together.then(|| random.f64());
         let mut followers_us: Vec<u64> =
-            paths.iter().map(|(link, parts)| follower_us(link, parts, &mut random)).collect();
+            paths.iter().map(|(link, parts)| follower_us(link, parts, shared, &mut random)).collect();
         for (quorum, latencies) in (1..).zip(&mut latencies) {
             latencies.push(client_us + held_us(quorum, leader_us, &mut followers_us)?);
         }
@@ -123,10 +124,11 @@ pub(super) fn latencies(
     Some(latencies.into_iter().map(percentiles).collect())
 }
 
-/// Time until the leader knows that a follower holds the write.
-fn follower_us(link: &LinkSettings, parts: &[Times], random: &mut Rng) -> u64 {
+/// Time until the leader knows that a follower holds the write. `shared` is the quantile of this write's times if
+/// all followers have the same one.
+fn follower_us(link: &LinkSettings, parts: &[Times], shared: Option<f64>, random: &mut Rng) -> u64 {
     let ways_us = way_us(link, random) + way_us(link, random);
-    parts.iter().fold(ways_us, |sum, part| sum + part.draw(random))
+    parts.iter().fold(ways_us, |sum, part| sum + part.at(shared.unwrap_or_else(|| random.f64())))
 }
 
 /// How long a message takes one way.

@@ -88,7 +88,7 @@ fn cost(runs: &[(u8, Vec<f64>)]) -> Vec<String> {
     if !alike.is_empty() {
         let spread = runs.iter().map(|(_, runs)| evidence::spread(runs)).fold(0.0, f64::max);
         clauses.push(format!(
-            "no difference from n = {least} could be shown at n = {} (median latency varies by up to ±{} % between repeats)",
+            "no difference from n = {least} could be shown at n = {} (median latency varies by up to {} % between repeats)",
             list(&alike),
             percent(spread)
         ));
@@ -371,7 +371,7 @@ mod tests {
             (2, &[700.0, 1_100.0, 1_300.0, 1_000.0, 1_200.0]),
             (3, &[500.0, 800.0, 900.0, 700.0, 850.0]),
         ]);
-        let cost = "No difference from n = 1 could be shown at n = 2 and 3 (median latency varies by up to ±40 % between \
+        let cost = "No difference from n = 1 could be shown at n = 2 and 3 (median latency varies by up to 40 % between \
                     repeats); that n = 3 seems faster than a smaller quorum is noise; ";
         assert_eq!(said, format!("{cost}{SURVIVAL}"));
     }
