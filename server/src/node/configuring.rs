@@ -175,9 +175,9 @@ impl Node {
         if changed == current {
             let is_removed = self.is_removed_by(change);
             let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
-            // A client may have repeated its request. It then waits until the change is complete.
-            let is_complete = replica.members().is_settled(replica.commit()) && !is_removed;
-            let confirmation = is_complete.then(|| replica.confirm_leadership(now));
+            // A client may have repeated its request. It then waits until the change is complete. If the
+            // change removes this node, that is when this node no longer leads.
+            let confirmation = (!is_removed).then(|| replica.confirm_leadership(now));
             return Ok((replica.members().configured_at(), confirmation));
         }
         let nameless = changed.members().iter().find(|member| member.address.is_empty());
