@@ -18,9 +18,9 @@ pub(super) const NOT_MEASURED: &str = "–";
 
 /// Says how the tables combine the repeats of a case.
 pub(super) const OF_REPEATS: &str = "\
-Figures are medians over the repeats, but max and entries behind are the greatest in any repeat. As nodes change their \
-roles, the followers of each repeat are ranked by their lag p99, and a line combines those of one rank. It names a node \
-only if this node had that rank in all repeats.";
+Figures are medians over the repeats, but max and entries behind are the greatest in any repeat, and verified keys are \
+those of the first. As nodes change their roles, the followers of each repeat are ranked by their lag p99, and a line \
+combines those of one rank. It names a node only if this node had that rank in all repeats.";
 
 /// A rate has a ± only from this number of runs on. Two runs say too little about how much runs differ.
 const SPREAD_RUNS_MIN: usize = 3;

@@ -86,7 +86,7 @@ static COLUMNS: [Column; 9] = [
     Column::new("median", |row| us(row.p50_us)),
     Column::new("p99", |row| us(row.p99_us)),
     Column::new("highest writes/s", |row| count(row.highest_per_second))
-        .explained("the most that any of the loads reached"),
+        .explained("the highest median of any of the loads"),
     Column::new("follower lag p99", |row| us(row.lag_p99_us))
         .explained("the slowest follower holds 99 of 100 writes within this time after the leader got them"),
     Column::new("no writes if leader fails", AnswerRow::stopped)
