@@ -11,6 +11,7 @@
 //!   batch with one of its keys is in flight.
 //! - When the import ends, it reports how many lines were written. If it ends early, it also names a line.
 //!   All lines before that line were written or skipped.
+//! - If the cluster refuses a batch because of one line, that line is the one that is named.
 //! - At most [`FLIGHTS_MAX`] batches are in flight. While they contain [`FLIGHT_BYTES`] or more, no further
 //!   batch is sent.
 //! - A signal drops the future that the import is waiting for. No function here may lose track of a batch if
@@ -31,7 +32,7 @@ use super::input::Lines;
 use super::lines::{self, Pair};
 use super::output;
 use super::signals::StopSignals;
-use crate::{Client, Error, Written};
+use crate::{Client, Error, Refusal};
 
 /// The most lines in a batch.
 const BATCH_LINES_MAX: usize = 256;
@@ -93,10 +94,16 @@ fn not_written(first: u64, error: Error) -> Failure {
     // An import need not read a key before it writes it again, because a line has the same value each time.
     let reason = match advises_to_read(&error) {
         true => "the outcome of some writes is unknown, because their client session has ended".to_owned(),
+        false if may_concern_one_line(&error) => format!("line {first} is refused: {error}"),
         false => error.to_string(),
     };
     let message = format!("{reason}; {written}: continue with line {first}");
     Failure::new(exit_of(&error), message)
+}
+
+/// Whether a single line may be the cause of an error, such as a key that the user may not write.
+fn may_concern_one_line(error: &Error) -> bool {
+    matches!(error, Error::Refused(Refusal::BadRequest(_)))
 }
 
 fn not_read(next: u64, error: io::Error) -> Failure {
@@ -134,8 +141,8 @@ fn pair(format: Format, line: &[u8]) -> Result<Pair, String> {
 /// Lines that are written with one request.
 #[derive(Default)]
 struct Batch {
-    /// The line number of the batch's first line in the input.
-    first: u64,
+    /// The line number of each pair in the input.
+    numbers: Vec<u64>,
     pairs: Vec<Pair>,
     bytes: usize,
 }
@@ -143,9 +150,17 @@ struct Batch {
 /// A batch that was sent, but has no result yet. Its task also returns the batch's lines, so that their keys
 /// can be removed from [`Import::keys`].
 struct Flight {
-    task: Task<(Vec<Pair>, Result<Written, Error>)>,
-    first: u64,
+    task: Task<(Vec<Pair>, Result<(), Unwritten>)>,
+    /// The line number of each pair in the input.
+    numbers: Vec<u64>,
     bytes: usize,
+}
+
+/// Why a batch was not written to its end.
+struct Unwritten {
+    /// How many lines at the start of the batch are written. The batch has at least one more.
+    written: usize,
+    error: Error,
 }
 
 struct Import<'a> {
@@ -163,7 +178,7 @@ struct Import<'a> {
     skipped: u64,
     /// Finds lines that are valid, but may mean something else to the user.
     doubts: Doubts,
-    /// The first batch that could not be written: the number of its first line, and the error.
+    /// The number of the first line that could not be written, and the error.
     failed: Option<(u64, Error)>,
 }
 
@@ -252,9 +267,7 @@ impl<'a> Import<'a> {
         if self.batch.bytes + bytes > BATCH_BYTES_MAX || self.batch.pairs.len() == BATCH_LINES_MAX {
             self.send().await;
         }
-        if self.batch.pairs.is_empty() {
-            self.batch.first = number;
-        }
+        self.batch.numbers.push(number);
         self.batch.bytes += bytes;
         self.batch.pairs.push(pair);
     }
@@ -268,11 +281,11 @@ impl<'a> Import<'a> {
         if self.batch.pairs.is_empty() || self.failed.is_some() {
             return;
         }
-        let Batch { first, pairs, bytes } = std::mem::take(&mut self.batch);
+        let Batch { numbers, pairs, bytes } = std::mem::take(&mut self.batch);
         self.keys.extend(pairs.iter().map(|pair| pair.key.clone()));
         self.flight_bytes += bytes;
         let task = smol::spawn(write(self.client.clone(), pairs));
-        self.flights.push_back(Flight { task, first, bytes });
+        self.flights.push_back(Flight { task, numbers, bytes });
     }
 
     fn has_landed(&self) -> bool {
@@ -290,16 +303,17 @@ impl<'a> Import<'a> {
     async fn land(&mut self) {
         let Some(oldest) = self.flights.front_mut() else { return pending().await };
         let (pairs, written) = (&mut oldest.task).await;
-        let (first, bytes) = (oldest.first, oldest.bytes);
+        let (numbers, bytes) = (std::mem::take(&mut oldest.numbers), oldest.bytes);
         self.flights.pop_front();
         self.flight_bytes -= bytes;
         for pair in &pairs {
             self.keys.remove(&pair.key);
         }
         match written {
-            Ok(_) => self.written += pairs.len() as u64,
-            Err(error) => {
-                self.failed.get_or_insert((first, error));
+            Ok(()) => self.written += pairs.len() as u64,
+            Err(Unwritten { written, error }) => {
+                self.written += written as u64;
+                self.failed.get_or_insert((numbers[written], error));
             }
         }
     }
@@ -315,8 +329,8 @@ impl<'a> Import<'a> {
     /// Returns the error for an import that a signal has stopped. Its message names the line with which to
     /// continue.
     fn stopped(&self) -> Failure {
-        let unknown = self.flights.front().map(|flight| flight.first);
-        let unsent = (!self.batch.pairs.is_empty()).then_some(self.batch.first);
+        let unknown = self.flights.front().map(|flight| flight.numbers[0]);
+        let unsent = self.batch.numbers.first().copied();
         let next = unknown.or(unsent).unwrap_or(self.taken + 1);
         let written = written_before(next, unknown.is_some());
         let message = format!("stopped by a signal; {written}: continue with line {next}");
@@ -324,9 +338,21 @@ impl<'a> Import<'a> {
     }
 }
 
-async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<Written, Error>) {
-    let written = client.batch(pairs.iter().map(Pair::set).collect()).await;
-    (pairs, written)
+/// Writes a batch. A refusal does not say which line is its cause. So a refused batch is written in ever
+/// smaller parts, in the order of its lines, until a single line is refused.
+async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<(), Unwritten>) {
+    let (mut written, mut lines_max) = (0, pairs.len());
+    while written < pairs.len() {
+        let lines = lines_max.min(pairs.len() - written);
+        let part = pairs[written..written + lines].iter().map(Pair::set).collect();
+        let result = client.batch(part).await;
+        match result {
+            Ok(_) => written += lines,
+            Err(error) if lines > 1 && may_concern_one_line(&error) => lines_max = lines.div_ceil(2),
+            Err(error) => return (pairs, Err(Unwritten { written, error })),
+        }
+    }
+    (pairs, Ok(()))
 }
 
 #[cfg(test)]

@@ -56,6 +56,9 @@ fn parse_text(line: &str) -> Result<Pair, String> {
     let (key, value) = line
         .split_once('\t')
         .ok_or("there is no tab between key and value (save a table with tabs between its columns; if the lines are JSON, use --format json)")?;
+    if let Some(reason) = stray_tab(key, value) {
+        return Err(reason.into());
+    }
     if is_change(key, value) {
         return Err(FROM_WATCH.into());
     }
@@ -63,6 +66,22 @@ fn parse_text(line: &str) -> Result<Pair, String> {
         return Err(r"there is a third column: write a tab that belongs to the value as \t".into());
     }
     Ok(Pair { key: unescaped(key.as_bytes())?, value: unescaped(value.as_bytes())? })
+}
+
+/// Says where a line with only two columns has a tab too many. An editor does not show such a tab. `first` and
+/// `others` are the texts before and after the first tab.
+fn stray_tab(first: &str, others: &str) -> Option<&'static str> {
+    if !others.contains('\t') {
+        None
+    } else if first.is_empty() {
+        Some("it begins with a tab: remove the tab")
+    } else if others.trim_matches('\t').contains('\t') {
+        None
+    } else if others.ends_with('\t') {
+        Some(r"it ends with a tab: remove the tab, or write it as \t if it belongs to the value")
+    } else {
+        Some(r"there are several tabs after the key: keep one, and write those of the value as \t")
+    }
 }
 
 const FROM_WATCH: &str = "it comes from `quorate watch`: import the output of `quorate export` instead";
@@ -241,7 +260,12 @@ mod tests {
         }
         for (line, reason) in [
             ("x\t1\t2", "a third column"),
-            ("x\t1\t", "a third column"),
+            ("x\t1\t2\t", "a third column"),
+            ("x\t1\t", "it ends with a tab"),
+            ("x\t\t", "it ends with a tab"),
+            ("set\t11\t", "it ends with a tab"),
+            ("\tx\t1", "it begins with a tab"),
+            ("x\t\t1", "several tabs after the key"),
             ("x\ta\rb", r"write it as \r"),
             ("x\u{85}\t1", r"write it as \xc2\x85"),
             ("x\t\u{1b}[1m", r"write it as \x1b"),

@@ -35,7 +35,8 @@ use self::arguments::{Arguments, Command, Format, Freshness, ReadConsistency};
 use self::exit::{Exit, Failure, PROGRAM, exit_of, printed, say};
 use self::output::Kind;
 use self::signals::unless_interrupted;
-use crate::{Builder, Client, Consistency, Error, KeyValue, NodeId, SessionToken, prefix};
+use crate::deadline::Deadline;
+use crate::{Builder, Client, Consistency, Error, KeyValue, NodeId, Role, SessionToken, prefix};
 
 /// The number of keys that a scan requests at once.
 const SCAN_PAGE_ITEMS: usize = 1000;
@@ -146,9 +147,12 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure>
         }
         Command::HandOver { to } => {
             let to = node(*to)?;
+            // Both requests together keep to the time limit of the command.
+            let mut deadline = Deadline::after(client.deadline);
             let handed_over = async { client.hand_over(to).await.map_err(change_failure) };
             let term = unless_interrupted(handed_over, ASK_STATUS).await?;
-            printed(output::handed_over(out, format, term), out)
+            let leader = leader_in(&client.with_deadline(deadline.refresh()), term).await;
+            printed(output::handed_over(out, format, leader, term), out)
         }
         Command::Members(arguments) => members::run(&client, arguments, format, out).await,
         Command::Quorum { quorum } => members::set_quorum(&client, *quorum, format, out).await,
@@ -181,6 +185,18 @@ fn change_failure(error: Error) -> Failure {
     match exit_of(&error) {
         Exit::Unknown => Failure::new(Exit::Unknown, format!("{error}; {ASK_STATUS}")),
         _ => error.into(),
+    }
+}
+
+/// Returns the node that leads in a term, because the answer to a transfer names only the term. Returns none if
+/// no node says it in time, or if a later term has begun.
+async fn leader_in(client: &Client, term: u64) -> Option<NodeId> {
+    let status = client.status(false).await.ok()?;
+    let status = status.view();
+    match status.role {
+        _ if status.term != term => None,
+        Role::Leader => Some(status.node),
+        _ => status.leader.map(|leader| leader.node),
     }
 }
 

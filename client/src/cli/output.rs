@@ -76,11 +76,19 @@ pub(super) fn admitted(
     }
 }
 
-/// Prints that leadership was transferred.
-pub(super) fn handed_over(out: &mut impl Write, format: Format, term: u64) -> io::Result<()> {
+/// Prints that leadership was transferred, and to which node if that is known.
+pub(super) fn handed_over(
+    out: &mut impl Write,
+    format: Format,
+    leader: Option<NodeId>,
+    term: u64,
+) -> io::Result<()> {
     match format {
-        Format::Text => writeln!(out, "leadership transferred: another node leads now, in term {term}"),
-        Format::Json => writeln!(out, "{}", json!({ "term": term })),
+        Format::Text => {
+            let leader = leader.map_or_else(|| "another node".to_owned(), |node| format!("node {node}"));
+            writeln!(out, "leadership transferred: {leader} leads now, in term {term}")
+        }
+        Format::Json => writeln!(out, "{}", json!({ "leader": leader.map(NodeId::get), "term": term })),
     }
 }
 

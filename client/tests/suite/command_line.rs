@@ -235,7 +235,7 @@ fn a_hand_over_prints_the_term_and_its_errors_tell_what_to_do() {
     let text = stdout(quorate(&server, &["hand-over", "--to", "2"]).success());
     assert_eq!(text, "leadership transferred: another node leads now, in term 4\n");
     let json = stdout(quorate(&server, &["hand-over", "--format", "json"]).success());
-    assert_eq!(json, "{\"term\":4}\n");
+    assert_eq!(json, "{\"leader\":null,\"term\":4}\n", "the status of the fake is of an earlier term");
     let (configured, _refused) = always(Refusal::BadRequest("the leader is configured".into()));
     assert!(error(&quorate(&configured, &["hand-over"]).code(1)).contains("configured"));
     let (alone, _refused) = always(Refusal::NotReady("no other replica became leader".into()));

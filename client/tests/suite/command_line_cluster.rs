@@ -4,8 +4,11 @@
 use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
-use crate::programs::{NOTHING_DONE, OUTCOME_UNKNOWN, Program, cluster, quorate, servers, wait_for};
+use crate::programs::{
+    NOTHING_DONE, OUTCOME_UNKNOWN, PATIENCE, Program, cluster, quorate, servers, wait_for,
+};
 use quorate_client::SessionToken;
+use quorate_server::testing::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
 
@@ -191,4 +194,34 @@ fn status_shows_sessions_and_watches() {
     });
     watch.kill().unwrap();
     watch.wait().unwrap();
+}
+
+#[test]
+fn a_hand_over_names_the_new_leader() {
+    let cluster = cluster();
+    let servers = servers(&cluster);
+    // If another election follows at once, the command cannot name the leader.
+    wait_for("the text names the leader", || {
+        quorate(&servers, &["hand-over"]).printed().starts_with("leadership transferred: node ").then_some(())
+    });
+    wait_for("the leader that is named leads in that term", || {
+        let told = json(quorate(&servers, &["hand-over", "--format", "json"]));
+        let nodes = json(quorate(&servers, &["status", "--format", "json"]));
+        let leads = |node: &&Json| node["role"] == "leader" && node["term"] == told["term"];
+        let leader = nodes.as_array().unwrap().iter().find(leads)?;
+        assert_eq!(leader["node"], told["leader"].as_u64()?);
+        Some(())
+    });
+}
+
+#[test]
+fn status_of_two_clusters_says_so_and_fails() {
+    let clusters = [(); 2].map(|()| TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap());
+    let both = clusters.each_ref().map(servers).join(",");
+    for format in ["text", "json"] {
+        let ended = quorate(&both, &["status", "--format", format]).ended();
+        let said = String::from_utf8(ended.stderr).unwrap();
+        assert_eq!(ended.status.code(), Some(2), "{said}");
+        assert!(said.contains("2 different clusters") && !ended.stdout.is_empty(), "{said}");
+    }
 }

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 
 use crate::programs::users::{add, fed, quorate_as, refused};
-use crate::programs::{PATIENCE, Program, cluster, quorate, servers};
+use crate::programs::{OUTCOME_UNKNOWN, PATIENCE, Program, cluster, quorate, servers, wait_for};
 use quorate_client::blocking::Wait;
 use quorate_client::{
     Client, ConfigurationChange, Consistency, ErrorKind, Mutation, NodeId, Range, RangeEnd,
@@ -140,9 +140,33 @@ fn a_user_without_any_right_sees_the_state_of_the_cluster_and_a_stranger_only_it
     // A node that does not know the users yet would answer a stranger.
     cluster.wait_until_ready().unwrap();
     let stranger = &format!("gone.{}", "Z".repeat(43));
-    assert!(quorate_as(stranger, servers, &["members"]).printed().contains("127.0.0.1:"));
+    let members = quorate_as(stranger, servers, &["members"]).printed();
+    assert!(members.contains("127.0.0.1:") && members.contains("┆ unknown"), "{members}");
+    assert!(members.contains("\nthe states are unknown: "), "{members}");
     let told = refused(stranger, servers, &["status"]);
     assert!(told.contains("'quorate users new-token gone'"), "{told}");
+}
+
+#[test]
+fn an_import_names_the_line_whose_key_the_user_may_not_write() {
+    let cluster = cluster();
+    let servers = &servers(&cluster);
+    let root = &add("", servers, &["root", "--admin"]);
+    let app = &add(root, servers, &["app", "--write", "a/"]);
+    let input = tempfile::NamedTempFile::new().unwrap();
+    // The line that is skipped counts, too.
+    fs::write(input.path(), "a/1\tx\nno tab\na/3\tx\na/4\tx\nb/5\tx\na/6\tx\nb/7\tx\n").unwrap();
+    let said = wait_for("no election interrupts the import", || {
+        let (code, _, said) = fed(
+            || File::open(input.path()).unwrap().into(),
+            || quorate_as(app, servers, &["import", "--skip-bad"]),
+        );
+        (code != OUTCOME_UNKNOWN).then_some(said)
+    });
+    assert!(said.contains("line 5 is refused: user \"app\" may not write"), "{said}");
+    assert!(said.ends_with("continue with line 5\n"), "{said}");
+    let written = quorate_as(root, servers, &["scan", "a/"]).printed();
+    assert!(written.starts_with("a/1\tx\na/3\tx\na/4\tx\n"), "{written}");
 }
 
 /// All keys from `a/5` up to those that begin with `b`.

@@ -62,10 +62,10 @@ async fn show(client: &Client, format: Format, out: &mut impl Write) -> Result<(
     // Both requests together keep to the time limit of the command.
     let mut deadline = Deadline::after(client.deadline);
     let members = client.members().await?;
-    // Without a leader, the members are known, but not their states.
-    let status = client.with_deadline(deadline.refresh()).status(false).await.ok();
+    // Without a leader or without a token, the members are known, but not their states.
+    let status = client.with_deadline(deadline.refresh()).status(false).await;
     let status = status.as_ref().map(NodeStatus::view);
-    Ok(output::members(out, format, &members, status.as_ref())?)
+    Ok(output::members(out, format, &members, status.as_ref().map_err(|error| *error))?)
 }
 
 /// Waits for a change, and prints which failures the cluster survives after it.

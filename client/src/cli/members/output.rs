@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::super::arguments::Format;
 use super::super::status::{COLUMNS, checkpoint_words, entries_words, wrapped};
-use crate::{ConfiguredMember, Members, Quorums, Role};
+use crate::{ConfiguredMember, Error, Members, Quorums, Role};
 
 /// Prints the result of a change to the members or the quorum: which failures the cluster survives now.
 pub(super) fn result(out: &mut impl Write, format: Format, members: &Members) -> io::Result<()> {
@@ -19,14 +19,14 @@ pub(super) fn result(out: &mut impl Write, format: Format, members: &Members) ->
     }
 }
 
-/// Prints all members. `status` is the answer of the leader, if there is one.
+/// Prints all members. `answer` is the status of the leader or of another node, or why there is none.
 pub(super) fn members(
     out: &mut impl Write,
     format: Format,
     members: &Members,
-    status: Option<&Status<'_>>,
+    answer: Result<&Status<'_>, &Error>,
 ) -> io::Result<()> {
-    let status = status.filter(|status| status.role == Role::Leader);
+    let status = answer.ok().filter(|status| status.role == Role::Leader);
     if format == Format::Json {
         return writeln!(out, "{}", members_json(members, status));
     }
@@ -34,14 +34,20 @@ pub(super) fn members(
     table.load_style(UTF8_FULL_CONDENSED).set_header(["node", "role", "address", "state"]);
     table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
     for member in members.configuration.members() {
-        let state = State::of(member, status).map_or_else(String::new, |state| state.words());
+        let state = State::of(member, status).map_or_else(|| "unknown".to_owned(), State::words);
         table.add_row([member.node.to_string(), role(member).into(), member.address.clone(), state]);
     }
     result(out, format, members)?;
     if !members.settled {
         writeln!(out, "the latest change of the members or the quorum is not complete yet")?;
     }
-    writeln!(out, "{table}")
+    writeln!(out, "{table}")?;
+    let reason = match answer {
+        Ok(_) if status.is_some() => return Ok(()),
+        Ok(_) => "no leader has answered; `quorate status` says why".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    write!(out, "{}", wrapped("", &format!("the states are unknown: {reason}")))
 }
 
 /// The number of voting members that may be down, whichever they are, while writes go on.

@@ -20,8 +20,9 @@ use smol::{Timer, future};
 
 use super::arguments::{Arguments, Format};
 use super::builder;
-use super::exit::{Exit, Failure, say};
+use super::exit::{Exit, Failure};
 use crate::deadline::Deadline;
+use crate::link::NOT_ENCRYPTED;
 use crate::{
     Builder, Client, Configuration, Error, ErrorKind, NodeId, NodeSet, NodeStatus, Obstacle, Role, Status,
 };
@@ -80,33 +81,41 @@ pub(super) async fn run(
                 write!(out, "{}", details::text(&nodes))?;
             }
         }
-        Format::Json => {
-            summary::different_clusters(&nodes).iter().for_each(say);
-            match nodes.as_slice() {
-                [node] => writeln!(out, "{}", json::node(node))?,
-                nodes => writeln!(out, "{}", Json::from_iter(nodes.iter().map(json::node)))?,
-            }
-        }
+        Format::Json => match nodes.as_slice() {
+            [node] => writeln!(out, "{}", json::node(node))?,
+            nodes => writeln!(out, "{}", Json::from_iter(nodes.iter().map(json::node)))?,
+        },
+    }
+    if let Some(message) = summary::different_clusters(&nodes) {
+        return Err(Failure::new(Exit::WrongUse, message));
     }
     match refusal {
         _ if has_answer => Ok(()),
         Some(refusal) => Err(Failure::new(Exit::Refused, refusal)),
-        None => {
-            let message = "no node has answered; check --servers, and that the nodes run";
-            Err(Failure::new(Exit::Later, message))
-        }
+        None => Err(Failure::new(Exit::Later, no_answer(&nodes))),
+    }
+}
+
+/// Says what to check if no node has answered, and none has refused.
+fn no_answer(asked: &[QueriedServer]) -> &'static str {
+    let mut errors = asked.iter().filter_map(|asked| asked.answer.as_ref().err());
+    match errors.any(|error| error.contains(NOT_ENCRYPTED)) {
+        true => "no node has answered; check that --tls fits the nodes",
+        false => "no node has answered; check --servers, and that the nodes run",
     }
 }
 
 /// Asks a server for its status. Also returns the reason if the server, or the client itself, has refused the
-/// request for good. This happens if the client belongs to no user.
+/// request for good. This happens if the client belongs to no user, or lacks `--tls`.
 async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedServer, Option<String>) {
     let builder = builder.servers([&server]).discover(false).connect_timeout(timeout);
     let mut refusal = None;
     let answer = async {
         answer(builder).await.map_err(|error| {
             let reason = error.to_string();
-            if matches!(error, Error::Refused(_)) && error.kind() == ErrorKind::Refused {
+            if matches!(error, Error::Refused(_) | Error::HelloRefused { .. })
+                && error.kind() == ErrorKind::Refused
+            {
                 refusal = Some(reason.clone());
             }
             reason

@@ -28,6 +28,7 @@ pub(super) fn text(asked: &[QueriedServer]) -> String {
                 let lines = warnings.iter().map(|warning| wrapped("", &format!("node {node}: {warning}")));
                 text.extend(lines);
             }
+            Err(error) if error.starts_with(&format!("{server} ")) => text += &wrapped("", error),
             Err(error) => {
                 // The line already begins with the server's address, so remove it from the error.
                 let named = error.rsplit_once(&format!("{server}: "));

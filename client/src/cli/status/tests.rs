@@ -214,6 +214,22 @@ fn a_server_that_says_nothing_is_named_once_with_the_reason() {
 }
 
 #[test]
+fn a_server_that_refuses_the_connection_is_named_once() {
+    let error = "127.0.0.1:7403 refused the connection: this port is for replicas";
+    let refusing = QueriedServer { answer: Err(error.into()), ..silent(3) };
+    let text = summary::text(&[answered(status(1)), refusing]);
+    assert!(text.ends_with(&format!("┘\n{error}\n")), "{text}");
+}
+
+#[test]
+fn nodes_that_fail_to_encrypt_are_not_said_to_be_down() {
+    let error = format!("{}the other side does not use TLS", crate::link::NOT_ENCRYPTED);
+    let plain = QueriedServer { answer: Err(error), ..silent(2) };
+    assert!(super::no_answer(&[silent(1), plain]).contains("--tls"));
+    assert!(super::no_answer(&[silent(1)]).contains("that the nodes run"));
+}
+
+#[test]
 fn a_server_that_is_known_by_another_name_is_the_node_that_is_left() {
     let leader = answered(Status { followers: vec![follower(2), lost(3, 4, 0)], ..status(1) });
     let named = QueriedServer { server: "db3:7403".into(), ..silent(3) };
