@@ -6,6 +6,7 @@
 
 use std::env;
 use std::ffi::{OsStr, OsString};
+use std::io::{self, Write};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser};
@@ -121,25 +122,40 @@ pub fn parse_as<C: Parser>(
     C::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
+/// Prints what [`parse`] has returned instead of arguments: the help, the version, or a mistake.
+///
+/// # Errors
+///
+/// Fails if the help or the version cannot be written. It is no error if the reader ends early, as `head`
+/// does. A failure of standard error is ignored, too, because there is no way to report it.
+pub fn print(answer: &clap::Error) -> io::Result<()> {
+    match answer.print().and_then(|()| io::stdout().flush()) {
+        Err(error) if !answer.use_stderr() && error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Returns a warning for each environment variable whose name begins with `QUORATE_`, but is no known
 /// setting.
 pub fn unknown_variables<C: CommandFactory>() -> Vec<String> {
     let known = variables(&C::command());
-    let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let mut remarks: Vec<String> = names.filter_map(|name| unknown(&name, &known)).collect();
+    let remark =
+        |(name, value): (OsString, OsString)| unknown(name.to_str()?, &value.to_string_lossy(), &known);
+    let mut remarks: Vec<String> = env::vars_os().filter_map(remark).collect();
     remarks.sort();
     remarks
 }
 
-fn unknown(name: &str, known: &[String]) -> Option<String> {
+fn unknown(name: &str, value: &str, known: &[String]) -> Option<String> {
     let is_known = known.iter().any(|known| known == name) || VARIABLES_OF_OTHERS.contains(&name);
     // A file of variables may begin with a byte-order mark, which then belongs to the first name.
     let meant = name.trim_start_matches('\u{feff}').to_uppercase();
-    if !meant.starts_with(PREFIX) || is_known || is_of_kubernetes(name) {
+    if !meant.starts_with(PREFIX) || is_known || is_of_kubernetes(name, value) {
         return None;
     }
     let near = |known: &&String| strsim::damerau_levenshtein(&meant, known);
     let advice = match known.iter().min_by_key(near).filter(|known| near(known) <= 6) {
+        _ if meant.ends_with("_PORT") => "give the port as part of an address, see --help".into(),
         Some(near) => format!("did you mean {near}?"),
         None => "see --help".into(),
     };
@@ -147,12 +163,13 @@ fn unknown(name: &str, known: &[String]) -> Option<String> {
 }
 
 /// Whether a variable was probably set by Kubernetes. For a service called `quorate`, Kubernetes gives every
-/// container variables such as `QUORATE_SERVICE_HOST`.
-fn is_of_kubernetes(name: &str) -> bool {
+/// container variables such as `QUORATE_SERVICE_HOST`. People set `QUORATE_PORT`, too, but only Kubernetes
+/// gives it a value such as `tcp://10.0.0.1:7401`.
+fn is_of_kubernetes(name: &str, value: &str) -> bool {
     name.contains("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || name.contains("_PORT_")
-        || name.ends_with("_PORT")
+        || (name.ends_with("_PORT") && value.contains("://"))
 }
 
 /// If a wrong value came from an environment variable, makes the error name this variable. Clap always names
@@ -234,16 +251,27 @@ mod tests {
     #[test]
     fn a_name_that_is_nearly_right_is_told_with_the_right_one() {
         let known = ["QUORATE_REPLICAS".to_owned(), "QUORATE_DATA".to_owned()];
-        let told = unknown("QUORATE_REPLICA", &known).unwrap();
+        let told = unknown("QUORATE_REPLICA", "x", &known).unwrap();
         assert!(told.ends_with("did you mean QUORATE_REPLICAS?"), "{told}");
-        assert!(unknown("QUORATE_DATA_DIR", &known).unwrap().ends_with("did you mean QUORATE_DATA?"));
+        assert!(unknown("QUORATE_DATA_DIR", "x", &known).unwrap().ends_with("did you mean QUORATE_DATA?"));
         for name in ["quorate_data", "\u{feff}QUORATE_DATA"] {
-            assert!(unknown(name, &known).unwrap().ends_with("did you mean QUORATE_DATA?"));
+            assert!(unknown(name, "x", &known).unwrap().ends_with("did you mean QUORATE_DATA?"));
         }
         for silent in
             ["QUORATE_DATA", "QUORATE_SERVICE_HOST", "QUORATE_PORT_7401_TCP", "QUORATE_SEED", "HOME"]
         {
-            assert_eq!(unknown(silent, &known), None);
+            assert_eq!(unknown(silent, "x", &known), None);
+        }
+    }
+
+    #[test]
+    fn a_port_is_told_unless_kubernetes_has_set_it() {
+        for name in ["QUORATE_PORT", "QUORATE_HTTP_PORT"] {
+            assert!(unknown(name, "123", &[]).unwrap().contains("as part of an address"));
+            assert_eq!(unknown(name, "tcp://10.0.0.1:7401", &[]), None);
+        }
+        for name in ["QUORATE_SERVICE_PORT", "QUORATE_PORT_7401_TCP_PORT"] {
+            assert_eq!(unknown(name, "7401", &[]), None);
         }
     }
 
@@ -254,7 +282,7 @@ mod tests {
         let words = page.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_');
         let names: Vec<_> = words.filter(|word| word.starts_with(PREFIX)).collect();
         assert!(names.contains(&"QUORATE_EXHAUSTIVE"), "{names:?}");
-        assert_eq!(names.into_iter().find_map(|name| unknown(name, &[])), None);
+        assert_eq!(names.into_iter().find_map(|name| unknown(name, "x", &[])), None);
     }
 
     #[test]

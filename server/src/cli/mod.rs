@@ -117,12 +117,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 pub fn run_with_disk(arguments: impl IntoIterator<Item = OsString>, disk: Arc<dyn Disk>) -> ExitCode {
     message::exit_on_panic(PROGRAM);
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let (command, configuration, remarks) = match read(&arguments) {
+    let (command, configuration, mut remarks) = match read(&arguments) {
         Ok(read) => read,
         Err(Refusal::Usage(error)) => {
-            // If this message cannot be printed, there is no other way to report that.
-            let _ = error.print();
-            return if error.use_stderr() { EXIT_WRONG_SETTING.into() } else { ExitCode::SUCCESS };
+            return match arguments::print(&error) {
+                Err(error) => fail(&format!("cannot print: {error}"), EXIT_FAILURE),
+                Ok(()) if error.use_stderr() => EXIT_WRONG_SETTING.into(),
+                Ok(()) => ExitCode::SUCCESS,
+            };
         }
         Err(Refusal::Setting(error)) => return fail(&error, EXIT_WRONG_SETTING),
     };
@@ -133,6 +135,7 @@ pub fn run_with_disk(arguments: impl IntoIterator<Item = OsString>, disk: Arc<dy
     match settings.plan() {
         Ok(mut plan) => {
             plan.server.disk = disk;
+            remarks.extend(odd_name(&plan.server.identity.cluster));
             serve::serve(plan, &remarks)
         }
         Err(error) => {
@@ -189,7 +192,48 @@ impl Command {
     }
 }
 
+/// A warning if a cluster's name has characters that probably came with copying it. The name is not refused,
+/// because existing data directories may have it.
+fn odd_name(name: &str) -> Option<String> {
+    let what = if name.trim() != name {
+        "a space at its beginning or end"
+    } else if name.contains(|letter: char| ('\u{2018}'..='\u{201f}').contains(&letter)) {
+        "curly quotes"
+    } else if name.escape_debug().to_string().contains("\\u{") {
+        "an invisible character"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "--cluster is \"{}\", with {what}. This is part of the name, so nodes and clients that give the name \
+         without it are refused",
+        name.escape_default()
+    ))
+}
+
 fn fail(error: &dyn fmt::Display, code: u8) -> ExitCode {
     message::say(PROGRAM, error);
     code.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_characters_that_are_easy_to_miss_is_shown_with_escapes() {
+        for (name, shown) in [
+            ("prod ", r#""prod ", with a space"#),
+            ("\u{a0}prod", r#""\u{a0}prod", with a space"#),
+            ("\u{201c}prod\u{201d}", r#""\u{201c}prod\u{201d}", with curly quotes"#),
+            ("pr\u{200b}od", r#""pr\u{200b}od", with an invisible"#),
+            ("\u{feff}prod", r#""\u{feff}prod", with an invisible"#),
+        ] {
+            let warning = odd_name(name).unwrap();
+            assert!(warning.contains(shown), "{warning}");
+        }
+        for name in ["quorate", "Ann's shop", "Zürich", "Zu\u{308}rich", "東京"] {
+            assert_eq!(odd_name(name), None);
+        }
+    }
 }

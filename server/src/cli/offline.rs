@@ -17,7 +17,7 @@ use super::reference::Reference;
 use super::report::{describe_check, describe_manifest, describe_restored, describe_skipped, fit};
 use super::schedule;
 use super::settings::{Plan, Settings};
-use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING, PROGRAM, WrongSetting, fail, refuse};
+use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING, PROGRAM, WrongSetting, fail, odd_name, refuse};
 use crate::directory::{self, DirectoryError, SharedLock};
 use crate::disk::Disk;
 use crate::offline::{self, Backup, DumpSettings, Lacking, OfflineError, Restored, Survivor};
@@ -360,6 +360,9 @@ fn run_restore(
              for each node of the new cluster"
         ));
         return Ok(refuse(&error, configuration));
+    }
+    if let Some(warning) = odd_name(&server.identity.cluster) {
+        message::say(PROGRAM, warning);
     }
     let fresh = directory::random_incarnation()?;
     let restore = if without_users { offline::restore_without_users } else { offline::restore };

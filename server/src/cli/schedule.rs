@@ -3,7 +3,8 @@
 //! A start makes no backup while the newest one is younger than the interval. Otherwise a program that
 //! restarts often would soon replace all old backups by new ones.
 //!
-//! No failure ends the schedule, because its cause may go away: for example, a full disk may get room again.
+//! The data directory must be readable at the start, so that a wrong path is noticed at once. After that, no
+//! failure ends the schedule, because its cause may go away: for example, a full disk may get room again.
 //! Each failure is logged in one line with the name of the newest backup, which tells its age.
 
 use std::convert::Infallible;
@@ -35,6 +36,8 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 /// interval `every`. `keep` backups remain.
 pub(super) fn run(disk: &Arc<dyn Disk>, from: &Path, to: &Path, every: Duration, keep: usize) -> ExitCode {
     run_with_log(|log| {
+        // This is a failure and no wrong use, so that systemd tries again: the disk may be mounted later.
+        offline::list_existing(&**disk, from).map_err(|error| (error.to_string(), EXIT_FAILURE))?;
         let stop = Cut::default();
         let stopped = stop_at_signal(log, stop.clone())
             .map_err(|error| (format!("cannot wait for signals: {error}"), EXIT_FAILURE))?;

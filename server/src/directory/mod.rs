@@ -171,7 +171,8 @@ pub(crate) fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Directo
             break;
         }
     }
-    disk.create_directory(path).map_err(failed("create", path))?;
+    let created = disk.create_directory(path).map_err(|error| naming_the_file(disk, path, error));
+    created.map_err(failed("create", path))?;
     for (parent, had_name) in parents {
         match disk.sync_directory(parent) {
             Err(error) if !is_left_to_its_owner(&error, had_name) => {
@@ -181,6 +182,18 @@ pub(crate) fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Directo
         }
     }
     Ok(())
+}
+
+/// If the directory `path` cannot be used because it is a file or lies below one, makes the error say so. The
+/// system says only "File exists" or "Not a directory".
+pub(crate) fn naming_the_file(disk: &dyn Disk, path: &Path, error: io::Error) -> io::Error {
+    use io::ErrorKind::{AlreadyExists, NotADirectory};
+    if !matches!(error.kind(), AlreadyExists | NotADirectory) {
+        return error;
+    }
+    let is_blocked = |path: &&Path| disk.list(path).is_err_and(|error| error.kind() == NotADirectory);
+    let Some(file) = path.ancestors().take_while(is_blocked).last() else { return error };
+    io::Error::new(NotADirectory, format!("{} is a file, but a directory is needed", file.display()))
 }
 
 /// Whether a failed sync of a parent directory can be ignored. `had_name` tells whether the child directory

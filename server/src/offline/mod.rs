@@ -50,7 +50,7 @@ use thiserror::Error;
 
 use crate::checkpoint::CheckpointError;
 use crate::directory::{
-    DirectoryError, DirectoryErrorKind, Identity, RESTORE_TEMPORARY, StoredVote, check_votes,
+    DirectoryError, DirectoryErrorKind, Identity, RESTORE_TEMPORARY, StoredVote, check_votes, naming_the_file,
 };
 use crate::disk::Disk;
 use crate::log::{LogError, ReadError};
@@ -153,8 +153,13 @@ fn wrong_use<T>(message: impl Into<String>) -> Result<T, OfflineError> {
 }
 
 /// Lists a directory, which must exist.
-fn list_existing(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, OfflineError> {
-    disk.list(directory).or_else(|error| wrong_use(format!("cannot read {}: {error}", directory.display())))
+pub(crate) fn list_existing(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, OfflineError> {
+    disk.list(directory).map_err(|error| unreadable(disk, directory, error))
+}
+
+fn unreadable(disk: &dyn Disk, directory: &Path, error: std::io::Error) -> OfflineError {
+    let error = naming_the_file(disk, directory, error);
+    OfflineError::WrongUse(format!("cannot read {}: {error}", directory.display()))
 }
 
 /// Returns an error if the target directory `directory` is inside the source directory `from`.
@@ -190,7 +195,7 @@ fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path) -> Result
             )),
         },
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(error) => wrong_use(format!("cannot read {}: {error}", directory.display())),
+        Err(error) => Err(unreadable(disk, directory, error)),
     }
 }
 

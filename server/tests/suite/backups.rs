@@ -67,11 +67,21 @@ fn a_restart_makes_no_backup_before_the_newest_one_is_one_interval_old() {
 }
 
 #[test]
+fn a_schedule_for_a_directory_that_does_not_exist_ends_at_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut schedule = start(&SCHEDULE, directory.path(), "schedule.log");
+    assert_eq!(schedule.wait_end().code(), Some(1), "{}", schedule.log());
+    assert!(schedule.log().contains("cannot read data"), "{}", schedule.log());
+    assert!(!directory.path().join("backups").exists());
+}
+
+#[test]
 fn a_schedule_goes_on_while_there_is_nothing_to_back_up() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
+    fs::create_dir(path.join("data")).unwrap();
     let mut schedule = start(&SCHEDULE, path, "schedule.log");
-    schedule.wait_logged("backup failed: cannot read data");
+    schedule.wait_logged("backup failed: data is not a data directory");
     let mut node = start(&["--listen", "127.0.0.1:0", "--data", "data"], path, "node.log");
     assert_serves(&client(node.announced_address()));
     schedule.wait_logged(" is complete: ");

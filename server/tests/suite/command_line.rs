@@ -125,6 +125,34 @@ fn a_directory_with_other_files_is_refused_and_left_alone() {
 }
 
 #[test]
+fn a_file_in_place_of_a_directory_is_called_a_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let mut server = start("--listen 127.0.0.1:0 --data data", path);
+    assert_serves(&client(server.announced_address()));
+    assert!(run("backup data copy", path).status.success());
+    fs::write(path.join("notes"), "mine").unwrap();
+    for (arguments, code) in [
+        ("--data notes", 1),
+        ("--data notes/below/data", 1),
+        ("check notes", 2),
+        ("backup data notes", 2),
+        ("backup data notes --every 1h", 1),
+        ("restore copy --data notes", 2),
+    ] {
+        assert_refused(&run(arguments, path), code, &[": notes is a file, but a directory is needed"]);
+    }
+}
+
+#[test]
+fn a_name_with_an_invisible_character_gets_a_warning_and_still_works() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = start("--listen 127.0.0.1:0 --cluster prod\u{200b}", directory.path());
+    server.wait_logged(r#"--cluster is "prod\u{200b}", with an invisible character"#);
+    assert_serves(&client(server.announced_address()));
+}
+
+#[test]
 fn a_wrong_setting_ends_with_code_2_and_what_to_change_before_anything_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let addresses = Addresses::take();
@@ -376,6 +404,18 @@ fn help_and_version_go_to_standard_output_and_are_no_errors() {
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(text.contains(words), "{text}");
         assert!(output.stderr.is_empty());
+    }
+}
+
+#[test]
+fn help_that_cannot_be_written_is_a_failure_unless_its_reader_has_ended() {
+    for flag in ["--help", "--version"] {
+        let full = fs::File::options().write(true).open("/dev/full").unwrap();
+        assert_refused(&command(PROGRAM).arg(flag).stdout(full).output().unwrap(), 1, &["cannot print"]);
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let output = command(PROGRAM).arg(flag).stdout(writer).output().unwrap();
+        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::alone::alone;
 use crate::support::{
-    Addresses, PATIENCE, PROGRAM, Raw, Server, command, node, replica_hello, request, wait_for,
+    Addresses, Cluster, PATIENCE, PROGRAM, Raw, Server, command, node, replica_hello, request, wait_for,
 };
 use quorate_client::Client;
 use quorate_protocol::handshake::{Hello, HelloError, HelloRefusal, ReplicaIdentity, Reply};
@@ -16,6 +16,7 @@ use quorate_protocol::{
     ConfigurationChange, Members, NodeId, Quorums, REPLICA_VERSION, VERSION, frame, parse,
 };
 use quorate_server::testing::TestCluster;
+use rustix::process::Signal;
 
 /// How long a node may take for one answer, in milliseconds. The test waits longer, so it also receives the
 /// error after this time.
@@ -175,6 +176,65 @@ fn a_node_that_was_removed_while_it_was_down_sends_its_clients_to_the_members() 
     change(&cluster, &ConfigurationChange::Remove { node: removed });
     cluster.restart(removed).unwrap();
     wait_for("the refusal of the members", || sends_away(&cluster, removed).then_some(()));
+}
+
+/// Starts a node of three as a process, so that its log can be read. The nodes elect their leader.
+fn start_process(cluster: &Cluster, id: u8, quorum: &str) -> Server {
+    let mut command = command(PROGRAM);
+    let arguments = cluster.arguments(id).into_iter().skip_while(|argument| argument != "--cluster");
+    command.args(["--quorum", quorum]).args(arguments);
+    Server::start(command, &cluster.directory.path().join(format!("node-{id}.log")))
+}
+
+/// Starts three processes, and waits until they have taken a write.
+fn three_processes(quorum: &str) -> (Cluster, Client) {
+    let mut cluster = Cluster::start(0);
+    cluster.servers = (1..=3).map(|id| start_process(&cluster, id, quorum)).collect();
+    let servers = [1, 2, 3].map(|id| cluster.addresses.client(id).to_string());
+    let client = Client::builder().servers(servers).deadline(PATIENCE).connect().unwrap();
+    wait_for("a write", || smol::block_on(client.set("ready", "x")).ok());
+    (cluster, client)
+}
+
+/// Stops a process, and returns its complete log.
+fn stop_process(server: &mut Server) -> String {
+    server.signal(Signal::TERM);
+    server.wait_end();
+    server.log()
+}
+
+#[test]
+fn the_first_log_line_has_the_stored_quorum_and_not_that_of_the_settings() {
+    let (mut cluster, _client) = three_processes("3");
+    stop_process(cluster.server(1));
+    let server = start_process(&cluster, 1, "2");
+    server.wait_logged(" replicas hold it");
+    assert!(server.log().contains("when 3 of 3 replicas hold it"), "{}", server.log());
+}
+
+#[test]
+fn a_node_logs_once_that_it_was_removed() {
+    const REMOVED: &str = "the members no longer include this node";
+    // The members do not wait for a removed node. If it is slow, it misses the entry, and is only refused.
+    let log = wait_for("a removal that reaches the node", || {
+        let (mut cluster, client) = three_processes("2");
+        wait_for("the removal", || {
+            let removed = smol::block_on(client.configure(ConfigurationChange::Remove { node: node(3) }));
+            if removed.is_err() {
+                // A leader cannot be removed.
+                let _ = smol::block_on(client.hand_over(Some(node(1))));
+            }
+            removed.ok()
+        });
+        let server = cluster.server(3);
+        wait_for("a sign of the removal", || {
+            let log = server.log();
+            (log.contains(REMOVED) || log.contains("node 3 is not a member")).then_some(())
+        });
+        let log = stop_process(server);
+        log.contains(REMOVED).then_some(log)
+    });
+    assert_eq!(log.matches(REMOVED).count(), 1, "{log}");
 }
 
 #[test]

@@ -94,6 +94,11 @@ fn no_log_status_or_page_has_a_token_a_private_key_or_data() {
     for part in ["quorate_keys ", "user=\"app\"", "refused a request", "refused a connection"] {
         assert!(output.contains(part), "the output is not complete, as it lacks {part}");
     }
+    // The same user was refused once with its token, and once with a wrong one.
+    for cause in ["the user lacks the right", "the client has no valid token"] {
+        let is_logged = output.lines().any(|line| line.contains(cause) && line.contains("user=\"app\""));
+        assert!(is_logged, "no refusal of the user app says that {cause}");
+    }
     let secrets = tokens.into_iter().map(|(_, secret)| secret).chain(private_keys(&cluster));
     for secret in secrets.chain(["hidden".into()]) {
         let numbers = format!("{:?}", secret.as_bytes());
