@@ -68,7 +68,7 @@ impl Tls {
 
 impl Session {
     /// Decrypts received bytes.
-    pub fn receive(&mut self, _: &[u8], _: &mut Vec<u8>) -> Result<(), TlsError> {
+    pub fn receive(&mut self, _: &mut [u8], _: &mut Vec<u8>) -> Result<(), TlsError> {
         match self.0 {}
     }
 

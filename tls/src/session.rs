@@ -1,127 +1,192 @@
 //! The encryption of one connection, without its socket.
 //!
+//! A session uses the unbuffered interface of rustls, and decrypts records in the buffer in which they have
+//! arrived. Messages are short and connections are many, so each buffer that a connection has for itself
+//! costs more in misses of the processor's cache than the encryption does.
+//!
 //! # Bounds
 //!
 //! A session keeps at most a part of a TLS record, which has up to 16 KiB. During the handshake, it also
 //! keeps a message of up to 64 KiB. All other bytes go to its owner as soon as they are decrypted or
 //! encrypted.
 
-use std::io::{self, BufRead, Write};
+mod step;
 
-use rustls::Connection;
+use std::{fmt, io, mem};
 
+use self::step::{Buffers, Step};
 use crate::certificates::{expires_at, names};
 use crate::explain::{explain, out_of_place};
 use crate::{Identity, TlsError};
 
-/// The greatest number of bytes that are encrypted at once. This limits the memory for the encrypted copy
-/// inside the session.
-const PIECE_BYTES: usize = 64 << 10;
+pub(crate) use self::step::Connection;
+
+/// The most received bytes that a session keeps: a handshake message, and the start of the next record.
+const UNFINISHED_BYTES_MAX: usize = (64 + 17) << 10;
 
 /// The encryption of one connection.
-#[derive(Debug)]
 pub struct Session {
-    /// Boxed, because it has some kilobytes.
-    connection: Box<Connection>,
+    connection: Connection,
+    /// Received bytes that rustls must see again, together with those that follow.
+    unfinished: Vec<u8>,
+    /// What the owner has sent before the handshake was complete. It is not encrypted yet.
+    early: Vec<u8>,
+    /// Records that came into being while bytes were received. They precede all later ones.
+    output: Vec<u8>,
+    state: State,
     domain: String,
-    has_received: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    /// Nothing was received yet.
+    New,
+    Open,
+    /// The other side has said that it sends no more.
+    Closed,
+    Failed,
 }
 
 impl Session {
-    pub(crate) fn new(connection: impl Into<Connection>, domain: String) -> Self {
-        let mut connection = Box::new(connection.into());
-        // The session's buffer for output needs no limit, because `send` empties it at once.
-        connection.set_buffer_limit(None);
-        Self { connection, domain, has_received: false }
+    pub(crate) fn new(connection: Connection, domain: String) -> Self {
+        Self {
+            connection,
+            unfinished: Vec::new(),
+            early: Vec::new(),
+            output: Vec::new(),
+            state: State::New,
+            domain,
+        }
     }
 
-    /// Decrypts received bytes, and appends them to `plain`. After that, the session may [have
-    /// output](Self::has_output) for the other side. After an error, this output tells the other side the
-    /// reason.
+    /// Decrypts received bytes, and appends them to `plain`. This overwrites `received`. After that, the
+    /// session may [have output](Self::has_output) for the other side. After an error, this output tells the
+    /// other side the reason.
     ///
     /// # Errors
     ///
     /// Every error ends the session. [`TlsError::NotTls`] is possible only for the first bytes of a
     /// connection.
-    pub fn receive(&mut self, mut received: &[u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
+    pub fn receive(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
         if received.is_empty() {
             return Ok(());
         }
-        if !std::mem::replace(&mut self.has_received, true) && !begins_record(received) {
-            return Err(TlsError::NotTls);
-        }
-        // Each round passes on about 4 KiB, and takes out the decrypted bytes. Otherwise `read_tls` would
-        // refuse more bytes after 16 KiB.
-        while !received.is_empty() {
-            let taken = self.connection.read_tls(&mut received).map_err(|_| out_of_place())?;
-            if taken == 0 {
-                return Err(TlsError::Closed);
+        let result = match self.state {
+            State::Closed | State::Failed => return Err(TlsError::Closed),
+            State::New if !begins_record(received) => Err(TlsError::NotTls),
+            State::New | State::Open => {
+                self.state = State::Open;
+                self.decrypt_and_keep_rest(received, plain)
             }
-            let state = self.connection.process_new_packets().map_err(|error| explain(&error))?;
-            self.take(state.plaintext_bytes_to_read(), plain).map_err(|_| out_of_place())?;
-        }
-        Ok(())
+        };
+        result.inspect_err(|_| self.state = State::Failed)
     }
 
-    /// Appends decrypted bytes to `plain`.
-    fn take(&mut self, mut bytes: usize, plain: &mut Vec<u8>) -> io::Result<()> {
-        while bytes > 0 {
-            let mut reader = self.connection.reader();
-            let chunk = reader.fill_buf()?;
-            let taken = chunk.len();
-            plain.extend_from_slice(chunk);
-            reader.consume(taken);
-            bytes -= taken;
+    fn decrypt_and_keep_rest(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
+        if self.unfinished.is_empty() {
+            let used = self.decrypt(received, plain)?;
+            self.unfinished.extend_from_slice(&received[used..]);
+        } else {
+            let mut records = mem::take(&mut self.unfinished);
+            records.extend_from_slice(received);
+            let used = self.decrypt(&mut records, plain)?;
+            // A new buffer, because the old one is as large as the most that ever arrived at once.
+            self.unfinished = if used == 0 { records } else { records[used..].to_vec() };
         }
-        Ok(())
+        if self.unfinished.len() > UNFINISHED_BYTES_MAX { Err(out_of_place()) } else { Ok(()) }
     }
 
-    /// Encrypts bytes, and appends them to `output`, together with what the session itself has to send.
-    /// During the handshake, the session keeps the bytes until it can encrypt them. So send only short
-    /// messages before the handshake is complete.
+    /// Processes all complete records. Returns the number of bytes that rustls has finished with.
+    fn decrypt(&mut self, records: &mut [u8], plain: &mut Vec<u8>) -> Result<usize, TlsError> {
+        let mut buffers = Buffers { to_send: &self.early, output: &mut self.output, plain };
+        let mut used = 0;
+        loop {
+            let (finished, step) = self.connection.step(&mut records[used..], &mut buffers);
+            used += finished;
+            match step {
+                Ok(Step::Decrypted) if used == records.len() && buffers.to_send.is_empty() => break,
+                Ok(Step::Decrypted | Step::Answered) => {}
+                Ok(Step::Closed) => self.state = State::Closed,
+                Ok(Step::Idle) => break,
+                Err(error) => {
+                    // The next steps put out the alert that tells the other side the reason.
+                    while self.connection.common().wants_write() {
+                        if self.connection.step(&mut [], &mut buffers).1.is_err() {
+                            break;
+                        }
+                    }
+                    return Err(explain(&error));
+                }
+            }
+        }
+        if buffers.to_send.is_empty() {
+            self.early.clear();
+        }
+        Ok(used)
+    }
+
+    /// Encrypts bytes, and appends them to `output`, after what the session itself has to send. During the
+    /// handshake, the session keeps the bytes until it can encrypt them. So send only short messages before
+    /// the handshake is complete.
     ///
     /// # Errors
     ///
     /// If the session has failed. `output` then has a message that tells the other side why.
     pub fn send(&mut self, plain: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
-        let mut written = Ok(());
-        for piece in plain.chunks(PIECE_BYTES) {
-            written = self.connection.writer().write_all(piece);
-            if written.is_err() {
-                break;
+        output.append(&mut self.output);
+        match self.state {
+            State::Failed if plain.is_empty() => return Ok(()),
+            State::Failed => return Err(TlsError::Closed.into()),
+            // The first message of the handshake may still be due.
+            State::New => {}
+            State::Open | State::Closed if plain.is_empty() => return Ok(()),
+            State::Open | State::Closed => {}
+        }
+        // Nothing is decrypted here, because `receive` has processed all complete records.
+        let mut buffers = Buffers { to_send: plain, output, plain: &mut Vec::new() };
+        loop {
+            let (finished, step) = self.connection.step(&mut self.unfinished, &mut buffers);
+            self.unfinished.drain(..finished);
+            match step {
+                Ok(Step::Idle) => break,
+                Ok(Step::Closed) => self.state = State::Closed,
+                Ok(Step::Decrypted | Step::Answered) => {}
+                Err(error) => {
+                    self.state = State::Failed;
+                    return Err(explain(&error).into());
+                }
             }
-            self.put_out(output)?;
         }
-        self.put_out(output)?;
-        written
-    }
-
-    fn put_out(&mut self, output: &mut Vec<u8>) -> io::Result<()> {
-        while self.connection.wants_write() {
-            self.connection.write_tls(output)?;
-        }
+        self.early.extend_from_slice(buffers.to_send);
         Ok(())
     }
 
-    /// Whether the session itself has something to send, such as the next message of the handshake.
+    /// Whether the session itself has an answer to what it has received, such as the next message of the
+    /// handshake.
     pub fn has_output(&self) -> bool {
-        self.connection.wants_write()
+        !self.output.is_empty()
     }
 
     /// The node or client that the certificate of the other side names. `None` before the handshake is
     /// complete, for a client without a certificate, and if the certificate is from another cluster.
     pub fn peer(&self) -> Option<Identity> {
-        if self.connection.is_handshaking() {
+        let connection = self.connection.common();
+        if connection.is_handshaking() {
             return None;
         }
-        let certificate = self.connection.peer_certificates()?.first()?;
-        Identity::find(&names(certificate), &self.domain)
+        Identity::find(&names(connection.peer_certificates()?.first()?), &self.domain)
     }
 
     /// When the certificate of the other side expires, in seconds since 1970. `None` if the other side has
     /// shown none.
     pub fn peer_expiry(&self) -> Option<u64> {
-        expires_at(self.connection.peer_certificates().filter(|chain| !chain.is_empty())?)
+        expires_at(self.connection.common().peer_certificates().filter(|chain| !chain.is_empty())?)
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").field("state", &self.state).finish_non_exhaustive()
     }
 }
 
@@ -129,3 +194,6 @@ impl Session {
 fn begins_record(bytes: &[u8]) -> bool {
     matches!(bytes, [0x14..=0x17] | [0x14..=0x17, 3, ..])
 }
+
+#[cfg(test)]
+mod tests;

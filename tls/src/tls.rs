@@ -4,11 +4,14 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use rustls::ServerConfig;
+use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, ServerConfig, ServerConnection};
+use rustls::server::UnbufferedServerConnection;
 
 use crate::certificates::{Accepting, Loaded, WhenInvalid, domain_of};
 use crate::files::{self, Files, wrong};
+use crate::session::Connection;
 use crate::{AUTHORITY, CERTIFICATE, Owner, Session, TlsError};
 
 /// The files of a node or a client. All clones share them.
@@ -108,7 +111,8 @@ impl Tls {
         let loaded = self.lock().clone();
         let domain = loaded.domain.clone();
         let name = ServerName::try_from(domain.clone()).expect("the name was checked when it was loaded");
-        let connection = ClientConnection::new(loaded.connecting.clone(), name);
+        let connection =
+            UnbufferedClientConnection::new(loaded.connecting.clone(), name).map(Connection::Client);
         Ok(Session::new(connection.map_err(|error| cannot_begin(&error))?, domain))
     }
 
@@ -138,7 +142,7 @@ impl Tls {
                         makes all files of a node";
             return wrong(&self.shared.directory.join(CERTIFICATE), what);
         };
-        let connection = ServerConnection::new(from(accepting).clone());
+        let connection = UnbufferedServerConnection::new(from(accepting).clone()).map(Connection::Server);
         Ok(Session::new(connection.map_err(|error| cannot_begin(&error))?, loaded.domain.clone()))
     }
 

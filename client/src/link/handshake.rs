@@ -221,7 +221,7 @@ async fn answer(
         let read = stream.read(&mut buffer).await?;
         match &mut channel {
             _ if read == 0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-            Some(channel) => channel.receive(stream, &buffer[..read], &mut received).await??,
+            Some(channel) => channel.receive(stream, &mut buffer[..read], &mut received).await??,
             None => received.extend_from_slice(&buffer[..read]),
         }
         match frame::decode(&received, limits::HELLO_BYTES_MAX) {

@@ -1,5 +1,6 @@
 //! TLS on the connection to a server.
 
+use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -16,6 +17,14 @@ const PIECE_BYTES: usize = 64 << 10;
 /// The size of the buffer for encrypted bytes from the server.
 const INPUT_BYTES: usize = 64 << 10;
 
+thread_local! {
+    // The connections of a thread share these buffers, so that they stay in the processor's cache.
+    /// Encrypted bytes that were received just now.
+    static INPUT: RefCell<Box<[u8]>> = RefCell::new(vec![0; INPUT_BYTES].into());
+    /// Bytes that were encrypted just now.
+    static OUTPUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
 /// The encryption of a connection, and the encrypted bytes on their way to and from the socket.
 pub(super) struct Channel {
     session: Session,
@@ -23,15 +32,13 @@ pub(super) struct Channel {
     /// fails, this is the likely reason.
     wrong: Option<TlsError>,
     output: Output,
-    input: Box<[u8]>,
 }
 
 impl Channel {
     pub(super) async fn begin(files: &Arc<TlsFiles>) -> Result<Self, TlsError> {
         let files = files.clone();
         let (session, wrong) = smol::unblock(move || files.begin()).await?;
-        let input = vec![0; INPUT_BYTES].into_boxed_slice();
-        Ok(Self { session, wrong, output: Output::default(), input })
+        Ok(Self { session, wrong, output: Output::default() })
     }
 
     /// Sends a message during the handshake.
@@ -47,7 +54,7 @@ impl Channel {
     pub(super) async fn receive(
         &mut self,
         stream: &mut Async<TcpStream>,
-        received: &[u8],
+        received: &mut [u8],
         plain: &mut Vec<u8>,
     ) -> Result<io::Result<()>, TlsError> {
         let decrypted = self.session.receive(received, plain);
@@ -64,10 +71,12 @@ impl Channel {
     pub(super) fn write(&mut self, socket: &TcpStream, plain: &[u8]) -> io::Result<usize> {
         self.output.flush(socket)?;
         let piece = &plain[..plain.len().min(PIECE_BYTES)];
-        self.session.send(piece, &mut self.output.bytes)?;
-        match piece.is_empty() {
-            true => self.output.flush(socket)?,
-            false => self.output.start(socket)?,
+        if !piece.is_empty() {
+            OUTPUT.with_borrow_mut(|records| {
+                records.clear();
+                self.session.send(piece, records)?;
+                self.output.start(socket, records)
+            })?;
         }
         Ok(piece.len())
     }
@@ -75,9 +84,11 @@ impl Channel {
     /// Receives once, and appends the decrypted bytes to `plain`. Returns the number of encrypted bytes that
     /// were received, 0 if the server has closed the connection.
     pub(super) fn read(&mut self, mut socket: &TcpStream, plain: &mut Vec<u8>) -> io::Result<usize> {
-        let bytes = socket.read(&mut self.input)?;
-        self.session.receive(&self.input[..bytes], plain)?;
-        Ok(bytes)
+        INPUT.with_borrow_mut(|input| {
+            let bytes = socket.read(input)?;
+            self.session.receive(&mut input[..bytes], plain)?;
+            Ok(bytes)
+        })
     }
 }
 
@@ -105,14 +116,16 @@ impl Output {
         Ok(())
     }
 
-    /// Begins to send new bytes. An error means that the server gets none of them. If the socket fails after
-    /// it has taken some of the bytes, the server may already have a request. Then this function succeeds,
-    /// and the next [`flush`](Self::flush) reports the error.
-    fn start(&mut self, socket: impl Write) -> io::Result<()> {
-        match self.flush(socket) {
-            Err(error) if self.sent == 0 && error.kind() != ErrorKind::WouldBlock => Err(error),
-            _ => Ok(()),
-        }
+    /// Begins to send new bytes after all earlier ones were sent, and keeps what the socket does not take. An
+    /// error means that the server gets none of them. If the socket fails after it has taken some of the
+    /// bytes, the server may already have a request. So only the next [`flush`](Self::flush) finds that error.
+    fn start(&mut self, mut socket: impl Write, bytes: &[u8]) -> io::Result<()> {
+        let taken = match socket.write(bytes) {
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => 0,
+            taken => taken?,
+        };
+        self.bytes.extend_from_slice(&bytes[taken..]);
+        Ok(())
     }
 }
 
@@ -147,10 +160,10 @@ mod tests {
             (0, ErrorKind::WouldBlock, true),
         ] {
             let mut socket = FailingSocket(taken, error);
-            let mut output = Output { bytes: vec![0; 10], sent: 0 };
-            assert_eq!(output.start(&mut socket).is_ok(), is_sent, "{taken} bytes, then {error}");
-            let reported = output.flush(&mut socket).unwrap_err();
-            assert_eq!(reported.kind(), error, "the next call reports it in any case");
+            let mut output = Output::default();
+            assert_eq!(output.start(&mut socket, &[0; 10]).is_ok(), is_sent, "{taken} bytes, then {error}");
+            let reported = output.flush(&mut socket).err().map(|error| error.kind());
+            assert_eq!(reported, is_sent.then_some(error), "else the next call reports the error");
         }
     }
 }

@@ -89,6 +89,7 @@ impl IoEffects {
     /// a follower that gets a message may at once run on this core, and the clients would have to wait until
     /// it is done.
     pub(super) fn flush(&mut self) {
+        self.touched.iter().for_each(|link| link.stream.encrypt());
         for link in self.touched.drain(..) {
             link.is_touched.set(false);
             link.stream.flush(self.now);

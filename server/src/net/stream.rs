@@ -168,17 +168,24 @@ impl Stream {
         output.bytes.len() - output.sent + output.plain.len()
     }
 
+    /// Encrypts the queued messages, if the connection uses TLS. [`flush`](Self::flush) does that, too. But
+    /// many connections take less time if all encrypt before the first one sends, because a send displaces the
+    /// cipher from the processor's caches.
+    pub(crate) fn encrypt(&self) {
+        if let Some(tls) = &self.tls
+            && self.output.borrow_mut().encrypt(&mut tls.borrow_mut()).is_err()
+        {
+            self.close();
+        }
+    }
+
     /// Sends as much as the socket takes now. [`keep_writing`](Self::keep_writing) sends the rest.
     pub(crate) fn flush(&self, now: Time) {
         if self.is_blocked.get() {
             return;
         }
+        self.encrypt();
         let mut output = self.output.borrow_mut();
-        if let Some(tls) = &self.tls
-            && output.encrypt(&mut tls.borrow_mut()).is_err()
-        {
-            return self.close();
-        }
         while output.sent < output.bytes.len() {
             match self.socket.send(&output.bytes[output.sent..]) {
                 Ok(sent) => {
@@ -267,7 +274,7 @@ impl Stream {
         let mut shared = shared.borrow_mut();
         let received = match self.socket.receive(&mut shared) {
             Ok(0) => return Err(StreamError::Closed),
-            Ok(received) => &shared[..received],
+            Ok(received) => &mut shared[..received],
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 return Ok(());
             }

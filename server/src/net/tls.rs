@@ -159,7 +159,7 @@ impl Channel {
     }
 
     /// Decrypts received bytes, and appends the result to `plain`.
-    pub(super) fn receive(&mut self, received: &[u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
+    pub(super) fn receive(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
         let Some(mut first) = self.first.take() else { return self.decrypt(received, plain) };
         first.extend_from_slice(received);
         if first.len() < FIRST_BYTES {
@@ -173,10 +173,10 @@ impl Channel {
                 return Err(TlsError::NotTls);
             }
         }
-        self.decrypt(&first, plain)
+        self.decrypt(&mut first, plain)
     }
 
-    fn decrypt(&mut self, received: &[u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
+    fn decrypt(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
         match &mut self.session {
             Some(session) => session.receive(received, plain),
             None => {

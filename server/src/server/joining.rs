@@ -294,7 +294,7 @@ impl Connection {
             let mut buffer = [0; 4 << 10];
             match self.socket.read(&mut buffer).await? {
                 0 => return Err(AskError::Closed),
-                read => self.receive(&buffer[..read]).await?,
+                read => self.receive(&mut buffer[..read]).await?,
             }
         }
     }
@@ -308,7 +308,7 @@ impl Connection {
         self.socket.write_all(&bytes).await
     }
 
-    async fn receive(&mut self, bytes: &[u8]) -> Result<(), AskError> {
+    async fn receive(&mut self, bytes: &mut [u8]) -> Result<(), AskError> {
         let Some(session) = &mut self.session else {
             self.received.extend_from_slice(bytes);
             return Ok(());

@@ -90,7 +90,7 @@ impl Connection {
             let mut buffer = [0; 4 << 10];
             match self.socket.read(&mut buffer)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                read => self.receive(&buffer[..read])?,
+                read => self.receive(&mut buffer[..read])?,
             }
         }
     }
@@ -104,7 +104,7 @@ impl Connection {
         self.socket.write_all(&bytes)
     }
 
-    fn receive(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn receive(&mut self, bytes: &mut [u8]) -> io::Result<()> {
         match &mut self.session {
             Some(session) => session.receive(bytes, &mut self.received)?,
             None => self.received.extend_from_slice(bytes),

@@ -194,7 +194,7 @@ fn pass(from: &mut Session, to: &mut Session, text: &[u8]) -> Result<Vec<u8>, Tl
     let (mut bytes, mut plain) = (Vec::new(), Vec::new());
     // A session that has failed takes no text, but still has the reason for the other side.
     let _ = from.send(text, &mut bytes);
-    to.receive(&bytes, &mut plain).map(|()| plain)
+    to.receive(&mut bytes, &mut plain).map(|()| plain)
 }
 
 /// Does a handshake. Returns what the client and the node find wrong.
@@ -281,20 +281,20 @@ fn a_certificate_that_only_the_other_side_refuses_is_explained_on_both() {
 #[test]
 fn an_answer_without_tls_is_known_by_its_first_bytes() {
     let node = load(&issue(&authority("orders"), &Identity::Node(2)), Owner::Node(2));
-    let frame = [7, 0, 0, 0, 1, 2, 3, 4];
-    assert_eq!(node.connect().unwrap().receive(&frame, &mut Vec::new()), Err(TlsError::NotTls));
+    let mut frame = [7, 0, 0, 0, 1, 2, 3, 4];
+    assert_eq!(node.connect().unwrap().receive(&mut frame, &mut Vec::new()), Err(TlsError::NotTls));
 }
 
 #[test]
 fn an_answer_that_ends_the_session_is_explained_without_names_of_the_library() {
     let node = load(&issue(&authority("orders"), &Identity::Node(2)), Owner::Node(2));
     let record = |kind: u8, content: &[u8]| [&[kind, 3, 3, 0, content.len() as u8][..], content].concat();
-    for (answer, words) in [
+    for (mut answer, words) in [
         (record(0x16, &[2, 0, 0, 0]), "has sent damaged data"),
         (record(0x15, &[2, 40]), "lacks TLS 1.3 or the encryption algorithms of this side"),
         (record(0x15, &[2, 80]), "has ended the connection: its log may say why"),
     ] {
-        let said = node.connect().unwrap().receive(&answer, &mut Vec::new()).unwrap_err().to_string();
+        let said = node.connect().unwrap().receive(&mut answer, &mut Vec::new()).unwrap_err().to_string();
         assert!(said.contains(words), "{said}");
     }
 }

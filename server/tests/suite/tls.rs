@@ -154,7 +154,7 @@ fn greet(node: SocketAddr, tls: &Tls) -> (TcpStream, Reply) {
         let mut buffer = [0; 4 << 10];
         let read = socket.read(&mut buffer).unwrap();
         assert!(read > 0, "the node has closed the connection without an answer");
-        session.receive(&buffer[..read], &mut received).unwrap();
+        session.receive(&mut buffer[..read], &mut received).unwrap();
         output.clear();
         session.send(&[], &mut output).unwrap();
     }

@@ -1,0 +1,122 @@
+//! One step of the unbuffered interface of rustls, which says what it needs, and leaves the buffers to us.
+
+use std::mem;
+
+use rustls::client::UnbufferedClientConnection;
+use rustls::server::UnbufferedServerConnection;
+use rustls::unbuffered::{
+    ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
+};
+use rustls::{CommonState, Error};
+
+/// What a record of TLS 1.3 adds to its contents: the header, the type and the tag.
+const RECORD_OVERHEAD_BYTES: usize = 5 + 1 + 16;
+
+/// The most bytes that one record carries.
+const RECORD_BYTES_MAX: usize = 16 << 10;
+
+/// The state of rustls, which has a type for each side.
+pub(crate) enum Connection {
+    Client(UnbufferedClientConnection),
+    Server(UnbufferedServerConnection),
+}
+
+/// The bytes that a step takes and makes, besides the received records.
+pub(super) struct Buffers<'a> {
+    /// What is to be encrypted. A step that encrypts it leaves this empty.
+    pub(super) to_send: &'a [u8],
+    /// Gets the records to send.
+    pub(super) output: &'a mut Vec<u8>,
+    /// Gets what was decrypted.
+    pub(super) plain: &'a mut Vec<u8>,
+}
+
+/// What a step has done.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Decrypted,
+    /// It has made a record of TLS itself, such as a message of the handshake.
+    Answered,
+    /// It has found that the other side sends no more.
+    Closed,
+    /// It has done all that is possible until more bytes arrive.
+    Idle,
+}
+
+impl Connection {
+    pub(super) fn common(&self) -> &CommonState {
+        match self {
+            Self::Client(connection) => connection,
+            Self::Server(connection) => connection,
+        }
+    }
+
+    /// Lets rustls do the next thing. Also returns how many bytes of `records` it has finished with. The next
+    /// step must get all others again.
+    pub(super) fn step(
+        &mut self,
+        records: &mut [u8],
+        buffers: &mut Buffers<'_>,
+    ) -> (usize, Result<Step, Error>) {
+        match self {
+            Self::Client(connection) => buffers.serve(connection.process_tls_records(records)),
+            Self::Server(connection) => buffers.serve(connection.process_tls_records(records)),
+        }
+    }
+}
+
+impl Buffers<'_> {
+    /// Does what rustls asks for.
+    fn serve<Side>(&mut self, status: UnbufferedStatus<'_, '_, Side>) -> (usize, Result<Step, Error>) {
+        let mut finished = status.discard;
+        let step = status.state.and_then(|state| match state {
+            ConnectionState::ReadTraffic(mut traffic) => {
+                while let Some(record) = traffic.next_record().transpose()? {
+                    self.plain.extend_from_slice(record.payload);
+                    finished += record.discard;
+                }
+                Ok(Step::Decrypted)
+            }
+            ConnectionState::WriteTraffic(traffic) => self.encrypt(traffic).map(|()| Step::Idle),
+            ConnectionState::EncodeTlsData(record) => self.encode(record).map(|()| Step::Answered),
+            ConnectionState::TransmitTlsData(records) => {
+                records.done();
+                Ok(Step::Answered)
+            }
+            ConnectionState::BlockedHandshake => Ok(Step::Idle),
+            ConnectionState::PeerClosed => Ok(Step::Closed),
+            // The session accepts no early data, and never closes its own side.
+            other => Err(Error::General(format!("the state {other:?} is unexpected"))),
+        });
+        (finished, step)
+    }
+
+    fn encrypt<Side>(&mut self, mut traffic: WriteTraffic<'_, Side>) -> Result<(), Error> {
+        let (plain, start) = (mem::take(&mut self.to_send), self.output.len());
+        // This is too little only if rustls changes its keys, and so adds a record.
+        let mut room = plain.len() + plain.len().div_ceil(RECORD_BYTES_MAX) * RECORD_OVERHEAD_BYTES;
+        loop {
+            self.output.resize(start + room, 0);
+            let written = traffic.encrypt(plain, &mut self.output[start..]);
+            self.output.truncate(start + written.as_ref().unwrap_or(&0));
+            match written {
+                Ok(_) => return Ok(()),
+                Err(EncryptError::InsufficientSize(needed)) => room = needed.required_size,
+                Err(EncryptError::EncryptExhausted) => return Err(Error::EncryptError),
+            }
+        }
+    }
+
+    fn encode<Side>(&mut self, mut record: EncodeTlsData<'_, Side>) -> Result<(), Error> {
+        let start = self.output.len();
+        loop {
+            match record.encode(&mut self.output[start..]) {
+                Ok(_) => return Ok(()),
+                Err(EncodeError::InsufficientSize(needed)) => {
+                    self.output.resize(start + needed.required_size, 0);
+                }
+                Err(EncodeError::AlreadyEncoded) => return Err(Error::EncryptError),
+            }
+        }
+    }
+}
