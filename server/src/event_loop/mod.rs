@@ -90,6 +90,8 @@ pub(crate) struct EventLoop {
     /// The replicas that last connected with an earlier protocol version than
     /// [`REPLICA_VERSION`](quorate_protocol::REPLICA_VERSION).
     older: Cell<NodeSet>,
+    /// Notified whenever another replica has connected to this one.
+    replica_connected: event_listener::Event,
     expiry_log: RefCell<ExpiryLog>,
     clock: Clock,
     pulse: Arc<Pulse>,
@@ -117,6 +119,7 @@ impl EventLoop {
             inbox,
             members,
             older: Cell::default(),
+            replica_connected: event_listener::Event::new(),
             expiry_log: RefCell::default(),
             clock: Clock::start(),
             pulse,
@@ -353,6 +356,7 @@ impl EventLoop {
             self.remove_peer(member.node);
         }
         self.handle(self.now(), Event::Accepted(member));
+        self.replica_connected.notify(usize::MAX);
     }
 
     /// Handles the end of a connection that another replica had opened, unless a newer one has replaced it.

@@ -29,6 +29,7 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
     let mut pause = REDIAL.0;
     let mut complaints = Complaints::default();
     loop {
+        let replica_connected = event_loop.replica_connected.listen();
         match dialer.dial(&event_loop).await {
             Ok(Link { remote, stream, receiver, incarnation, version }) => {
                 tracing::info!(%node, address = %remote, "connected to a replica");
@@ -51,6 +52,7 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                     %node, address = %remote,
                     "lost the link to a replica, connecting again: {error}"
                 );
+                event_loop.reactor.sleep(pause).await;
             }
             Err(error) => {
                 event_loop.node.borrow_mut().tried_to_connect(node, error.denies_membership());
@@ -60,9 +62,10 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                         "cannot connect to a replica, trying again: {error}"
                     );
                 }
+                // A replica that has started again connects to this node at once, and writes may wait for it.
+                future::or(replica_connected, event_loop.reactor.sleep(pause)).await;
             }
         }
-        event_loop.reactor.sleep(pause).await;
         pause = (pause * 2).min(REDIAL.1);
     }
 }

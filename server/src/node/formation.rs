@@ -200,8 +200,15 @@ impl Formation {
 
     fn check(&self, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
         let own = &self.identity;
-        if !self.nodes.contains(peer.node) || peer.node == own.node {
+        if !self.nodes.contains(peer.node) {
             return Err(HelloRefusal::UnknownNode(peer.node));
+        }
+        if peer.node == own.node {
+            return Err(HelloRefusal::OtherSettings(format!(
+                "node {0} has reached node {0} at the address of another node: give each node an --id and an \
+                 address of its own",
+                own.node
+            )));
         }
         let settings = [
             ("replicas", own.quorums.replicas().to_string(), peer.quorums.replicas().to_string()),
@@ -374,5 +381,13 @@ mod tests {
         );
         peer.node = node(4);
         assert_eq!(first.meet(&peer, true), Err(HelloRefusal::UnknownNode(node(4))));
+    }
+
+    #[test]
+    fn a_node_that_has_dialled_itself_is_not_told_that_it_was_removed() {
+        let mut first = formation(1, 11);
+        let refusal = first.meet(&first.introduction(), true).unwrap_err();
+        assert!(matches!(refusal, HelloRefusal::OtherSettings(_)));
+        assert!(refusal.to_string().contains("node 1 has reached node 1"), "{refusal}");
     }
 }
