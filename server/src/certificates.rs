@@ -19,6 +19,8 @@ use rcgen::{
 };
 use thiserror::Error;
 
+use crate::directory::naming_the_file;
+use crate::disk::RealDisk;
 use crate::offline::hex;
 
 /// The file with the private key of the authority, in PEM. Anyone who has this key can make certificates that
@@ -208,7 +210,8 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> CertificatesError + use<> {
 
 /// Writes several files, each with its name, contents and permissions. Writes none if one of them exists.
 fn write_new(directory: &Path, files: &[(&str, &[u8], u32)]) -> Result<(), CertificatesError> {
-    fs::create_dir_all(directory).map_err(failed(directory))?;
+    let created = fs::create_dir_all(directory);
+    created.map_err(|error| naming_the_file(&RealDisk, directory, error)).map_err(failed(directory))?;
     let mut paths = files.iter().map(|(name, ..)| directory.join(name));
     if let Some(path) = paths.find(|path| path.symlink_metadata().is_ok()) {
         return Err(CertificatesError::Exists(path));

@@ -26,7 +26,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
-use quorate_command_line::arguments::unknown_variables;
+use quorate_command_line::arguments::{print, unknown_variables};
 use quorate_command_line::message;
 use quorate_command_line::reference::Reference;
 use quorate_tls::{Owner, Tls};
@@ -49,8 +49,11 @@ pub fn main() -> ExitCode {
     message::exit_on_panic(PROGRAM);
     let arguments = match arguments::parse(env::args_os().collect()) {
         Ok(arguments) => arguments,
-        // A request for help also ends here. Clap then prints the help text, and exits with code 0.
-        Err(error) => error.exit(),
+        // A request for help also ends here, with exit code 0.
+        Err(answer) => match print(&answer) {
+            Ok(()) => return ExitCode::from(answer.exit_code() as u8),
+            Err(error) => return report(error.into()),
+        },
     };
     if !matches!(arguments.command, Command::Reference(_)) {
         unknown_variables::<Arguments>().iter().for_each(say);
@@ -62,10 +65,14 @@ pub fn main() -> ExitCode {
         Err(failure) => {
             // Print the results from before the failure, too.
             let _ = out.flush();
-            say(failure.message);
-            ExitCode::from(failure.exit as u8)
+            report(failure)
         }
     }
+}
+
+fn report(failure: Failure) -> ExitCode {
+    say(failure.message);
+    ExitCode::from(failure.exit as u8)
 }
 
 async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure> {

@@ -104,6 +104,14 @@ fn quorate_unheard(server: &str, arguments: &[&str]) -> (Option<i32>, String, St
 
 #[test]
 #[cfg(target_os = "linux")]
+fn help_that_cannot_be_printed_is_an_error() {
+    let (code, _, said) = quorate_unheard("127.0.0.1:0", &["--help"]);
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("write the output"), "{said}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
 fn a_write_whose_result_cannot_be_printed_is_not_said_to_be_undone() {
     let server = store();
     for write in

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
-use crate::programs::users::{quorate_as, refused};
+use crate::programs::users::quorate_as;
 use crate::programs::{PATIENCE, Program, servers};
 use quorate_server::certificates::{Authority, Validity, save};
 use quorate_server::testing::TestCluster;
@@ -128,7 +128,8 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
         assert!(!text.contains(&old[4..]) && !text.contains(&new[4..new.len() - 1]), "{options}: {text}");
     }
 
-    let said = refused("", server, &["status"]);
+    let said = quorate_as("", server, &["status"]).output().unwrap().stderr;
+    let said = String::from_utf8(said).unwrap();
     assert!(said.contains("needs --tls DIR") && said.matches(server.as_str()).count() == 1, "{said}");
 
     let soon = ours.issue(&Identity::Client("ann".into()), Validity::days(5)).unwrap();

@@ -91,7 +91,7 @@ pub(super) async fn run(
     }
     match refusal {
         _ if has_answer => Ok(()),
-        Some(refusal) => Err(Failure::new(Exit::Refused, refusal)),
+        Some(refusal) => Err(refusal),
         None => Err(Failure::new(Exit::Later, no_answer(&nodes))),
     }
 }
@@ -107,17 +107,19 @@ fn no_answer(asked: &[QueriedServer]) -> &'static str {
 
 /// Asks a server for its status. Also returns the reason if the server, or the client itself, has refused the
 /// request for good. This happens if the client belongs to no user, or lacks `--tls`.
-async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedServer, Option<String>) {
+async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedServer, Option<Failure>) {
     let builder = builder.servers([&server]).discover(false).connect_timeout(timeout);
     let mut refusal = None;
     let answer = async {
         answer(builder).await.map_err(|error| {
             let reason = error.to_string();
-            if matches!(error, Error::Refused(_) | Error::HelloRefused { .. })
-                && error.kind() == ErrorKind::Refused
-            {
-                refusal = Some(reason.clone());
-            }
+            refusal = match error {
+                _ if error.kind() != ErrorKind::Refused => None,
+                Error::Refused(_) => Some(Failure::new(Exit::Refused, reason.clone())),
+                // Scripts know this exit code for every status that no node has answered.
+                Error::HelloRefused { .. } => Some(Failure::new(Exit::Later, reason.clone())),
+                _ => None,
+            };
             reason
         })
     };
