@@ -159,7 +159,7 @@ impl Authority {
             // A node is also a server, for clients and other nodes.
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        // Programs that show this name put it into quotes of their own.
+        // Programs that show this name put quotes around it, so the quotes in the name are removed.
         params.distinguished_name = common_name(&whom.to_string().replace('"', ""));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
@@ -226,7 +226,8 @@ fn write_new(directory: &Path, files: &[(&str, &[u8], u32)]) -> Result<(), Certi
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed(directory))
 }
 
-/// Writes a file under a temporary name, and then links it. Unlike a rename, a link replaces no file.
+/// Writes a file under a temporary name, and then gives it its final name with a hard link. Unlike a rename,
+/// a link never replaces an existing file.
 fn write_to(temporary: &Path, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(temporary)?;
     file.write_all(bytes)?;

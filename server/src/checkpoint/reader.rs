@@ -161,8 +161,8 @@ pub(crate) fn read_intact(
 }
 
 /// Removes the damaged checkpoints that [`load_newest`] has skipped, so that they do not count towards
-/// [`KEPT`](super::KEPT). A file that could not be read remains unless the disk fails to read it twice
-/// more, because the error may have been temporary.
+/// [`KEPT`](super::KEPT). A read error may be temporary. So an unreadable file is read twice more, and is
+/// removed only if the disk fails both times.
 pub fn remove_skipped(disk: &dyn Disk, directory: &Path, skipped: &[Skipped]) -> Result<(), CheckpointError> {
     let is_lost = |skipped: &&Skipped| match skipped.why {
         Damage::Unreadable(_) => (0..2).all(|_| has_bad_sector(disk, skipped)),

@@ -121,7 +121,8 @@ fn line_of(text: &str, at: usize) -> usize {
     1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count()
 }
 
-/// Advice to add to an error about `text`, if it has backslashes in double quotes, as paths from Windows do.
+/// Advice about Windows paths, to add to an error about `text`. It is empty unless `text` has both a
+/// backslash and a double quote.
 fn of_backslashes(text: &str) -> &'static str {
     match text.contains('"') && text.contains('\\') {
         true => ". In double quotes, a backslash begins an escape such as \\n: use single quotes for a path",

@@ -42,7 +42,8 @@ pub(super) fn parse(setting: &str) -> (Targets, Option<String>) {
     }
 }
 
-/// Whether a filter for `part` selects no line. A part selects all lines whose module begins with it.
+/// Whether `part` lies outside this crate, so that a filter for it selects no log line. A part selects every
+/// module whose path begins with it.
 fn is_of_another_program(part: &str) -> bool {
     const PROGRAM: &str = env!("CARGO_CRATE_NAME");
     !part.starts_with(PROGRAM) && !PROGRAM.starts_with(part)

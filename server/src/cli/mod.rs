@@ -192,8 +192,8 @@ impl Command {
     }
 }
 
-/// A warning if a cluster's name has characters that probably came with copying it. The name is not refused,
-/// because existing data directories may have it.
+/// Returns a warning if a cluster's name has characters that were probably pasted by mistake. The name is not
+/// refused, because existing data directories may have it.
 fn odd_name(name: &str) -> Option<String> {
     let what = if name.trim() != name {
         "a space at its beginning or end"

@@ -353,7 +353,7 @@ fn run_restore(
         Ok(plan) => plan,
         Err(error) => return Ok(refuse(&error, configuration)),
     };
-    // Settings with --join name no other replica, so each node would become a cluster of one.
+    // Settings with --join name no other replica, so a restore would make each node a cluster of one.
     if let Some(address) = &server.join {
         let error = WrongSetting(format!(
             "--join is {address}, but a restored node begins a new cluster: instead, give --quorum, and --replica \

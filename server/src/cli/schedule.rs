@@ -1,4 +1,4 @@
-//! Makes backups by schedule, until a signal stops it.
+//! Makes backups at a fixed interval, until a signal stops the program.
 //!
 //! A start makes no backup while the newest one is younger than the interval. Otherwise a program that
 //! restarts often would soon replace all old backups by new ones.
@@ -36,7 +36,8 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 /// interval `every`. `keep` backups remain.
 pub(super) fn run(disk: &Arc<dyn Disk>, from: &Path, to: &Path, every: Duration, keep: usize) -> ExitCode {
     run_with_log(|log| {
-        // This is a failure and no wrong use, so that systemd tries again: the disk may be mounted later.
+        // The exit code reports a failure and not a usage error, so that systemd starts the program again.
+        // The disk may be mounted by then.
         offline::list_existing(&**disk, from).map_err(|error| (error.to_string(), EXIT_FAILURE))?;
         let stop = Cut::default();
         let stopped = stop_at_signal(log, stop.clone())
@@ -62,7 +63,8 @@ pub(super) fn run(disk: &Arc<dyn Disk>, from: &Path, to: &Path, every: Duration,
                 continue;
             }
             let due = now.unix_seconds + wait.as_secs_f64().ceil() as u64;
-            // If the clock was set, the next backup is due at another time, which is logged, too.
+            // If the time of day was changed, the next backup is due at another time. The new time is logged,
+            // too.
             if logged.is_none_or(|logged| due.abs_diff(logged) > CLOCK_INTERVAL.as_secs()) {
                 info!("the next backup is due at {}", display_time(due));
                 logged = Some(due);
@@ -103,12 +105,12 @@ struct Schedule {
     every: Duration,
     /// When the last backup was begun; `None` if there is none.
     last: Option<Clocks>,
-    /// How long to wait at most if, by the time of day, the last backup was made in the future.
+    /// The longest wait for the next backup if the last backup is dated in the future.
     patience: Duration,
 }
 
 impl Schedule {
-    /// Continues with a directory whose newest backup was begun at the time `newest`.
+    /// Creates the schedule. `newest` is when the newest existing backup was begun, in seconds since 1970.
     fn begin(every: Duration, newest: Option<u64>, now: Clocks) -> Self {
         let last = newest.map(|unix_seconds| Clocks { unix_seconds, ..now });
         Self { every, last, patience: every.min(CLOCK_PATIENCE) }
@@ -140,7 +142,8 @@ impl Schedule {
     }
 }
 
-/// After a signal, ends the backup that is being made, and then disconnects the returned channel.
+/// Starts a thread that waits for a signal to stop. The thread then cancels the running backup, and
+/// disconnects the returned channel.
 fn stop_at_signal(log: &LogOutput, stop: Cut) -> io::Result<Receiver<Infallible>> {
     let request = stop_request(log, "the next start removes an unfinished backup")?;
     let (connected, stopped) = mpsc::channel();

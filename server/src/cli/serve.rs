@@ -161,8 +161,8 @@ fn announce(server: &ServerSettings, clients: SocketAddr) {
     }
 }
 
-/// m and n from the data directory, if they no longer come from the settings. A directory that cannot be read
-/// is reported when it is opened.
+/// The number of replicas and the quorum that the data directory stores; `None` while the settings still
+/// decide them. Also `None` if the directory cannot be read: opening it later reports the error.
 fn stored_quorums(server: &ServerSettings) -> Option<Quorums> {
     let identity = Identity::load(&*server.disk, &server.data).ok()?;
     let members = directory::load_members(&*server.disk, &server.data).ok()?;
@@ -170,8 +170,8 @@ fn stored_quorums(server: &ServerSettings) -> Option<Quorums> {
     is_decided.then(|| identity.current_quorums(members.as_ref()))
 }
 
-/// A warning if a path begins with something that only a shell replaces. Files of settings and units of
-/// systemd leave it as it is.
+/// Returns a warning if a path begins with `~` or a `$VARIABLE`. A shell expands these, but configuration
+/// files and systemd units do not.
 fn unexpanded(data: &Path) -> Option<String> {
     let first = data.iter().next()?.to_str()?;
     (first == "~" || first.starts_with('$')).then(|| {

@@ -47,7 +47,7 @@ const VERSION_OF_FOUNDERS: u32 = 2;
 const FILE: SmallFile = SmallFile {
     magic: *b"QRMIDENT",
     version: VERSION,
-    // The longest cluster name, all members, and the other fields.
+    // Room for the longest cluster name, all members, and the other fields.
     payload_bytes_max: limits::CLUSTER_NAME_BYTES_MAX + limits::REPLICAS_MAX as usize * 16 + 128,
     name: IDENTITY,
     temporary: IDENTITY_TEMPORARY,

@@ -47,10 +47,10 @@ const UNFINISHED: [&str; 8] =
 const FILE: SmallFile = SmallFile {
     magic: *b"QRMJOIN\n",
     version: 1,
-    // A lease, a count, and for each member a node and an address with its length.
+    // Room for the lease, the number of members, and each member's node number and address with its length.
     payload_bytes_max: 5 + 1 + limits::REPLICAS_MAX as usize * (1 + 2 + limits::ADDRESS_BYTES_MAX),
     name: JOINED,
-    // The identity has the same temporary name, so `UNFINISHED` needs only one name for both.
+    // The file `identity` uses this temporary name, too, so `UNFINISHED` needs only one name for both.
     temporary: IDENTITY_TEMPORARY,
     not_one: "it does not begin with the magic number of a 'joined' file",
 };
@@ -176,7 +176,7 @@ fn new_identity(
     Ok(identity)
 }
 
-/// The members that the new node stores. It uses their addresses until it has received the log.
+/// The members that the new node stores. The node uses their addresses until it has received the log.
 fn known_members(identity: &Identity, members: &Members) -> Membership {
     let Members { index, settled, configuration, .. } = members;
     let founders: NodeSet = identity.members.iter().map(|(node, _)| *node).collect();

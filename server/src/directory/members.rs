@@ -1,5 +1,5 @@
-//! The files `members` and `members-b`: the members of the cluster and its quorum, in case the log that names
-//! them is damaged (R26).
+//! The files `members` and `members-b` store the cluster's members and quorum. So the node still knows both
+//! if its log is damaged (R26).
 //!
 //! The files `members` and `members-b` have the same content. Each is a [small file](super::small_file) with
 //! the magic "QRMMEMB\n". Until a log entry sets a configuration, it has version 1 and this payload:

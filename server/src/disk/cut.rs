@@ -44,7 +44,7 @@ impl Cut {
     }
 }
 
-/// Another disk, until it is [cut off](Cut::cut).
+/// A wrapper that passes all calls to another disk until it is [cut off](Cut::cut).
 #[derive(Debug)]
 pub(crate) struct CutDisk {
     disk: Arc<dyn Disk>,

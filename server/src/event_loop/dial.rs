@@ -230,7 +230,7 @@ async fn in_turn<T>(
     Err(Failures(failures))
 }
 
-/// Connects to a replica. If TLS is optional, uses it only if the replica does.
+/// Connects to a replica. If TLS is optional, the connection is encrypted only if the replica uses TLS.
 async fn introduce(
     event_loop: &Rc<EventLoop>,
     node: NodeId,

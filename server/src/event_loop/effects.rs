@@ -265,8 +265,8 @@ impl Effects for IoEffects {
 /// A client's connection after the handshake.
 pub(crate) struct ClientLink {
     pub(crate) stream: Rc<Stream>,
-    /// The name in the client's certificate, and when the certificate expires, in seconds since 1970. `None` if
-    /// the client has shown no certificate, or that of a node.
+    /// The name in the client's certificate, and when the certificate expires, in seconds since 1970. `None`
+    /// if the client has shown no certificate, or a node's certificate.
     pub(super) certificate: Option<(String, u64)>,
     pub(super) in_flight: Cell<u32>,
     /// The ids of the client's watch requests. Watches do not count towards the limit of requests in flight,

@@ -9,19 +9,19 @@ use crate::replica::Time;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A client is named if its certificate expires within this time. A node warns about its own certificate as
-/// early.
+/// A warning is logged if a client's certificate expires within this time. A node uses the same time for its
+/// own certificate.
 const WARN: Duration = Duration::from_secs(14 * DAY.as_secs());
 
-/// The greatest number of clients that are named within a [`DAY`].
+/// The greatest number of clients about which a warning is logged within a [`DAY`].
 const CLIENTS_MAX: usize = 100;
 
-/// The clients that were named within the last [`DAY`], and when.
+/// The clients about which a warning was logged within the last [`DAY`], each with the warning's time.
 #[derive(Debug, Default)]
 pub(super) struct ExpiryLog(BTreeMap<String, Time>);
 
 impl ExpiryLog {
-    /// Names a connected client if its certificate expires soon. `expiry` is in seconds since 1970.
+    /// Logs a warning if a connected client's certificate expires soon. `expiry` is in seconds since 1970.
     pub(super) fn check(&mut self, client: &str, expiry: u64, now: Time) {
         let today = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let left = Duration::from_secs(expiry).saturating_sub(today);
@@ -34,7 +34,7 @@ impl ExpiryLog {
         }
     }
 
-    /// Whether to name this client now: each is named once a day.
+    /// Whether to log a warning about this client now. Each client gets at most one a day.
     fn is_due(&mut self, client: &str, now: Time) -> bool {
         self.0.retain(|_, named| now.saturating_sub(*named) < DAY);
         let is_due = self.0.len() < CLIENTS_MAX && !self.0.contains_key(client);
@@ -45,8 +45,8 @@ impl ExpiryLog {
     }
 }
 
-/// Says when a certificate expires that is valid for this time. A connection outlives the certificate with which
-/// it began.
+/// Says in words when a certificate expires. `left` is its remaining time. This may be zero, because a
+/// connection stays open after its certificate has expired.
 fn in_words(left: Duration) -> String {
     match left.is_zero() {
         true => "has expired".to_owned(),

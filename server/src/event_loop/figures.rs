@@ -24,14 +24,14 @@ pub(crate) struct Figures {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ClientFigures {
     pub(crate) connections: usize,
-    /// Further clients are refused.
+    /// The limit for `connections`. When it is reached, further clients are refused.
     pub(crate) connections_max: usize,
-    /// When the first of their certificates expires, in seconds since 1970; `None` if they have none.
+    /// When the first client certificate expires, in seconds since 1970; `None` if no client has one.
     pub(crate) certificate_expiry: Option<u64>,
 }
 
 impl Figures {
-    /// The given status, with the request metrics of a node that has answered no request.
+    /// Creates figures with the given status and empty request metrics.
     #[cfg(test)]
     pub(crate) fn of(status: &Status<'_>, behind: Option<Duration>) -> Self {
         let mut encoded = Vec::new();

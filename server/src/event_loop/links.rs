@@ -62,8 +62,8 @@ pub(crate) async fn keep_links(event_loop: Rc<EventLoop>, dialer: impl Fn(NodeId
     }
 }
 
-/// Ends the links that do not lead to one of `members` at its address, and begins those that are missing.
-/// Returns the nodes whose link has ended.
+/// Ends each link whose node is not in `members`, or has another address there. Begins a link to each member
+/// that has none. Returns the nodes whose link has ended.
 fn follow(
     links: &mut BTreeMap<NodeId, Link>,
     members: &BTreeMap<NodeId, String>,
@@ -86,8 +86,8 @@ fn follow(
 }
 
 impl EventLoop {
-    /// Records the `HOST:PORT` at which a replica says that others reach it. `address` is empty if the
-    /// replica does not say that.
+    /// Records the `HOST:PORT` that a replica has given as its own address. `address` is empty if the replica
+    /// has given none.
     pub(super) fn note_address(&self, node: NodeId, address: &str) {
         if !address.is_empty() {
             self.members.stated.borrow_mut().insert(node, address.to_owned());
@@ -95,8 +95,8 @@ impl EventLoop {
         self.node.borrow_mut().note_address(node, address, &mut *self.effects.borrow_mut());
     }
 
-    /// The `HOST:PORT` at which a replica says that others reach it. `None` if the replica is not connected
-    /// to this node now, or if this node knows the addresses of all members.
+    /// The `HOST:PORT` that a replica has given as its own address. `None` if the replica is not connected to
+    /// this node now, or if this node knows the addresses of all members.
     pub(super) fn stated_address(&self, node: NodeId) -> Option<String> {
         let is_here = self.effects.borrow().accepted.contains_key(&node);
         let may_have_moved = is_here && self.node.borrow().may_lack_addresses();

@@ -68,8 +68,8 @@ pub(crate) const TICK: Duration = Duration::from_millis(5);
 /// Each time this number of ticks has passed, the loop closes the connections that have missed a deadline.
 const SWEEP_TICKS: u64 = 50;
 
-/// Each time this number of ticks has passed, which takes a minute, the loop looks for connected clients whose
-/// certificates expire soon.
+/// The number of ticks in a minute. At this interval, the loop looks for connected clients whose certificates
+/// expire soon.
 const EXPIRY_TICKS: u64 = 12_000;
 
 /// What the event loop does after it has finished a turn.

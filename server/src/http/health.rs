@@ -7,7 +7,7 @@ use quorate_protocol::response::{Role, Status};
 use super::response::Response;
 use crate::event_loop::figures::Figures;
 
-/// An event loop without a turn for this long counts as dead. Normally it has one every few milliseconds,
+/// The event loop counts as dead if it has not run for this long. Normally it runs every few milliseconds,
 /// even if the cluster or the disk fails.
 const LIVE_WITHIN: Duration = Duration::from_secs(10);
 

@@ -16,8 +16,8 @@ use crate::net::reactor::Reactor;
 /// connection, so that the client still gets an error.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
-/// While a node starts, its event loop has no turns. Meanwhile, the loop's thread shows at this interval that
-/// it runs.
+/// While a node starts, its event loop does not run yet. The loop's thread then reports at this interval that
+/// it is alive, so that the loop does not count as dead.
 const STARTING_BEAT: Duration = Duration::from_secs(1);
 
 /// A request of the HTTP thread for the node's status and metrics.
@@ -50,8 +50,8 @@ pub(super) async fn ask(questions: &Sender<Question>, histograms: bool) -> Resul
     future::or(asking, waiting).await
 }
 
-/// The event loop's side: the questions that it has to answer, and the pulse with which it shows that it
-/// runs.
+/// The event loop's end of the channel from the HTTP thread. It has the questions to answer, and the
+/// [`Pulse`] with which the loop shows that it runs.
 #[derive(Clone)]
 pub(crate) struct Inquiries {
     pub(crate) pulse: Arc<Pulse>,

@@ -24,7 +24,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// or memory, so the next attempt would fail at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves requests until the channel is closed.
+/// Serves HTTP requests until the channel `stopped` is closed.
 pub(super) fn run(listeners: &[Async<TcpListener>], pages: &Pages, stopped: &Receiver<Infallible>) {
     let executor = LocalExecutor::new();
     // Each task serves one connection after the other, so there are never more connections than tasks.

@@ -455,8 +455,9 @@ impl Log {
         segments.last = after;
         segments.list.back_mut().expect("an open log has a segment").truncate(after, self.active.tail.offset);
         drop(segments);
-        // This batch may have filled the last sector before a bad block. Then only the header of the next
-        // segment can show a start where this one ends. Without room for it, the next append tries again.
+        // This batch may have filled the last sector before an unreadable block. Recovery could then tell
+        // where this segment ends only from the next segment's header, so the next segment is begun now. If
+        // the disk has no room for it, the next append tries again.
         if !self.has_room_for_mark()
             && let Err(error) = self.roll_if_full(batch_bytes(0))
             && !error.is_no_room()

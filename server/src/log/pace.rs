@@ -63,7 +63,8 @@ pub(super) struct Pace {
     batches: u64,
     /// The size in bytes that the next segment should have: about twice the space that was left in the
     /// current segment. The next segment's file must be full of zeros before the log has used up this space.
-    /// In a much larger file, the zeros would have to be written too fast. A busy log gets `bytes_max`.
+    /// In a much larger file, the zeros would have to be written too fast. A log with large batches gets
+    /// `bytes_max`.
     pub(super) bytes: u64,
     /// The configured size of segments in bytes.
     bytes_max: u64,

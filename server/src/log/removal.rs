@@ -45,9 +45,9 @@ pub(super) fn remove(
 
 impl Log {
     /// Removes the segments that contain only entries before `index`, but never the newest segment. If the
-    /// log had a damaged segment when it was opened, that one and all older ones are removed only once there
-    /// are newer checkpoints. Until then they stay, because the disk may be able to read them again. If they
-    /// cannot be removed, the next call tries again.
+    /// log had a damaged segment when it was opened, that one and all older ones stay until there are newer
+    /// checkpoints, because the disk may be able to read them again. If their removal fails, the next call
+    /// tries again.
     pub fn drop_before(&mut self, index: Index) -> Result<(), LogError> {
         self.check_usable()?;
         let has_newer_checkpoint = index > self.base + 1;

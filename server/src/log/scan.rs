@@ -351,9 +351,9 @@ impl Scan {
         }
     }
 
-    /// Ends the segment before the block with its bad sector, if it has one. The log must not write to this
-    /// block, because the system would have to read it first. At least one sector before the bad one stays
-    /// free, so that the next start sees where the log ends.
+    /// If the segment has an unreadable sector, shortens the segment so that it ends before that sector's
+    /// block. The log must not write to this block, because the system would have to read it first. At least
+    /// one sector before the unreadable one stays free, so that recovery can see where the log ends.
     fn end_before_bad_sector(&mut self) {
         let Some((lost, _)) = self.lost else { return };
         let tail = &mut self.segments.back_mut().expect("it was begun").tail;
@@ -361,8 +361,8 @@ impl Scan {
             (lost.saturating_sub(SECTOR_BYTES) / BLOCK_BYTES * BLOCK_BYTES, true);
     }
 
-    /// Whether the log has not reached the sector at `lost`, which the disk cannot read: the last batch, even
-    /// if it is torn, ends before the sector, and only zeros follow it.
+    /// Whether the unreadable sector at `lost` is still unused. This requires that the last batch, even a
+    /// torn one, ends before the sector, and that only zeros follow the sector.
     fn has_not_reached(&self, lost: u64) -> bool {
         let (end, _) = self.extent_of_bad();
         let Segment { file, .. } = self.segments.back().expect("it was begun");

@@ -261,8 +261,8 @@ impl LogWorker {
     /// Writes the next appends in the queue as one batch. If a batch is waiting for space, it comes first,
     /// unchanged. If the next command is no append, executes that command.
     fn write_next(&mut self, clock: &impl Fn() -> Instant) -> Result<Option<LogEvent>, LogError> {
-        // If a truncation is next, it comes before `mark`. It may free the space that `mark` needs, and it
-        // also records which entries are durable.
+        // A truncation at the front of the queue runs before `mark` records which entries are durable. The
+        // truncation records that, too, and may free the space that `mark` needs.
         let is_truncated = matches!(self.queue.front(), Some((_, LogCommand::Truncate { .. })));
         if self.owes_mark && !is_truncated {
             self.log.mark(0)?;

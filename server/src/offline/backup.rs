@@ -33,8 +33,8 @@ const PIECE_BYTES: usize = 1 << 20;
 pub struct Backup {
     /// The content of the backup.
     pub manifest: Manifest,
-    /// Damaged checkpoints that are newer than the copied one. They were skipped, because the log has all
-    /// their entries after the copied one.
+    /// Damaged checkpoints that are newer than the copied one. The backup does not need them, because the log
+    /// has all entries after the copied checkpoint.
     pub passed_over: Vec<Skipped>,
 }
 

@@ -38,7 +38,7 @@ use crate::log::copy::is_complete;
 pub(crate) struct Backups {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    /// Ends a backup that is being made.
+    /// A switch that cancels the running backup by making its disk operations fail.
     stop: Cut,
     _lock: DirectoryLock,
 }
@@ -69,7 +69,7 @@ impl Finished {
 
 impl Backups {
     /// Opens or creates the directory for backups of the data directory `from`, and removes what a killed
-    /// process has left there. Once `stop` is cut, [`add`](Self::add) soon fails.
+    /// process has left there. `stop` cancels backups: once it is triggered, [`add`](Self::add) soon fails.
     pub(crate) fn open(
         disk: &Arc<dyn Disk>,
         from: &Path,
@@ -200,7 +200,7 @@ fn has_all_files(disk: &dyn Disk, directory: &Path, manifest: &Manifest) -> bool
 }
 
 /// The backups to remove so that `keep` remain. `backups` are all of one cluster, oldest first. A backup is
-/// needed until `keep` newer ones are complete and hold at least as much.
+/// needed until `keep` newer ones are complete and reach at least as far in the log.
 fn superfluous(backups: &[Finished], keep: usize) -> impl Iterator<Item = &Finished> {
     let is_superfluous = move |(place, old): &(usize, &Finished)| {
         let newer = backups[place + 1..].iter();

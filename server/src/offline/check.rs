@@ -217,7 +217,8 @@ struct Check<'a> {
     is_backup: bool,
     /// Whether the cluster has only one replica, so that no other replica has the same data.
     is_alone: bool,
-    /// Whether a node that starts on this directory gets a damaged log from the other replicas.
+    /// Whether a node that starts on this directory can repair a damaged log with entries from other
+    /// replicas.
     repairs_log: bool,
     /// The header of the newest intact checkpoint.
     newest: Option<CheckpointHeader>,

@@ -248,8 +248,8 @@ fn lacking(identity: &Identity, members: Option<&Membership>, committed: Index) 
         members.configuration_at(index).map_or(identity.quorums, |configuration| configuration.quorums())
     };
     let others_suffice = |quorums: &Quorums| quorums.quorum() < quorums.replicas();
-    // A change of the members that has not settled may be undone. So the quorum before the change is checked,
-    // too: it may have been enough to acknowledge a write.
+    // A change of the members may be undone until a log entry records that it is committed. Until then, the
+    // old quorum is checked, too: it may have been enough to acknowledge a write.
     let before = members.configured_at().saturating_sub(1);
     let indexes = if members.is_settled(Index::MAX) { [Index::MAX; 2] } else { [Index::MAX, before] };
     indexes.map(quorums_at).into_iter().find(others_suffice).map_or(Lacking::Nothing, Lacking::HeldByOthers)

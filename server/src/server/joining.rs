@@ -142,7 +142,8 @@ fn load(disk: &dyn Disk, data: &Path) -> Result<Stored, DirectoryError> {
         return Err(DirectoryError::OtherSettings { path: data.to_owned(), differences });
     }
     let joined = match directory::load_joined(disk, data) {
-        // The text of this error advises to start with an empty directory, but the node needs no such file.
+        // The node can run without the file `joined`. So it logs a warning instead of this error, whose text
+        // advises to start with an empty directory.
         Err(DirectoryError::Damaged { path, why }) => {
             tracing::warn!(
                 "{} is damaged ({why}), so this node does not know the --lease-ms of its cluster: if the \
@@ -197,7 +198,7 @@ fn take_lease(settings: &mut ServerSettings, joined: Duration) {
             joined.as_millis()
         );
     }
-    // While a lease runs, no other leader may be elected, so an earlier campaign would be in vain.
+    // No other leader may be elected while a lease runs, so the election timeout is at least the lease.
     settings.node.election_timeout = settings.node.election_timeout.max(lease);
 }
 
@@ -339,7 +340,7 @@ fn members_of(response: &[u8]) -> Result<Members, AskError> {
         Ok(Outcome::Refused(refusal)) => return Err(AskError::NoMembers(refusal)),
         _ => return Err(AskError::Malformed),
     };
-    // A change of the members that has not settled may still be undone, so the new node asks again later.
+    // While a change of the members is in progress, it may still be undone. So the new node asks again later.
     if members.settled { Ok(members) } else { Err(AskError::Changing) }
 }
 

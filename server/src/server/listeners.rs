@@ -44,9 +44,9 @@ impl Listeners {
         Self::bind_resolved(clients, peers, &Resolver::default())
     }
 
-    /// Like [`bind`](Self::bind), if the settings name no other replica. A cluster of one must also start if
-    /// it cannot listen for others. Only the stored members show whether it has grown, so
-    /// [`need_peers`](Self::need_peers) judges the error.
+    /// Like [`bind`](Self::bind), for a replica whose settings name no other replica. A cluster of one must
+    /// start even if it cannot listen for other replicas, so that error is only stored. Later, the data
+    /// directory shows whether the cluster has grown, and [`need_peers`](Self::need_peers) reports the error.
     pub(crate) fn bind_alone(
         clients: &str,
         peers: Option<&str>,
@@ -64,8 +64,8 @@ impl Listeners {
         Ok(listeners)
     }
 
-    /// Fails if the cluster `has_others`, and this replica cannot listen for them. If it is alone, it only
-    /// logs this.
+    /// Reports an earlier failure to listen for other replicas. Returns the error if the cluster has other
+    /// replicas (`has_others`), and otherwise only logs it.
     pub(crate) fn need_peers(&mut self, has_others: bool) -> Result<(), ServerError> {
         match self.peers_error.take() {
             Some(error) if has_others => return Err(error),

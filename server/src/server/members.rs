@@ -24,7 +24,7 @@ pub(super) fn take_stored(settings: &mut ServerSettings, state: &State) {
     }
     let members = &state.recovered.members;
     let newest = members.configuration_at(Index::MAX);
-    // Until a change of the members has settled, this replica also talks to the nodes that the change
+    // While a change of the members is in progress, this replica also talks to the nodes that the change
     // removes.
     let is_settled = members.is_settled(state.recovered.applied);
     let former = members.former_at(state.recovered.applied);

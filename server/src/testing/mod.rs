@@ -141,7 +141,7 @@ pub enum TestError {
     /// The node's thread has not reacted in time, and is left running.
     #[error("node {0} did not stop or pause in time: check its disk")]
     Hung(NodeId),
-    /// A condition was not met within the cluster's patience.
+    /// A condition was not met within the time limit, [`TestClusterBuilder::patience`].
     #[error("after {} s {what}: {reasons}", .patience.as_secs_f32())]
     Deadline {
         /// What was still wrong at the deadline, such as "no node leads".

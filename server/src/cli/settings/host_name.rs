@@ -20,7 +20,7 @@ impl ReplicaSettings {
     }
 }
 
-/// The node whose machine has this name. Host names are counted from 0, and nodes from 1.
+/// The node number for a host name: `quorate-0` is node 1, because host names count from 0.
 fn node_of(host_name: &str) -> Result<NodeId, WrongSetting> {
     // A full name such as `quorate-0.example.org` also has a domain, which is ignored.
     let name = host_name.split('.').next().unwrap_or_default();

@@ -107,7 +107,8 @@ impl Check<'_> {
     }
 
     /// Checks the log. `whole` contains the intact checkpoints. If `must_reach` is true, a log that ends
-    /// before the newest of them is damaged. `members` gets the changes after this checkpoint.
+    /// before the newest of them is damaged. The changes of the members after this checkpoint are added to
+    /// `members`.
     pub(super) fn log(
         &mut self,
         whole: &[CheckpointInfo],

@@ -20,7 +20,7 @@ pub struct IdentitySummary {
     pub incarnation: String,
     /// The number of replicas (m) with which the cluster formed.
     pub replicas: u8,
-    /// The number of replicas that must hold a write durably (n), with which the cluster formed.
+    /// The quorum (n) with which the cluster formed: how many replicas must hold a write durably.
     pub quorum: u8,
     /// The configured leader; `None` if leaders are elected.
     pub leader: Option<NodeId>,
