@@ -1,14 +1,14 @@
 //! Measures how long a write takes until 1, 2 and more replicas hold it durably. So a single run shows the
 //! latency of every quorum, on the same writes.
 //!
-//! During the measured time, a separate thread makes a few writes per second, and gets a receipt whenever
-//! another replica holds one of them. The thread sends them at random times, so that they do not fall into
-//! step with the load, and does not wait for earlier ones. The calls of the load are still acknowledged at
-//! the run's own quorum.
+//! During the measured time, a separate thread makes a few extra writes per second. It gets a receipt
+//! whenever one more replica holds such a write. The thread sends the writes at random times, so that they do
+//! not fall into step with the load. It does not wait for one write before it sends the next. The calls of
+//! the load are still acknowledged at the run's own quorum.
 //!
-//! For each receipt, the client's thread and this separate thread have to wake up, which the measured times
-//! include. So compare them with each other, and not with the latency of the load, whose generator needs no
-//! other thread.
+//! The measured times include two wake-ups for each receipt: of the client's thread and of this separate
+//! thread. The load generator needs no second thread. So compare these times with each other, and not with
+//! the latency of the load.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

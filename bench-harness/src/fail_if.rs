@@ -59,7 +59,8 @@ const NO_RUN: &str = "no run of it is complete: measure again";
 /// Name of the figure that says how long writes stopped. Only cases with faults have it.
 const STOPPED: &str = "stopped";
 
-/// How long writes stopped if the run ended before they went on. The stop may have had any length.
+/// The value that stands for the time without writes if writes had not resumed by the end of the run. It is
+/// infinite, as they might never have resumed.
 const ENDLESS: f64 = f64::INFINITY;
 
 const FIGURES: [Figure; 13] = [

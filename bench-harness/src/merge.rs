@@ -263,8 +263,8 @@ fn seconds(runs: &[&Run], began_unix_ms: u64) -> Vec<Second> {
     all
 }
 
-/// Combines what the verification of each run found. None if a run was not verified, unless the verification
-/// of another run found a fault.
+/// Combines the results of the runs' checks for lost writes and differing replicas. A problem that any check
+/// found is always returned. Otherwise the result is None if some run was not checked.
 fn verified(runs: &[&Run]) -> Option<Verified> {
     let checked: Vec<_> = runs.iter().filter_map(|run| run.verified.as_ref()).collect();
     let mut sum = Verified::default();

@@ -25,11 +25,11 @@ const FIRST: f64 = 1_000.0;
 /// kept it.
 const CLOSE: f64 = 1.05;
 
-/// Two rates contradict each other if the higher one kept the goal, the lower one missed it, and they are
-/// this many times apart. If the rates are closer, this may be chance.
+/// The search treats it as a contradiction if a rate meets the latency goal although a much lower rate missed
+/// it. "Much lower" means by at least this factor. Between closer rates, such a result may be chance.
 const APART: f64 = 1.5;
 
-/// A rate that has kept or missed the goal this often needs no more tries.
+/// A rate is not tried again once it has met the latency goal this often, or missed the goal this often.
 const TRIES: u32 = 2;
 
 /// If the runs of a search contradict each other, the search begins again. After this many searches, it gives
@@ -45,8 +45,8 @@ const RATES: (f64, f64) = (1.0, 5_000_000.0);
 /// A percentile counts only if at least this many calls were slower.
 const CALLS_BEYOND: f64 = 10.0;
 
-/// A run is planned with this many times the calls that it needs. As calls are scheduled at random times, it
-/// can get fewer than planned.
+/// Safety factor for the number of calls that a run is planned to make. Calls are scheduled at random times,
+/// so a run can get fewer than planned.
 const SPARE: f64 = 1.1;
 
 /// Longest run of a search, unless the user asked for longer ones. At low rates, runs are made longer so that

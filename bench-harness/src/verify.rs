@@ -162,8 +162,8 @@ impl<'a> Check<'a> {
         Sum { hash: copy.hasher.finish(), keys: copy.keys }
     }
 
-    /// Checks whether the node may lack the keys with numbers from `copy.next` up to `end`, which is
-    /// excluded. Each key that it should have is recorded as wrong.
+    /// The node lacks the keys with numbers in `copy.next..end`. Records as wrong each of these keys that the
+    /// node should have.
     fn absent(&mut self, copy: &mut Replica, end: u64) {
         for number in copy.next..end {
             if let Err(violation) = (self.expected)(number, None) {

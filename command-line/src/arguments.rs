@@ -122,7 +122,7 @@ pub fn parse_as<C: Parser>(
     C::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
-/// Prints what [`parse`] has returned instead of arguments: the help, the version, or a mistake.
+/// Prints the `clap::Error` that [`parse`] has returned: the help, the version, or an error message.
 ///
 /// # Errors
 ///

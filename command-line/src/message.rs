@@ -21,9 +21,9 @@ pub fn say(program: &str, message: impl Display) {
     let _ = io::stderr().write_all(line(program, message).as_bytes());
 }
 
-/// Returns the line that [`say`] writes. Control characters in the message are shown as escapes. They come from
-/// what the user has given, such as a file name with a line end of Windows. A terminal does not show them, so
-/// the user could not see what is wrong.
+/// Returns the line that [`say`] writes. Control characters in the message are shown as escapes, as they
+/// would be invisible in a terminal. They come from the user's input, such as a file name with a Windows line
+/// end, and may be the very mistake that the message is about.
 pub fn line(program: &str, message: impl Display) -> String {
     let mut line = format!("{program}: ");
     for letter in message.to_string().chars() {

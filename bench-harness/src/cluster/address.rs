@@ -109,7 +109,7 @@ impl Reservation {
         (self.address, self.first_port + CLIENT_PORTS + u16::from(node)).into()
     }
 
-    /// The address at which a node answers HTTP requests, if it does.
+    /// The address at which a node answers HTTP requests, if HTTP is enabled.
     pub(super) fn http(&self, node: u8) -> SocketAddr {
         (self.address, self.first_port + HTTP_PORTS + u16::from(node)).into()
     }

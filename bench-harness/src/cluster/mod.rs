@@ -127,7 +127,7 @@ impl Program {
         Self { has_tls, ..self }
     }
 
-    /// Makes each node answer HTTP requests at its [address](Cluster::http_address) for them.
+    /// Makes each node answer HTTP requests at its [HTTP address](Cluster::http_address).
     #[must_use]
     pub fn with_http(self) -> Self {
         Self { has_http: true, ..self }
@@ -197,7 +197,7 @@ impl Cluster {
         self.nodes.iter().map(|node| self.address(node.id)).collect()
     }
 
-    /// The address at which a node answers HTTP requests, if its [program](Program::with_http) does.
+    /// The address at which a node answers HTTP requests. It does so only after [`Program::with_http`].
     pub fn http_address(&self, node: u8) -> SocketAddr {
         self.assert_known(node);
         self.reservation.http(node)

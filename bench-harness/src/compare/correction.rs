@@ -1,14 +1,14 @@
 //! Keeps a comparison of many figures from finding differences by chance.
 //!
-//! If 36 figures of equal runs are compared by the Mann–Whitney test at 1 %, every fourth comparison finds at
-//! least one difference. This test alone cannot be made strict enough: with five runs on each side, its
-//! lowest p-value is 0.8 %. So Student's t test has to find the difference too. Its p-values are corrected
-//! for the number of figures by Holm's method (S. Holm, "A simple sequentially rejective multiple test
-//! procedure", Scandinavian Journal of Statistics 6, 1979). At 1 %, one comparison of equal runs in a hundred
-//! then finds any difference.
+//! Suppose that two reports differ only by chance, and that the Mann–Whitney test compares 36 of their
+//! figures at a significance level of 1 %. Then every fourth comparison finds at least one difference. This
+//! test alone cannot be made strict enough: with five runs on each side, its lowest p-value is 0.8 %. So
+//! Student's t test has to find the difference too. Its p-values are corrected for the number of figures by
+//! Holm's method (S. Holm, "A simple sequentially rejective multiple test procedure", Scandinavian Journal of
+//! Statistics 6, 1979). At 1 %, only one such comparison in a hundred then finds any difference.
 //!
-//! The t test assumes that the noise has a normal distribution. Other noise may lead it to false alarms. The
-//! Mann–Whitney test works for any noise and has to agree, which limits them.
+//! The t test assumes that the noise has a normal distribution, and may raise false alarms with other noise.
+//! These stay rare because the Mann–Whitney test, which works for any noise, has to agree.
 
 use super::statistics::mann_whitney_p;
 

@@ -44,8 +44,9 @@ pub struct EqualRuns {
     pub group_runs: usize,
     /// How often the runs of each case are divided at random into two groups, which are then compared.
     pub splits: usize,
-    /// Expected number of false alarms of the Mann–Whitney test in the `splits` comparisons of random groups,
-    /// for each measured value. The true number may be lower, as a second test has to agree.
+    /// For each measured value, how many false alarms the Mann–Whitney test is expected to raise when two
+    /// random groups of runs are compared `splits` times. The true number may be lower, as a second test has
+    /// to agree.
     pub called_expected: f64,
     /// The cases that have enough runs to be checked.
     pub cases: Vec<EqualCase>,

@@ -228,8 +228,8 @@ impl Comparison {
         table::render(self, format, all, width)
     }
 
-    /// Returns a warning if no measured value had enough runs for a verdict. Without it, the exit code 0
-    /// would look as if nothing got worse.
+    /// Returns a warning if no measured value had enough runs for a verdict. Without this warning, the exit
+    /// code 0 would suggest that nothing got worse.
     fn warning(&self) -> Option<String> {
         let needed = runs_needed(self.alpha);
         (self.figures_judged == 0).then(|| {

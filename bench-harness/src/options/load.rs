@@ -10,7 +10,7 @@ use crate::units::parse_duration;
 pub(super) const CLIENTS: u32 = 64;
 
 /// Default number of probes per second and follower. A probe measures how soon an acknowledged write can be
-/// read from the follower. The number is so low that the probes do not affect other results.
+/// read from the follower. The number is low enough that the probes do not affect other results.
 pub(super) const PROBES_PER_SECOND: u32 = 10;
 
 /// The load on the measured system.

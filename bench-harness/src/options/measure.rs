@@ -210,8 +210,8 @@ impl Measure {
         Ok(Plan { repeats, shuffle: repeats > 1 && !self.in_order, ..Plan::new(self.load.seed, cases) })
     }
 
-    /// Whether the harness chooses how often and how long it measures. It leaves this to the user if the plan
-    /// has faults, as these may need a long run.
+    /// Whether the harness may choose how often and how long it measures. If the plan has faults, this choice
+    /// is left to the user, as faults may need a long run.
     fn can_choose_repeats(&self) -> bool {
         let has_faults = self.scenario.is_some() || !self.fault.is_empty();
         !has_faults && self.load.given(|given| ["--repeats", "--duration"].contains(&given)).is_empty()

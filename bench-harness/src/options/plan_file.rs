@@ -72,7 +72,8 @@ fn hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
     is_separated.then_some("write the number without thousands separators")
 }
 
-/// Refuses a share of reads in the words of the file. The check of the plan advises percent, as `--reads` takes.
+/// Returns an error message if the case's share of reads is not between 0 and 1. The general check of a plan
+/// would advise a percentage, which `--reads` accepts but a plan file does not.
 fn reads_in_percent(case: &Case) -> Option<String> {
     let reads = case.load.reads;
     (!(0.0..=1.0).contains(&reads))

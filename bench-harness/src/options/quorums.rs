@@ -14,8 +14,8 @@ use crate::plan::{
 };
 use crate::units::parse_duration;
 
-/// How often the highest rate and the effect of a killed leader are measured. The usual load is measured more
-/// often, as quorums are compared by the latency under that load.
+/// Number of repeats for two kinds of cases: those that measure the highest rate, and those that kill the
+/// leader. The cases with the usual load are repeated more often, as quorums are compared by their latency.
 const FEW_REPEATS: u32 = 2;
 
 /// How many unanswered calls each client has while the highest rate is measured.

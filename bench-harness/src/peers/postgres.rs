@@ -279,8 +279,8 @@ impl Connection {
 
     async fn call<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, CallError> {
         if self.client.is_closed() {
-            // On a closed connection the call fails at once. Without a pause, a client that tries again and
-            // again would keep other tasks from running.
+            // On a closed connection the call fails at once, so yield to the executor. Otherwise a client
+            // that retries in a loop would keep other tasks from running.
             yield_now().await;
         }
         self.deadlines.bound(call).await.ok_or_else(timed_out)?.map_err(|error| failure(&error))

@@ -114,7 +114,8 @@ impl Case {
         peer.check(self.replicas, self.quorum, self.durability).map_err(|error| error.to_string())
     }
 
-    /// Whether `node` is certain to be the leader: it is named `leader`, or is the configured leader.
+    /// Whether `node` is certain to be the leader. This is so if the fault calls it `leader`, or if its
+    /// number is that of the configured leader.
     fn leads(&self, node: FaultTarget) -> bool {
         node == FaultTarget::Leader
             || self.leadership.leader.is_some_and(|leader| node == FaultTarget::Node(leader))

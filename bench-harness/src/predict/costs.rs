@@ -220,8 +220,8 @@ impl Costs {
         Ok(Self { client: Times::constant(client_us), ..replication })
     }
 
-    /// How much longer the median write of a run took than these costs explain. This is the way between
-    /// client and leader, with the time that requests and answers waited there.
+    /// How much longer the median write of a run took than these costs predict. The difference is the time
+    /// that requests and answers spent between client and leader, including their waits in queues.
     fn outside_us(&self, run: &Run) -> Option<f64> {
         let leader = run.nodes.iter().find(|node| node.leader).filter(|_| run.writes.latency_us.count > 0)?;
         let by_quorum = latencies(leader.node, run.case.replicas, &[], self)?;

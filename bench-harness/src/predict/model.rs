@@ -124,8 +124,9 @@ pub(super) fn latencies(
     Some(latencies.into_iter().map(percentiles).collect())
 }
 
-/// Time until the leader knows that a follower holds the write. `shared` is the quantile of this write's times if
-/// all followers have the same one.
+/// Time until the leader knows that a follower holds the write. Each of `parts` is a distribution of times,
+/// which is read at a random quantile. If `shared` is given, that quantile is used instead, so that all
+/// followers are slow or fast together.
 fn follower_us(link: &LinkSettings, parts: &[Times], shared: Option<f64>, random: &mut Rng) -> u64 {
     let ways_us = way_us(link, random) + way_us(link, random);
     parts.iter().fold(ways_us, |sum, part| sum + part.at(shared.unwrap_or_else(|| random.f64())))
@@ -139,8 +140,9 @@ fn way_us(link: &LinkSettings, random: &mut Rng) -> u64 {
 
 /// Time until the leader and `quorum` − 1 followers hold a write. None if the cluster has fewer replicas.
 ///
-/// An elected leader also commits a write that n followers hold before its own disk does. This is left out: the
-/// syncs are drawn independently, so followers would often win, and a larger quorum would seem faster.
+/// A real elected leader can also commit a write before it has synced the write itself, if `quorum` followers
+/// hold it. The simulation leaves this out. It draws the sync times independently, so followers would often
+/// finish first, and a larger quorum would seem faster.
 fn held_us(quorum: usize, leader_us: u64, followers_us: &mut [u64]) -> Option<u64> {
     if quorum == 1 {
         return Some(leader_us);

@@ -88,7 +88,8 @@ fn table(cluster: &ClusterPrediction) -> Table {
     table
 }
 
-/// The cells count the failures that a quorum survives, as the table of a report does.
+/// The table cells for one quorum. As in a benchmark report, they say how many failures the quorum survives,
+/// not how many are too many.
 fn cells(row: &QuorumPrediction, replicas: u8) -> [Cell; 7] {
     let Failures { election_quorum, lost_disks_lose_data, .. } = row.failures;
     [
@@ -151,8 +152,8 @@ fn single_failure(row: &QuorumPrediction) -> &'static str {
     }
 }
 
-/// Writes a sentence that says for each quorum n what happens in the case that `begin` names. Quorums with
-/// the same outcome are named together.
+/// Returns a sentence that starts with `begin` and gives the `outcome` for each quorum. Quorums with the same
+/// outcome are named together.
 fn sentence(
     begin: &str,
     rows: &[QuorumPrediction],

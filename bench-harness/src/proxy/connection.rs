@@ -65,8 +65,9 @@ impl LinkListener {
     async fn carry(&self, dialler: &Async<TcpStream>) -> io::Result<()> {
         dialler.get_ref().set_nodelay(true)?;
         let there = Pipe::new(&self.there);
-        // The connection ends as soon as `filled` or `carried` completes. When the connecting node has closed
-        // its side, bytes that it sent before may still be on their way. So `filled` never completes.
+        // `filled` reads from the connecting node, and `carried` passes the bytes on. The connection ends as
+        // soon as either future completes. So `filled` must never complete: when the connecting node closes
+        // its side, bytes that it sent before may still have to be passed on.
         let filled = async {
             there.fill(dialler).await;
             future::pending().await

@@ -90,7 +90,8 @@ const RUN: [Column<Run>; 38] = [
     }),
 ];
 
-/// Newer columns stand last, for programs that find a column by its position.
+/// Columns that were added in later versions. They come last, so that programs that find a column by its
+/// position keep working.
 const RUN_LAST: [Column<Run>; 2] = [
     ("tls", |run| run.case.tls.to_string()),
     ("without_writes_max_s", |run| optional(run.without_writes_max_s().map(rounded))),

@@ -96,7 +96,7 @@ impl Distribution {
     }
 }
 
-/// The error for a distribution that the harness cannot have written like this.
+/// The error for a stored distribution that is damaged: the harness cannot have written such data.
 fn damaged() -> anyhow::Error {
     anyhow!("the latencies in a report are damaged: copy the report again, or measure again")
 }

@@ -82,7 +82,7 @@ pub(super) fn value_of_calls(calls: &Calls, figure: impl Fn(&Calls) -> f64) -> O
 fn known(distribution: &Distribution) -> Distribution {
     let count = distribution.count;
     let any = |value: f64| if count > 0 { value } else { f64::NAN };
-    // For the 99th percentile `every` is 100, as one of 100 values lies beyond it.
+    // `every` says how rare the values beyond the percentile are: one in 100 for the 99th percentile.
     let percentile = |every: u64, value: f64| if count / every >= BEYOND_MIN { value } else { f64::NAN };
     Distribution {
         mean: any(distribution.mean),

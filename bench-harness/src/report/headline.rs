@@ -6,8 +6,8 @@ use super::{Report, Run, answer};
 use crate::plan::System;
 use crate::units::counted;
 
-/// Highest number of sections of the summary table about which the report has a sentence. A section is a
-/// group of quorums that were measured with the same settings.
+/// The report has a sentence for each section of the summary table, but for at most this many sections. A
+/// section is a group of quorums that were measured with the same settings.
 const SECTIONS_MAX: usize = 4;
 
 /// If other programs or the host of a virtual machine take more than this fraction of the machine's processor
@@ -34,8 +34,8 @@ pub(super) fn findings(report: &Report) -> Vec<String> {
     sentences
 }
 
-/// Returns the sentences about the sections of the summary table, without the first one, which stands below the
-/// table.
+/// Returns a sentence for each section of the summary table except the first. The sentence for the first
+/// section is printed directly below the table.
 pub(super) fn other_sections(report: &Report) -> Vec<String> {
     let all = answer::sentences(report);
     let mut others: Vec<_> = all.iter().skip(1).take(SECTIONS_MAX - 1).cloned().collect();

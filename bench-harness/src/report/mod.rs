@@ -78,7 +78,8 @@ pub struct Output {
 
 impl Drop for Output {
     fn drop(&mut self) {
-        // Closing is not enough, as a child process that is just starting shares the open directory.
+        // Unlock explicitly. Closing the directory may not release the lock, as a child process that is just
+        // starting shares the file descriptor.
         let _ = self.lock.unlock();
     }
 }

@@ -140,8 +140,8 @@ pub struct FaultEffect {
     pub unknown: u64,
     /// The first node that became leader after the fault. None if the leader did not change.
     pub new_leader: Option<u8>,
-    /// Seconds from the fault until all followers that it held up had caught up. None if no follower had to
-    /// catch up, or if the run ended earlier.
+    /// Seconds from the fault until all followers that fell behind because of it had caught up. None if no
+    /// follower had to catch up, or if the run ended earlier.
     pub caught_up_s: Option<f64>,
 }
 
@@ -429,8 +429,8 @@ impl Run {
         self.case.to_string()
     }
 
-    /// The longest time without an acknowledged write after a fault, in seconds. If none was acknowledged after a
-    /// fault, it lasts until the end of the run. None if the run had no faults.
+    /// The longest time without an acknowledged write after a fault, in seconds. If writes never resumed
+    /// after a fault, the time until the end of the run counts. None if the run had no faults.
     pub fn without_writes_max_s(&self) -> Option<f64> {
         let time_s = |effect: &FaultEffect| effect.without_writes_s.unwrap_or(self.duration_s - effect.t_s);
         self.effects.iter().map(time_s).reduce(f64::max)

@@ -30,7 +30,8 @@ pub(super) fn of_report(report: &Report) -> Vec<String> {
         remarks.push("This is a debug build: for figures that count, build with --release.".to_owned());
     }
     if report.plan.replicas_max() == 0 {
-        // The nodes ran already, so their data may not be on the disk that the next remarks are about.
+        // The harness did not start the nodes, so their data may not be on the disk that the next remarks are
+        // about.
         return remarks;
     }
     if environment.data_is_in_memory() {
@@ -78,8 +79,9 @@ pub(super) fn of_rows(rows: &[Row<'_>]) -> Vec<String> {
     lines.into_iter().map(|(runs, line)| format!("{}: {line}", names(rows, &runs))).collect()
 }
 
-/// Names these runs by their rows in the table. If only some runs of a row are meant, the numbers of these
-/// repeats follow. All runs of a section have a common name, and all runs of the report are "all cases".
+/// Names these runs by their rows in the table. If only some runs of a row are meant, their repeat numbers
+/// follow the row's name. If all runs of a section of the table are meant, they get one name. If all runs of
+/// the report are meant, the name is "all cases".
 fn names(rows: &[Row<'_>], runs: &[(usize, u32)]) -> String {
     if rows.len() > 1 && runs.len() == rows.iter().map(|row| row.runs.len()).sum::<usize>() {
         return "all cases".to_owned();

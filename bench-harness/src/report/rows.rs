@@ -22,7 +22,8 @@ Figures are medians over the repeats, but max and entries behind are the greates
 those of the first. As nodes change their roles, the followers of each repeat are ranked by their lag p99, and a line \
 combines those of one rank. It names a node only if this node had that rank in all repeats.";
 
-/// A rate has a ± only from this number of runs on. Two runs say too little about how much runs differ.
+/// Lowest number of runs for which a table shows the spread of a rate, after a ±. Two runs say too little
+/// about how much runs differ.
 const SPREAD_RUNS_MIN: usize = 3;
 
 /// A row: a case with the runs that measured it. There is at least one run.
@@ -42,7 +43,8 @@ pub(super) struct Row<'a> {
     case_number: usize,
 }
 
-/// Results of the followers that had the same rank in the repeated runs, such as the slowest of each run.
+/// Results of the followers that had the same rank by lag in the repeated runs of a case, such as the slowest
+/// follower of each run.
 pub(super) struct FollowerRow {
     /// Number of the follower. None if different nodes had this rank.
     node: Option<u8>,
@@ -58,7 +60,8 @@ pub(super) struct FollowerRow {
 }
 
 impl FollowerRow {
-    /// Returns the number of the node after `prefix`, or the rank if different nodes had it.
+    /// Returns the follower's name in a table: `prefix` and the node's number. If different nodes had this
+    /// rank in the repeated runs, returns the rank instead, such as the slowest.
     pub(super) fn name(&self, prefix: &str) -> String {
         self.node.map_or(self.rank.to_owned(), |node| format!("{prefix}{node}"))
     }
@@ -175,8 +178,8 @@ fn telling(cases: &[Vec<Aspect>]) -> Vec<usize> {
     telling
 }
 
-/// Describes a case by the aspects at the positions `numbers`. Usual aspects, such as `no faults`, are left
-/// out unless all are usual.
+/// Describes a case by its properties (`aspects`) at the positions `numbers`. Properties that have their
+/// usual value, such as `no faults`, are left out, unless nothing else would remain.
 fn words<'n>(aspects: &[Aspect], numbers: impl Iterator<Item = &'n usize>) -> String {
     let (usual, special): (Vec<_>, Vec<_>) =
         numbers.map(|number| &aspects[*number]).partition(|aspect| aspect.is_usual);

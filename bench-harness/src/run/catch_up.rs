@@ -7,9 +7,9 @@ use crate::report::{CatchUp, LagSample};
 /// Returns a [`CatchUp`] for each follower that lacked entries when a fault ended, for example when a paused
 /// node was resumed.
 ///
-/// Followers often lack a few entries even without faults. So a follower has caught up when it lacks no more
-/// entries than the most that it lacked before the first fault. A node that led at that time has no such
-/// number, so the highest one of the other nodes is used.
+/// Followers often lack a few entries even without faults. So each follower has a baseline: the most entries
+/// that it lacked before the first fault. It has caught up once it lacks no more than that. A node that led
+/// before the first fault has no baseline of its own, and gets the highest one of the other nodes.
 pub(super) fn catch_ups<'a>(
     injected: &[InjectedFault],
     samples: impl Fn(u8) -> &'a [LagSample],
@@ -26,8 +26,8 @@ pub(super) fn catch_ups<'a>(
                 most_before(node).or_else(|| nodes.iter().filter_map(|other| most_before(*other)).max());
             let usual = usual.unwrap_or(0);
             // A new leader does not know what a follower lacks until the follower has answered. Until then,
-            // it counts only the entries since its own election. So the last sample may be too low, and the
-            // highest one since the fault began is used.
+            // the leader counts only the entries since its own election. So the last sample of the lag may be
+            // too low, and the highest sample since the fault began is used instead.
             let held_up = injected[..number].iter().rfind(|earlier| names(&earlier.action, node));
             let since_s = held_up.map_or(first_s, |fault| fault.t_s);
             let meanwhile = samples(node).iter().filter(|sample| (since_s..=*t_s).contains(&sample.t_s));

@@ -45,9 +45,9 @@ pub(super) fn effects(
     injected.iter().enumerate().map(effect).collect()
 }
 
-/// The times in which no write was acknowledged. `load` has the gaps between writes of the load. `pulse` has
-/// the times at which the small extra writes of [`crate::pulse`] were acknowledged, which end or split these
-/// gaps.
+/// Returns the periods in which no write of any kind was acknowledged. `load` has the gaps between the writes
+/// of the load generator. `pulse` has the times at which the small extra writes of [`crate::pulse`] were
+/// acknowledged. Each of these times shortens or splits the gap in which it lies.
 fn common_gaps(load: &[Gap], pulse: &[Duration], elapsed: Duration) -> Vec<Gap> {
     let mut gaps = Vec::new();
     for gap in load {
@@ -103,8 +103,8 @@ fn new_leader(leaders: &[LeaderSeen], fault: Duration, next: Option<Duration>) -
     leaders.iter().find(is_within).map(|seen| seen.node)
 }
 
-/// Seconds from a fault until every follower that it held up had caught up. None if no follower had to catch
-/// up, or if the run ended earlier. `later` has the faults after this one.
+/// Seconds from a fault until all followers that fell behind because of it had caught up. None if no follower
+/// had to catch up, or if the run ended earlier. `later` has the faults after this one.
 fn caught_up_s(fault: &InjectedFault, later: &[InjectedFault], catch_ups: &[CatchUp]) -> Option<f64> {
     let end = later.iter().find(|later| ends(&later.action, &fault.action))?;
     let held_up = fault.action.nodes();

@@ -9,8 +9,8 @@ use crate::cluster::Cluster;
 use crate::plan::{Action, Case, Fault, FaultTarget, NodeLink, Trigger};
 use crate::proxy::{LinkSettings, Proxy};
 
-/// The faults of a case that have not happened yet, and the nodes that earlier faults have paused, killed or
-/// slowed, so that these faults can be undone.
+/// The state of a run's faults: those that are still to come, and the nodes that earlier ones have paused,
+/// killed or slowed. The nodes are recorded so that the earlier faults can be undone.
 #[derive(Debug)]
 pub(super) struct Faults {
     pending: VecDeque<Fault>,

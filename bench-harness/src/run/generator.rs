@@ -13,8 +13,8 @@ use crate::report::{Calls, Distribution as Spread, Generator as Schedule, Second
 /// If the generator sends more than this fraction of calls late, its results count as doubtful.
 const LATE_PART_MAX: f64 = 0.01;
 
-/// After an interrupt, the last calls get this much time to end on slow links and disks. Then links and disks
-/// are made fast again, so that the calls can end.
+/// After an interrupt such as Ctrl-C, the harness waits at most this long for unanswered calls. It then
+/// removes the delays that it has added to links and disks, so that these calls can end.
 const INTERRUPTED_MAX: Duration = Duration::from_secs(5);
 
 /// How often to check whether the last calls have ended.

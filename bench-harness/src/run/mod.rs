@@ -232,8 +232,9 @@ async fn peer(case: &Case, kind: PeerKind, context: &RunContext<'_>) -> Result<R
     Ok(run)
 }
 
-/// The harness reads from the followers of Quorate alone. Changes a case of another system that asks for this, so
-/// that the report says where its reads went. Returns whether the case has changed.
+/// Changes a case that reads from followers so that it reads from the leader. This is for stores other than
+/// Quorate, whose followers the harness cannot read from. The report then says where the reads really went.
+/// Returns whether the case has changed.
 fn reads_at_the_leader(case: &mut Case) -> bool {
     let load = &mut case.load;
     let is_asked = load.reads > 0.0 && load.read_from == ReadFrom::Followers;
@@ -283,9 +284,9 @@ async fn measure(
     let watched = watch(case, system, &generator, probes, faults, context.progress, context.interrupt).await;
     copies.iter().for_each(ProbeThread::stop);
     pulse.iter().for_each(ProbeThread::stop);
-    // The last calls can succeed on slow links and disks, but not while nodes are stopped or cut off. So
-    // bring back such nodes before the load ends. If `watch` failed, the run has no result, so its last calls
-    // may fail at their deadline.
+    // Calls that are still unanswered can succeed on slow links and disks, but not while nodes are stopped or
+    // cut off. So bring back such nodes before the load ends. If `watch` failed, this is skipped: the run
+    // then has no result, so it does not matter if these calls time out.
     if let Some(cluster) = system.cluster()
         && watched.is_ok()
     {

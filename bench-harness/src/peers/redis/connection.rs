@@ -31,7 +31,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// calls are refused.
 const UNANSWERED_MAX: usize = 1 << 17;
 
-/// Why a connection is lost if the server has sent a reply that no command can have.
+/// The reason that is given for dropping a connection if a reply is malformed or does not fit its command.
 const UNKNOWN_REPLY: &str = "the server sent a reply that this harness does not know: install another \
                              release of the server, as this one may be too new";
 
@@ -116,8 +116,8 @@ impl Connection {
     async fn call(&self, command: &[&[u8]], expected: fn(Caller) -> Expected) -> Answer {
         let (caller, answer) = channel::bounded(1);
         if let Err(error) = self.shared.enqueue(command, expected(caller)) {
-            // The call fails at once. Without a pause, a client that tries again and again would keep other
-            // tasks from running.
+            // The call fails at once, so yield to the executor. Otherwise a client that retries in a loop
+            // would keep other tasks from running.
             yield_now().await;
             return Err(error);
         }

@@ -61,9 +61,9 @@ impl Confirmation {
         }
     }
 
-    /// Appends the commands that ask how many replicas have the writes in `buffer`. Returns the number of
-    /// appended commands. The server answers each command within `time_max`. Only the reply to the last
-    /// command decides whether the writes are confirmed.
+    /// Appends to `buffer` the commands that ask how many replicas hold the writes sent so far. Returns the
+    /// number of appended commands. The server answers each command within `time_max`. Only the reply to the
+    /// last command decides whether the writes are confirmed.
     fn write(self, buffer: &mut Vec<u8>, time_max: Duration) -> usize {
         let (Self::Received { replicas } | Self::Synced { replicas }) = self else { return 0 };
         let (replicas, time_max_ms) = (replicas.to_string(), time_max.as_millis().max(1).to_string());
@@ -71,9 +71,9 @@ impl Confirmation {
         if matches!(self, Self::Received { .. }) {
             return 1;
         }
-        // If WAITAOF comes before a replica has synced the write, the replica may report the sync a second
-        // late. So WAIT comes first: with `appendfsync always`, a replica syncs a write before it confirms
-        // that it has received the write.
+        // If WAITAOF comes before a replica has synced the write, the replica may delay its report of the
+        // sync by one second. So WAIT comes first: with `appendfsync always`, a replica syncs a write before
+        // it confirms that it has received the write.
         write_command(buffer, &[b"WAITAOF", b"1", replicas.as_bytes(), time_max_ms.as_bytes()]);
         2
     }

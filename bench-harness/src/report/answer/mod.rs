@@ -66,7 +66,7 @@ pub(super) struct AnswerRow {
     pub(super) node_losses: u8,
     /// Number of disks that can be lost, whichever they are, without losing an acknowledged write.
     pub(super) disk_losses: u8,
-    /// Whether writes had to wait until the failed leader was back. None if it never failed.
+    /// Whether writes resumed only after the failed leader had come back. None if the leader never failed.
     pub(super) until_back: Option<bool>,
 }
 
@@ -182,8 +182,8 @@ fn quorums(report: &Report) -> Vec<Quorum<'_>> {
     quorums
 }
 
-/// Returns the case without its faults and the amount of its load, so that cases that differ only in these
-/// can be grouped.
+/// Returns a copy of the case in which faults, probes, durations and the amount of load are cleared. Cases
+/// that differ only in these then compare equal, and can be grouped.
 fn without_load(case: &Case) -> Case {
     let mut settings = case.clone();
     (settings.load.clients, settings.load.in_flight, settings.load.arrivals) = (0, 0, Arrivals::Closed);

@@ -231,8 +231,9 @@ pub(in crate::report) fn notes(report: &Report) -> Vec<String> {
     notes
 }
 
-/// Says from which loads and how many runs the highest rates come. If a larger quorum has a higher one, the note
-/// says that this is no gain. None if no highest rate was measured.
+/// Returns a note that says under which loads, and in how many runs, the highest rates were measured. If a
+/// larger quorum reached a higher rate than a smaller one, the note adds that the quorum is not the cause.
+/// None if no highest rate was measured.
 fn highest(quorums: &[Quorum<'_>], rows: &[AnswerRow], usual: &Case) -> Option<String> {
     let mut sources = Vec::new();
     for row in quorums.iter().filter_map(|quorum| quorum.highest(usual)) {
@@ -258,7 +259,8 @@ fn highest(quorums: &[Quorum<'_>], rows: &[AnswerRow], usual: &Case) -> Option<S
     (!sources.is_empty()).then(|| format!("Highest writes/s come from {}.{doubt}", sources.join(", or ")))
 }
 
-/// Says what the durability `os` does to the number of disks that may be lost. None if all rows have `fsync`.
+/// Returns a note that with the durability `os`, a machine that crashes counts as a lost disk. None if all
+/// rows have `fsync`.
 fn with_os(rows: &[AnswerRow]) -> Option<String> {
     rows.iter().any(|row| row.durability == Durability::Os).then(|| {
         "With durability os, a machine that loses power or crashes counts as a lost disk, as replicas do not sync their \

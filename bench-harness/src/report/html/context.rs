@@ -149,7 +149,8 @@ fn environment(page: &mut Page, report: &Report) {
             ),
         ),
     ];
-    // If the nodes ran already, their data may be on other disks. So the lines about the disk are left out.
+    // If the harness did not start the nodes, their data may be on other disks. So the lines about the disk
+    // are left out.
     let is_elsewhere = report.plan.replicas_max() == 0;
     let is_true =
         |(condition, _): &(&str, String)| !is_elsewhere || !["data in", "a sync"].contains(condition);

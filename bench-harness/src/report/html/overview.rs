@@ -72,8 +72,8 @@ fn table(page: &mut Page, answer: &[AnswerRow]) {
     page.html("</div>\n");
 }
 
-/// Adds the summary table again, with a column for each quorum. A phone shows only this form, as the other
-/// would hide the columns on failures beyond the edge of the screen.
+/// Adds the summary table again, transposed: with a column for each quorum. A phone shows only this form. In
+/// the normal form, the columns about failures would lie beyond the edge of its screen.
 fn phone_tables(page: &mut Page, answer: &[AnswerRow]) {
     let columns = answer::shown(answer);
     let sections = answer.chunk_by(|one, next| one.section == next.section);

@@ -50,7 +50,7 @@ const POWERS_MAX: i32 = 6;
 /// could add a needless tick at the end of an axis.
 const INEXACT: f64 = 1e-9;
 
-/// The highest quantile.
+/// The highest quantile that an axis shows.
 const QUANTILE_MAX: f64 = 0.9999;
 
 impl Axis {

@@ -25,7 +25,8 @@ pub(super) const BOTTOM: f64 = 38.0;
 /// Height of the row above a plot in which letters mark the faults.
 pub(super) const MARK_ROW: f64 = 13.0;
 
-/// Height of a row below the plot that shows when the writes of one case stopped, and of the bars in it.
+/// Height of a row below the plot, and of the bars in this row. The bars show when the writes of one case
+/// stopped.
 const STOP_ROW: f64 = 20.0;
 const STOP_BAR: f64 = 5.0;
 
@@ -188,7 +189,8 @@ impl Chart {
             let _ = write!(svg, "<text x=\"{left}\" y=\"{:.1}\">{}</text>", y - 3.0, Escaped(&stops.text));
             for time in &stops.times_s {
                 let (style, from) = (stops.style % STYLES, self.place_x(time.start));
-                // In a long run, a short stop would be too narrow to see.
+                // The bar is at least one unit wide. In a long run, a short stop of the writes would
+                // otherwise be invisible.
                 let width = (self.place_x(time.end) - from).max(1.0);
                 let _ = write!(
                     svg,

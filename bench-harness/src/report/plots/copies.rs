@@ -22,7 +22,8 @@ impl Figures {
             Series { name: Some(number + &median), style, kind: Kind::Line, lines }
         });
         let writes = copies[0].latency_us.count;
-        // If a replica was down all the time, no write has this number of copies.
+        // Look for the time until all replicas hold a write. There is none if a replica was down all the
+        // time.
         let whole = copies.iter().find(|copies| copies.copies == rows[0].case.replicas);
         let lacking = match writes.saturating_sub(whole.map_or(0, |whole| whole.latency_us.count)) {
             0 => String::new(),

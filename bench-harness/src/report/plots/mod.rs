@@ -123,7 +123,8 @@ fn is_measured_by(answer: &AnswerRow, row: &Row<'_>) -> bool {
 pub(super) fn figures(rows: &[Row<'_>]) -> Vec<Figure> {
     let mut figures = Figures::default();
     let groups = groups(rows);
-    // The copies of one run stand beside the separate runs, as both show what a further copy costs.
+    // The chart of the time until 1, 2 and more replicas hold a write stands next to the chart of each
+    // quorum's latency percentiles. Both show what it costs to wait for one more replica.
     for (number, section) in sections(rows).enumerate() {
         figures.copies(section);
         if let Some(group) = groups.get(number) {

@@ -30,8 +30,9 @@ const SHORT_S: f64 = 3.0;
 const SAMPLED_S: f64 = 0.1;
 const GAP_S: f64 = 0.3;
 
-/// A report says how long the longest gap after a fault was, but not when it began. A gap of at least this
-/// many seconds is taken to begin with its fault. A shorter one may be a chance delay at any later time.
+/// A report has the length of the longest gap in the writes after a fault, but not the gap's start. Charts
+/// assume that a gap of at least this many seconds began with the fault. A shorter gap may be a chance delay
+/// at any later time.
 const STOP_MIN_S: f64 = 0.1;
 
 impl Figures {
@@ -200,8 +201,8 @@ fn drawn(rows: &[Row<'_>], lines: Vec<Vec<(f64, f64)>>) -> Vec<Vec<(f64, f64)>> 
     if has_faults { lines.into_iter().map(steps).collect() } else { lines }
 }
 
-/// Returns the times in which faults stopped the writes of a run. Times that overlap are merged, as a fault
-/// during a stop has the rest of this stop as its own.
+/// Returns the periods in which faults stopped the writes of a run. If a fault happens while writes are
+/// already stopped, the two periods overlap and are merged.
 fn stop_times(run: &Run) -> Vec<Range<f64>> {
     let mut times: Vec<Range<f64>> = Vec::new();
     for effect in &run.effects {
@@ -215,7 +216,8 @@ fn stop_times(run: &Run) -> Vec<Range<f64>> {
     times
 }
 
-/// Returns the bars of a case with their text. None if its writes never stopped.
+/// Returns the bars that show when the writes of a case stopped, with their label. None if the writes never
+/// stopped.
 fn stops(style: usize, row: &Row<'_>) -> Option<Stops> {
     let (run, times_s) = (row.typical(), stop_times(row.typical()));
     let longest = without_writes(times_s.iter().map(|time| time.end - time.start).reduce(f64::max)?);
@@ -229,7 +231,8 @@ fn stops(style: usize, row: &Row<'_>) -> Option<Stops> {
     Some(Stops { text: format!("n = {}: no write {length}", row.case.quorum), style, times_s })
 }
 
-/// Lowers a line of steps to 0 during a stop. The steps alone would hide a stop that fills no whole second.
+/// Lowers a line of the throughput chart to 0 for the period `stop`, in which no write was acknowledged. The
+/// line has one value per second, so it would otherwise hide a stop that fills no whole second.
 fn with_stop(line: Vec<(f64, f64)>, stop: &Range<f64>) -> Vec<(f64, f64)> {
     let (before, rest) = line.split_at(line.partition_point(|(x, _)| *x < stop.start));
     let after = &rest[rest.partition_point(|(x, _)| *x <= stop.end)..];
