@@ -123,9 +123,9 @@ pub(super) struct Acknowledgements {
     /// The writes whose clients wait for copies, by the index of the write's entry. The log holds this entry
     /// at least until the write has a result.
     tracked: BTreeMap<Index, Tracked>,
-    /// The writes in sessions that this leader has appended and not applied, if their clients named a number
-    /// of copies or asked for progress. The leader recognises a repeated write by them, so they stay here
-    /// when their clients are answered or disconnect.
+    /// The session writes that this leader has appended but not applied. Only writes that name a number of
+    /// copies or ask for progress are included. The leader uses this set to recognise a repeated write, so a
+    /// write stays here even after its client is answered or disconnects.
     unapplied: BTreeSet<(SessionId, SequenceNumber)>,
     /// How far the replicas had stored their logs when this node last checked the writes in `tracked`.
     positions: DurablePositions,

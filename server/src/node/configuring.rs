@@ -29,8 +29,8 @@ pub(super) struct Configuring {
     index: Index,
     /// Whether the change removes this node.
     removes_this: bool,
-    /// If the log had this configuration before, the others must confirm that this node still leads. A later
-    /// leader may have changed it.
+    /// Set if the log already had the requested configuration. Other replicas must then confirm that this
+    /// node still leads, because a later leader may have changed the configuration.
     confirmation: Option<ReadTicket>,
 }
 
@@ -67,9 +67,9 @@ impl Node {
         self.replica.as_ref().is_some_and(|replica| replica.members().is_configured())
     }
 
-    /// Accepts connections of a replica that this node does not know as a member, if this node may lack the
-    /// log entry that added the replica. Otherwise a node that was down could never follow a leader that was
-    /// added meanwhile. If the replica is no member after all, it is [refused](Self::refuse_unknown) once
+    /// Accepts connections from a replica that is not a known member. This node does so only if it may lack
+    /// the log entry that added the replica. Otherwise a node that was down could never follow a leader that
+    /// was added meanwhile. If the replica is no member after all, it is [refused](Self::refuse_unknown) once
     /// this node follows a member.
     pub(super) fn accept_unknown(&mut self, peer: &ReplicaIdentity) {
         let identity = self.formation.identity();
@@ -156,8 +156,9 @@ impl Node {
         matches!(change, ConfigurationChange::Remove { node } if *node == self.formation.identity().node)
     }
 
-    /// Appends the changed configuration. Returns its index, and what has to confirm it if the log has it
-    /// already.
+    /// Appends the changed configuration. Returns the index of its entry. If the log has this configuration
+    /// already, nothing is appended, and the result may include a ticket to confirm that this node still
+    /// leads.
     fn begin_to_configure(
         &mut self,
         now: Time,
@@ -175,8 +176,9 @@ impl Node {
         if changed == current {
             let is_removed = self.is_removed_by(change);
             let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
-            // A client may have repeated its request. It then waits until the change is complete. If the
-            // change removes this node, that is when this node no longer leads.
+            // The client may have repeated its request, so it waits until the earlier change is complete. A
+            // change that removes this node is complete only when this node no longer leads, so the
+            // leadership is not confirmed in that case.
             let confirmation = (!is_removed).then(|| replica.confirm_leadership(now));
             return Ok((replica.members().configured_at(), confirmation));
         }

@@ -58,11 +58,11 @@ pub(super) struct Freshness {
     /// The times of recent messages, each with the leader's commit index, oldest first. A message is
     /// forgotten after this node has applied all entries up to that index.
     heard: VecDeque<(Time, Index)>,
-    /// When the last message arrived whose committed entries this node has all applied, or when this node
-    /// last led. `None` if neither has happened.
+    /// When this node was last up to date: the arrival time of the newest message whose commit index it has
+    /// applied, or the time at which it last led. `None` if there is no such time.
     fresh: Option<Time>,
-    /// When the leader's last message came, or the last part of a longer one, or when this node started;
-    /// `None` until its first tick.
+    /// When this node last heard from the leader, even if only a part of a message. Before that, the time at
+    /// which this node started; `None` until its first tick.
     quiet_since: Option<Time>,
 }
 
@@ -113,7 +113,7 @@ impl Freshness {
 }
 
 impl Node {
-    /// Records that an append of another node has arrived.
+    /// Records that an append has arrived. It is ignored unless it comes from this node's leader.
     pub(super) fn heard_append(&mut self, now: Time, from: NodeId, commit: Index) {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.leader() == Some(from)) else {
             return;
@@ -150,8 +150,9 @@ impl Node {
         Some(now.saturating_sub(fresh + self.settings.heartbeat))
     }
 
-    /// Refuses to answer from this node's own data if the node may lack entries that have changed who can
-    /// read what, or if its disk is new or its log was damaged: see the [module](self).
+    /// Refuses to answer from this node's own data while that data may be incomplete. The node may lack
+    /// changes to the rights of users, its disk may be new, or its log may have been damaged. See the
+    /// [module](self).
     pub(super) fn check_complete(&self, now: Time) -> Result<(), Refusal> {
         let Some(replica) = &self.replica else { return Err(self.not_formed()) };
         // This condition comes first, because it holds for almost every read.

@@ -23,7 +23,7 @@
 //! While a checkpoint is written, the store keeps the old values of changed keys. These count as data, and
 //! may take a follower above its limit if it writes its checkpoint more slowly than the leader. So a follower
 //! refuses entries only when its data is 1/8 above the limit. It takes them again when the checkpoint is
-//! written. Only if the leader has a higher limit, the follower may refuse them for longer.
+//! written. The follower may refuse them for longer only if the leader has a higher limit.
 //!
 //! # Omissions
 //!

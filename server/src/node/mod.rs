@@ -462,8 +462,8 @@ impl Node {
             let leader = replica.leader();
             replica.step(now, input);
             if replica.leader() != leader {
-                // Requests may follow in the same turn. If this node leads now, it judges them by the users
-                // in its log, too.
+                // Requests may follow in the same turn. If this node leads now, it must also check their
+                // rights against the changes of users that are in its log but not applied yet.
                 self.find_users_in_log();
             }
         }

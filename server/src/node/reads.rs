@@ -208,8 +208,8 @@ impl Node {
             Condition::Applied(_) if self.is_removed() => ReadState::Lost,
             Condition::Applied(token) if token.index > replica.applied() => {
                 let is_lost = replica.terms().rule_out(token.term, token.index, replica.applied());
-                // The entry that the client knows of may be lost, so that waiting is useless. The read then
-                // counts as ready, and `result` refuses it.
+                // If the entry that the client knows of is lost, waiting is useless. The read then counts as
+                // ready, and `result` refuses it.
                 if is_lost { ReadState::Ready } else { ReadState::Waiting }
             }
             Condition::Applied(_) => ReadState::Ready,

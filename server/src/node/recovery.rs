@@ -220,8 +220,8 @@ pub fn open(
             && second.is_of_the_data()
             && second.damage() != first
         {
-            // Real damage does not change. If there is any, both attempts of the next start find the same
-            // damage, and the node acts on it.
+            // Permanent damage looks the same at every attempt. If there is any, the next start will find it
+            // twice, and the node will handle it then.
             let what = format!(
                 "two attempts found different damage, so the disk may be failing: start the node again \
                  ({first}; {})",
@@ -365,11 +365,13 @@ fn open_whole(
         let (directory, first) = (directory.log(), recovery.first);
         return Err(RecoveryError::Gap { directory, first, checkpoint: base });
     }
-    let rest = if loaded.is_some() { "an older checkpoint and the log contain" } else { "the log contains" };
+    let reassurance = if loaded.is_some() {
+        "No data is lost: an older checkpoint and the log contain everything"
+    } else {
+        "No data is lost: the log contains everything"
+    };
     for skipped in &skipped {
-        tracing::error!(
-            "a checkpoint is damaged, so check the disk: {skipped}. No data is lost: {rest} everything"
-        );
+        tracing::error!("a checkpoint is damaged, so check the disk: {skipped}. {reassurance}");
     }
     if loaded.is_some() || !skipped.is_empty() {
         checkpoint::remove_skipped(&**disk, &directory.checkpoint(), &skipped)?;
@@ -421,7 +423,7 @@ fn open_whole(
         );
     }
     let Recovery { first, last, committed, mark, rewritten_bytes, segments_removed, .. } = recovery;
-    // Whatever was damaged or incomplete has a line of its own above.
+    // This line mentions no damage, because anything damaged or incomplete was logged earlier.
     tracing::info!(
         node = %directory.identity.node, term = directory.vote.promise().term, checkpoint = base,
         log_first = first, log_last = last, rewritten_bytes,
@@ -449,9 +451,9 @@ fn open_whole(
     Ok(Opened { lock, vote, log, state })
 }
 
-/// Loads the newest intact checkpoint into `store`. Also returns the damaged ones that are newer. If all are
-/// damaged, the node does without one if its log has all their entries, as it does until the second
-/// checkpoint is written.
+/// Loads the newest intact checkpoint into `store`. Also returns the damaged ones that are newer. If all
+/// checkpoints are damaged, the node can still start from its log alone, provided that the log has all their
+/// entries. The log keeps these entries until the second checkpoint is written.
 fn load_checkpoint(
     disk: &dyn Disk,
     directory: &DataDirectory,

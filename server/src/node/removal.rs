@@ -4,9 +4,10 @@
 //! old data, for as long as it runs. So it refuses both with the answer of a node that stops. Clients of
 //! every release know this answer, and ask another node.
 //!
-//! A node learns from its log that it was removed. If it was down then, or took no entries, it learns that
-//! from the members, which refuse its connections. Neither proves anything while the node knows a leader: a
-//! new member may still lack the entry that added it, and so may the member that refuses it.
+//! A node usually learns of its removal from its log. If it was down at the time, or took no entries, it
+//! finds out when the members refuse its connections. Neither sign is proof while the node knows a leader:
+//! the node may be a new member, and the entry that added it may not have reached its own log or the refusing
+//! member yet.
 
 use quorate_protocol::{NodeId, NodeSet};
 

@@ -360,8 +360,8 @@ impl Node {
 
     /// The last entry that a follower holds durably, as far as this leader can tell. A new leader knows this
     /// only when the follower has answered. Until then, it assumes that the follower has all entries of
-    /// earlier terms, as most followers do. Only if the replica has a new disk or needs a checkpoint, it
-    /// assumes that all entries are missing.
+    /// earlier terms, as most followers do. But if the follower has a new disk or needs a checkpoint, the
+    /// leader assumes that all entries are missing.
     fn held_by(&self, progress: &Progress) -> Index {
         let is_unknown = progress.durable == 0 && progress.voting && progress.transfer.is_none();
         if is_unknown { self.lag.last_before_term() } else { progress.durable }

@@ -4,14 +4,14 @@
 //! user. So each leader remembers the first user that it sees in a session. This is the user that opens the
 //! session, unless the leader has changed since. All other users are told that the session has expired.
 //!
-//! After a change of the leader, another user may be faster than the owner. The owner is then told that its
-//! session has expired, and its client opens another one.
+//! After a change of the leader, another user may use the session before its owner does. The owner is then
+//! told that its session has expired, and its client opens another one.
 //!
 //! # Bounds
 //!
-//! From time to time, the owners of ended sessions are forgotten: when there are twice as many owners as
-//! after the last time, and [`ENDED_MIN`] more. The number of sessions is limited, so the number of owners
-//! is, too.
+//! From time to time, a clean-up forgets the owners of ended sessions. It runs when the list of owners has
+//! doubled since the last clean-up, and has grown by another [`ENDED_MIN`]. The number of sessions is
+//! limited, so the number of owners is, too.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ const ENDED_MIN: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct SessionOwners {
     by_session: BTreeMap<SessionId, String>,
-    /// At this number of owners, those of ended sessions are forgotten.
+    /// When `by_session` reaches this size, the sessions that have ended are removed from it.
     forget_at: usize,
 }
 

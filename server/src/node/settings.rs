@@ -27,7 +27,8 @@ pub struct NodeSettings {
     /// a round of heartbeats. If it is `None`, a replica that [joins](crate::server::ServerSettings::join) a
     /// cluster takes the cluster's lease.
     pub lease: Option<Duration>,
-    /// The leader refuses writes while more than this number of bytes of entries are uncommitted.
+    /// The limit in bytes for entries that are not committed, not applied, or not durable on the leader's own
+    /// disk. Above it, the leader refuses writes.
     pub uncommitted_bytes_max: usize,
     /// The limit of bytes that are sent to one follower but not acknowledged yet. The leader sends more after
     /// an acknowledgement.

@@ -160,7 +160,8 @@ impl Reached {
 }
 
 impl Lines {
-    /// Begins a new period if the last one is over. Returns how many lines the last one has left out.
+    /// Begins a new period if the last one is over. Returns how many log lines were left out in the period
+    /// that ended, or 0 if none ended.
     fn renew(&mut self, now: Time) -> u64 {
         match now.saturating_sub(self.began) >= PERIOD {
             true => std::mem::replace(self, Self { began: now, ..Self::default() }).left_out,

@@ -1,7 +1,7 @@
 //! Reads and writes the files for sending and receiving checkpoints, one command at a time.
 //!
 //! In production, a pool of threads calls [`TransferWorker::carry_out`]. The simulator calls it directly.
-//! Between two calls, the worker only keeps the files open that are being sent.
+//! Between two calls, the only open files are those that are being sent.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

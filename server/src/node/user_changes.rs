@@ -1,4 +1,4 @@
-//! Changes of users in writes, and in entries of the log that this node has not applied.
+//! Finds the changes to users that a write makes, and those in log entries that this node has not applied.
 //!
 //! After a restart or an election, a node does not know which of the last entries in its log are committed
 //! (R17). A change of users among them may have been acknowledged. While too few nodes are left to commit
@@ -61,7 +61,7 @@ pub(super) fn changes_users(write: &Write<'_>) -> bool {
     write.mutations().iter().any(|mutation| user::is_reserved(mutation.key()))
 }
 
-/// Changes `users` as the write does if all its conditions hold.
+/// Applies the write to `users`, assuming that all conditions of the write hold.
 pub(super) fn change(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
     for mutation in write.mutations() {
         let Some(name) = user::name_of(mutation.key()) else { continue };

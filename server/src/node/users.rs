@@ -399,7 +399,7 @@ impl Node {
     /// again.
     fn check_settled(&self, now: Time, operation: &Operation<'_>) -> Result<(), Refusal> {
         let waits = |replica: &Replica| !replica.is_settled() && replica.leads_quorum(now);
-        // With an obstacle such as a full disk, the change is refused for that reason later.
+        // If the disk is full or stalled, a later check refuses the change and names that reason.
         let can_append = self.disk_watch.obstacle().is_none();
         match is_change(operation) && can_append && self.replica.as_ref().is_some_and(waits) {
             true => Err(Refusal::NotReady(
@@ -411,9 +411,10 @@ impl Node {
         }
     }
 
-    /// Refuses to use or to end the session of another user, as if it had expired.
+    /// Refuses a request that uses or ends another user's session. The answer says that the session has
+    /// expired.
     fn check_session(&mut self, client: ClientId, operation: &Operation<'_>) -> Result<(), Refusal> {
-        // Any other node refuses these requests, and names the leader.
+        // Only the leader checks this. Other nodes refuse these requests anyway, and name the leader.
         let Some(leader) = self.replica.as_ref().filter(|replica| replica.is_leader()) else { return Ok(()) };
         match self.users.disturbs_session(client, operation, &self.store, leader.applied()) {
             true => Err(SessionError::Expired.into()),

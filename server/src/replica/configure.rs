@@ -33,8 +33,8 @@ impl Replica {
             return Err(ConfigureError::Fixed);
         }
         let own = self.settings.node;
-        // A leader cannot remove itself. But this node may lead although an earlier leader has removed it,
-        // because perhaps no other node can lead. It may then change the members.
+        // A leader cannot remove itself. But a node that an earlier leader has removed may still lead, as it
+        // may be the only node that can. Such a leader may propose a configuration without itself.
         let is_voter = self.members.incarnation(own).is_some();
         if is_voter && configuration.voters().all(|(node, _)| node != own) {
             return Err(ConfigureError::Leads(own));
@@ -51,8 +51,9 @@ impl Replica {
             _ => true,
         };
         let is_changing = is_changing && !is_on(Mutant::SecondChangeTooEarly);
-        // The disk must say that this node leads before it has a change to n = 1. Otherwise a restart would
-        // need all nodes. The disk says so once it has the entries of earlier terms.
+        // A change to a quorum of 1 must wait until this node has recorded on disk that it leads. Otherwise
+        // the election after a restart would need all nodes. The node writes that record once all entries of
+        // earlier terms are durable.
         let is_unnoted = configuration.quorums().quorum() == 1 && self.durable + 1 < leader.first_of_term;
         if waits || is_changing || is_unnoted || leader.leadership_transfer.is_some() {
             return Err(ConfigureError::Busy);

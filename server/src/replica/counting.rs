@@ -14,8 +14,8 @@ impl Replica {
     /// The highest index that n replicas (the quorum) hold durably; 0 if its entry is from an earlier term
     /// (R13, R14).
     pub(super) fn committed_by_counting(&self, leader: &Leader) -> Index {
-        // A fixed leader's own disk must have every committed entry. So must the disk of a node that may lead
-        // again after a restart without an election.
+        // A fixed leader's own disk must have every committed entry. The same holds for a node that needs no
+        // election to lead again after a restart.
         let needs_own_disk = !self.is_elected() || self.may_need_every_vote();
         let bound = match needs_own_disk && !is_on(Mutant::CommitWithoutOwnDisk) {
             true => self.durable,

@@ -129,21 +129,23 @@ impl Replica {
             && (is_only_one || has_led && (self.needs_every_vote() || self.is_needed_until_own_change(led)))
     }
 
-    /// Whether this node has led in the term that it has promised, and still has the log of that time.
+    /// Whether this node has led in its current term, and its log has lost no entries through damage.
     ///
     /// `led` are the last consecutive terms that this node has led, according to its disk. Nothing else on
-    /// its disk proves that it led. It may have voted for itself in its last term, and lost the election. Its
-    /// log entries of that term may come from another node, which led without an election.
+    /// the disk proves that the node led. A vote for itself is no proof, as the node may have lost the
+    /// election. Nor are log entries of that term: they may come from another node, which led without an
+    /// election.
     pub(super) fn has_led_its_term(&self, led: &RangeInclusive<Term>) -> bool {
         *led.end() > 0 && *led.end() == self.promise.term && self.held.is_none()
     }
 
     /// Whether these votes make this node the leader.
     ///
-    /// A leader that has restarted needs no votes from a group of members in which every election needs its
-    /// own vote. That group has elected no other node, and has committed nothing without this node's disk.
-    /// Otherwise a restart during a change to n = 1 would need all nodes, although a restart before or after
-    /// the change does not.
+    /// While the members change, the old and the new members vote as separate groups. If this node led before
+    /// it restarted, it skips each group that can elect nobody without this node's vote. Such a group has
+    /// elected no other node, and has committed nothing without this node's disk. Without this exception, a
+    /// restart during a change to a quorum of 1 would need all nodes, although a restart before or after the
+    /// change does not.
     fn is_elected_by(&self, votes: NodeSet) -> bool {
         let is_asked = |voters: &Voters| !(self.led_last && voters.need_vote_of(self.settings.node));
         self.have_quorum_in(is_asked, votes, votes_needed)
@@ -238,9 +240,9 @@ impl Replica {
     }
 
     /// The factor by which this node extends its election timeout. It doubles after each failed election,
-    /// because slow disks may need longer than one timeout to store all votes. It also doubles each time this
-    /// node, to repair its log, has asked the others in vain where their logs end. Each such question raises
-    /// their term, so frequent questions would disturb elections.
+    /// because slow disks may need longer than one timeout to store all votes. A node with a damaged log asks
+    /// the others where their logs end, and the factor also doubles each time too few answer. Each such
+    /// question raises their term, so frequent questions would disturb elections.
     fn patience(&self) -> u32 {
         let failures = self.failed_inquiries.max(self.failed_campaigns);
         if is_on(Mutant::ElectionsWithoutPatience) { 1 } else { 1 << failures.min(PATIENCE_MAX) }

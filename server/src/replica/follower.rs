@@ -32,8 +32,8 @@ pub(super) struct Follower {
     /// Whether the log has synced since the last acknowledgement.
     has_synced: bool,
     pub(super) requested_pre_vote: Option<RequestedPreVote>,
-    /// The question where the leader's log ends, and the leader's answer. Only a node with a damaged log asks
-    /// this question.
+    /// This node's request for the leader's last index, and the leader's answer. Only a node with a damaged
+    /// log sends this request.
     pub(super) asked: Option<LogEndQuestion>,
     disk: Duration,
     sync: Duration,

@@ -285,8 +285,8 @@ impl Replica {
     /// (R10). Asks one of the followers to campaign at once.
     ///
     /// Several disks may stall together. If the cluster might then stay without a leader, this leader first
-    /// waits for an election timeout. After that, only followers count that have answered meanwhile, and
-    /// their answers say whether their disks have stalled.
+    /// waits for an election timeout. It then counts only the followers that have answered during the wait.
+    /// Their answers say whether their disks have stalled.
     pub(super) fn give_way_if_stalled(&mut self, now: Time) {
         let is_stalled = self.obstacle == Some(Obstacle::DiskStalled) && self.is_elected();
         let quorums = self.quorums();

@@ -259,9 +259,9 @@ impl Replica {
         {
             return Err(AdmitError::Busy);
         }
-        // The replica with the new disk may learn only from a log entry that its node's earlier disk is a
-        // voting member. Until it has stored this entry, it answers requests for votes, and could vote in a
-        // term in which the earlier disk has voted (R26). So it cannot be admitted yet.
+        // The new replica may not know that its node's earlier disk is a voting member until it has stored
+        // the log entry that says so. Until then, it answers requests for votes, and could vote in a term in
+        // which the earlier disk has voted (R26). So it cannot be admitted yet.
         let held = progress.map_or(0, |progress| progress.durable);
         if self.members.is_configured() && held < self.members.last_change().max(leader.first_of_term) {
             return Err(AdmitError::NotCaughtUp(node));

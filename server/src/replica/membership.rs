@@ -310,8 +310,8 @@ impl Membership {
         }
     }
 
-    /// Whether a change that may be uncommitted has admitted `member` as the newest disk of its node, and a
-    /// later change has removed this node.
+    /// Whether `member` was admitted as the newest disk of its node, and a later change has removed that
+    /// node. Only an admission that may be uncommitted counts.
     fn is_admitted_before_it_leaves(&self, commit: Index, member: Member) -> bool {
         let committed = self.last_committed(commit);
         let disk = |(at, change): &(Index, Change)| match change {
@@ -419,8 +419,8 @@ impl Membership {
             .map(|(_, (at, _))| *at)
     }
 
-    /// The log indexes at which to find the former members to which this node still connects. Each index is
-    /// just before a change of the members. `commit` is the commit index.
+    /// This node still connects to some former members. Returns the log indexes at which to look them up.
+    /// Each index is just before a change of the members. `commit` is the commit index.
     ///
     /// If a change may be uncommitted, the members before it still count in quorums. Members that the last
     /// configuration has removed may not know it yet. So this node stays connected to them until all nodes
@@ -436,8 +436,8 @@ impl Membership {
         commit.max(self.committed)
     }
 
-    /// The last change of the members, if it admits a replica with a new disk, is after `index`, and is not
-    /// known to be committed.
+    /// The last change of the members, if it is the admission of a replica with a new disk. `None` if the
+    /// change is at or before `index`, or is known to be committed.
     pub fn admission_after(&self, index: Index) -> Option<(Index, Member)> {
         match self.changes.last() {
             Some((at, Change::Admit(member))) if *at > index.max(self.committed) => Some((*at, *member)),

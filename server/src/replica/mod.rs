@@ -108,7 +108,7 @@ pub struct Replica {
     timeouts: Timeouts,
     /// The time of the first tick after this node started.
     started: Option<Time>,
-    /// The replicas to which this node's outgoing connections lead.
+    /// The replicas to which this node has an outgoing connection.
     connected: BTreeMap<NodeId, Incarnation>,
     elections: ElectionStatus,
     terms: Terms,
@@ -125,8 +125,8 @@ pub struct Replica {
     /// The last term in which this node stopped leading because it heard too few replicas. The node may lead
     /// in that term again.
     silenced: Option<Silenced>,
-    /// Whether this node led before it restarted, and has not voted for another node or followed one since. No
-    /// other node can then have been elected by members of which every vote is needed.
+    /// Whether this node led before it restarted, and has not voted for another node or followed one since.
+    /// If so, a group of members that needs all its votes for an election cannot have elected another node.
     led_last: bool,
     /// Whether this node, while it led, has asked a follower to campaign. This is reset when this node
     /// follows another leader.
@@ -396,7 +396,7 @@ impl Replica {
         self.leader
     }
 
-    /// The promised term.
+    /// This node's current term.
     pub fn term(&self) -> Term {
         self.promise.term
     }

@@ -27,7 +27,8 @@ use crate::mutant::{Mutant, is_on};
 
 use super::{Follower, Output, Replica, Role, Time};
 
-/// The question where the leader's log ends. A follower with a damaged log asks it.
+/// A request for the leader's last index. A follower with a damaged log sends it to learn how far the log
+/// must be repaired.
 #[derive(Clone, Debug)]
 pub(super) struct LogEndQuestion {
     /// A random number, which the answer repeats. It shows whether the answer belongs to this question or to

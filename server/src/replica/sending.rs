@@ -26,8 +26,8 @@ pub const CHECKPOINT_WINDOW_BYTES: u64 = 2 << 20;
 /// How many bytes of a checkpoint are read at once. They are sent in smaller pieces.
 const READ_BYTES: u64 = 1 << 20;
 
-/// A checkpoint transfer with a limited rate often reads a little too late, because time advances in ticks.
-/// It makes up for delays of up to this length, but not for longer ones.
+/// The longest delay that a rate-limited checkpoint transfer makes up for by reading sooner afterwards. Reads
+/// are often a little late, because time advances in ticks.
 const BURST: Time = Time::from_millis(20);
 
 /// The transfer of a checkpoint to a follower.

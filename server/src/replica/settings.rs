@@ -91,8 +91,8 @@ impl Recovered {
     }
 }
 
-/// The first of the consecutive terms that a node has led up to `term`, in which it leads now. Before, it had
-/// led the consecutive terms from `since` to `led`; `led` is 0 if it had led none.
+/// For a node that now leads in `term`, returns the first term of its unbroken run of terms as leader. Its
+/// previous run lasted from `since` to `led`; `led` is 0 if it had never led.
 pub fn led_since(since: Term, led: Term, term: Term) -> Term {
     if led > 0 && term <= led + 1 { since } else { term }
 }

@@ -1,4 +1,4 @@
-//! Quorums: which members must form one.
+//! Decides among which members a quorum is needed.
 //!
 //! Usually the newest members need a quorum. While the last change of the members may be uncommitted, a
 //! quorum is needed among the members before it **and** among those after it. So a leader that does not have
@@ -54,7 +54,7 @@ pub(super) struct KnownMembers {
 }
 
 impl KnownMembers {
-    /// `term` is the node's current one.
+    /// Notes the last change in `members` that is known to be committed. `term` is the node's current term.
     pub(super) fn of(members: &Membership, term: Term) -> Self {
         Self { index: members.last_committed(0), term }
     }
@@ -224,9 +224,9 @@ impl Replica {
     }
 
     /// The last entry that this leader may send. Usually it sends entries while it writes them. But during a
-    /// change to or from n = 1, it writes them first. After a crash, it may be the only node that can be
-    /// elected, and a follower with a longer log would refuse its vote. A transfer of the leadership does not
-    /// wait for the disk, which may be full.
+    /// change to or from a quorum of 1, it sends only durable entries. The reason is that after a crash this
+    /// node may be the only one that can be elected, and a follower with a longer log would not vote for it.
+    /// During a leadership transfer, the leader does not wait for its disk, which may be full.
     pub(super) fn last_to_send(&self) -> Index {
         let is_changing = !self.voting.pending.is_empty();
         let has_quorum_of_1 = || self.voters().any(|voters| voters.quorums.quorum() == 1);
@@ -246,28 +246,30 @@ impl Replica {
     /// (R8).
     ///
     /// If this node is a learner or was removed, later entries need copies on the voting members only. A
-    /// candidate may need its vote all the same: it does not know yet that the removal is committed, or its
-    /// log makes this node a voting member. Such a candidate may lack the later entries. It must only have the
-    /// changes of the members that this node knows to be committed.
+    /// candidate may still need this node's vote: the candidate may not know yet that the removal is
+    /// committed, or its log may make this node a voting member. Such a candidate is allowed to lack the
+    /// later entries. It needs only the changes of the members that this node knows to be committed.
     pub(super) fn has_all_that_counts(&self, candidate: &RequestVote) -> bool {
         let RequestVote { last_term, last_index, .. } = *candidate;
         // All entries of one term come from one leader. So the two logs are equal up to this index.
         let equal = self.terms.last_of(last_term).min(last_index);
-        // This log may lack the candidate's last term. But every leader of a later term had the changes.
+        // This node's log may have no entry of the candidate's last term. The candidate still has the changes
+        // of the members if that term began after they were committed.
         let has_members =
             equal >= self.members.last_committed(self.commit) || last_term > self.members_committed_by();
         (last_term, last_index) >= self.position() || self.counts_nowhere() && has_members
     }
 
-    /// A term by which the committed changes of the members were committed: the one in which this node has
-    /// learned that, or that of the entry which records it.
+    /// An upper bound for the term in which the last committed change of the members was committed. It is the
+    /// lower of two terms: the term in which this node learned of the commit, and the term of the log entry
+    /// that records the commit, if there is one.
     fn members_committed_by(&self) -> Term {
         let settled_in = self.members.settled_at().and_then(|index| self.terms.term(index));
         settled_in.unwrap_or(Term::MAX).min(self.known_members.term)
     }
 
-    /// Whether this node's log is intact, and has it as a voting member neither before nor after the
-    /// uncommitted changes.
+    /// Whether this node counts in no quorum: it is not a voting member, either before or after the
+    /// uncommitted changes. Always false while its log is damaged.
     pub(super) fn counts_nowhere(&self) -> bool {
         self.held.is_none() && self.voters().all(|voters| !voters.nodes.contains(self.settings.node))
     }

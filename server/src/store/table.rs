@@ -57,8 +57,8 @@ struct Part {
 #[derive(Debug)]
 pub(super) struct Table {
     parts: Vec<Part>,
-    /// The directory. Its item number i is the number of the part for the keys whose bits from [`end_of`] end
-    /// with the bits of i. Its length is a power of two.
+    /// The directory, which maps a key's hash to an index into `parts`. The lowest bits of the result of
+    /// [`end_of`] select the item. The directory's length is a power of two.
     places: Vec<u32>,
     len: usize,
     /// The number of times that a key moved because its part was full.

@@ -39,12 +39,12 @@ pub(crate) struct Evidence<'a> {
 /// these nodes:
 ///
 /// - A configured leader.
-/// - The only voting member. The node's disk had the entry that made it so. Otherwise this entry would not
-///   have been committed.
+/// - The only voting member. The entry that made this node the only voter could not be committed without the
+///   node's own copy.
 /// - The last leader, if a quorum of 1 was enough at the checkpoint, and there is an older checkpoint. The
 ///   older one shows that this node has taken the newest one itself, because a received checkpoint replaces
-///   all others. This node stored that it leads only when its disk had all entries of earlier terms. After
-///   that it committed only what its disk had, as every leader with a quorum of 1 does.
+///   all others. This node recorded its leadership only after its disk had all entries of earlier terms.
+///   After that it committed only what its disk had, as every leader with a quorum of 1 does.
 pub(crate) fn must_reach_checkpoint(identity: &Identity, evidence: &Evidence<'_>) -> bool {
     let own = Member { node: identity.node, incarnation: identity.incarnation };
     let was_last_leader = evidence.has_older && evidence.vote.is_some_and(|vote| vote.led_with_whole_log());
