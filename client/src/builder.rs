@@ -129,7 +129,7 @@ impl Builder {
         self
     }
 
-    /// Starts the client with a token that another client has [exported](Client::session_token). Session
+    /// Starts the client at a log position that another client has [exported](Client::session_token). Session
     /// reads of the new client see at least what the other client had seen.
     pub fn session_token(mut self, token: SessionToken) -> Self {
         self.seen = token;
@@ -188,7 +188,8 @@ impl Builder {
         self
     }
 
-    /// Creates a client and its driver. The caller has to run the driver, on any executor and any thread.
+    /// Creates a client and its [`Driver`], the future that runs the client's connections. The caller has to
+    /// run the driver, on any executor and any thread.
     ///
     /// The client does not connect before its first call.
     ///
@@ -217,9 +218,9 @@ impl Builder {
         Ok((client, driver))
     }
 
-    /// Creates a client whose driver runs on a background thread. All such clients of the process share this
-    /// thread. Nothing else runs on it, so the application's own work does not delay calls. Errors are those
-    /// of [`build`](Self::build).
+    /// Creates a client whose connections run on a background thread. All such clients of the process share
+    /// this thread. Nothing else runs on it, so the application's own work does not delay calls. Errors are
+    /// those of [`build`](Self::build).
     ///
     /// # Panics
     ///

@@ -55,14 +55,14 @@ impl Client {
         Self { consistency, ..self.clone() }
     }
 
-    /// Returns a token that stands for all that this client has read, and for its committed writes. Another
-    /// client can [start](crate::Builder::session_token) with the token, also in another process. Its
-    /// [`Consistency::Session`] reads then see at least as much.
+    /// Returns a token for the log position that this client has reached with its reads and committed writes.
+    /// Another client can [start](crate::Builder::session_token) with the token, even in another process.
+    /// That client's [`Consistency::Session`] reads then see the log at least up to this position.
     pub fn session_token(&self) -> SessionToken {
         SessionToken(self.handle.shared.sessions.seen())
     }
 
-    /// From now on, session reads of this client also see everything that the token stands for.
+    /// From now on, session reads of this client see the log at least up to the position in `token`.
     pub fn see(&self, token: SessionToken) {
         self.handle.shared.sessions.saw(token.0);
     }
@@ -160,8 +160,9 @@ impl Client {
     /// each try.
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<Term, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
-        // Find the leader first. If it refuses because it is not ready, the transfer has failed, and the call
-        // ends. But a node without data refuses in the same way, so the request must not go there.
+        // Find the leader first. The leader answers "not ready" if the transfer has failed, and that answer
+        // ends the call. A node without data also answers "not ready", so the request must not go to such a
+        // node.
         let deadline = self.find_leader(open_call.deadline).await;
         match self.call_once(deadline, Operation::HandOver { to }, NotReadyRetry::Never).await? {
             Reply::HandedOver(term) => Ok(term),
@@ -185,10 +186,10 @@ impl Client {
         }
     }
 
-    /// Returns what is wrong with the machine or the certificates of the leader, or of another node while no
-    /// leader is known, although the node works. For example, its certificate may expire soon, or its data
-    /// directory may be in memory, so that a power cut deletes writes that were acknowledged as durable. To
-    /// ask a certain node, see [`status`](Self::status).
+    /// Returns a node's warnings about its machine or its certificates. For example, a certificate may expire
+    /// soon. Or the data directory may be in memory, so that a power cut deletes writes that were
+    /// acknowledged as durable. The leader answers, or another node while no leader is known. To ask a
+    /// certain node, see [`status`](Self::status).
     ///
     /// Fails with [`Refusal::Unsupported`] if the node runs an older release, which does not know this
     /// request.
@@ -204,9 +205,9 @@ impl Client {
     /// Changes the members or the quorum of the cluster while it runs. Waits until only the new configuration
     /// counts, and returns it. Nodes that were removed can then be stopped.
     ///
-    /// It does no harm to ask for the same change again. The client itself does so if the leader is lost, and
-    /// waits until the deadline while the change is refused for a reason that passes: another change is under
-    /// way, too few members can be reached, or the new voting member has not caught up.
+    /// It does no harm to ask for the same change again. The client itself asks again if it loses the leader.
+    /// It also keeps asking until the deadline if the change is refused for a temporary reason: another
+    /// change is under way, too few members can be reached, or the new voting member has not caught up.
     ///
     /// To add a voting member, give the cluster its [address](ConfigurationChange::SetAddress), which makes
     /// it a learner, and then [promote](ConfigurationChange::Promote) it. The leader cannot be removed: [hand

@@ -24,8 +24,8 @@ use crate::lock::lock;
 /// The driver also enforces deadlines. Calls do not end unless it runs.
 #[must_use = "a client without its driver does nothing"]
 pub struct Driver {
-    /// The task whose end is the end of the driver. It is the first field, so that it is dropped first. It
-    /// then ends all calls, and refuses new ones before the tasks that would send them are gone.
+    /// The driver ends when this task ends. This is the first field, so that it is dropped before the other
+    /// tasks. Dropping it ends all calls and refuses new ones, so no call waits for a task that is gone.
     last: Task,
     running: Vec<Task>,
     tasks: Arc<Tasks>,

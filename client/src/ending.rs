@@ -7,10 +7,11 @@ use futures_lite::future;
 
 use crate::shared::Shared;
 
-/// The task that ends a client when it was closed. Until then, it keeps the list of nodes up to date.
+/// The task that shuts a client down once the client is closed. Until then, the task keeps the list of nodes
+/// up to date.
 ///
-/// If the driver is dropped earlier, it drops this task, which then ends all open calls with an error.
-/// Nothing else would end them.
+/// If the [`Driver`](crate::Driver) that runs this task is dropped earlier, this task is dropped, too. Its
+/// `drop` then ends all open calls with an error. Nothing else would end them.
 pub(crate) struct EndingTask(Arc<Shared>);
 
 impl EndingTask {

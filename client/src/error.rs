@@ -70,7 +70,8 @@ pub enum Error {
     /// ends as [`OutcomeUnknown`](Self::OutcomeUnknown) instead.
     #[error("the server's answer does not fit the request: use matching versions of client and server")]
     BadAnswer,
-    /// [`Client::close`](crate::Client::close) was called, or the driver was dropped.
+    /// [`Client::close`](crate::Client::close) was called, or the [`Driver`](crate::Driver) that runs the
+    /// client's connections was dropped.
     #[error("the client is closed: create a new one")]
     Closed,
 }

@@ -14,7 +14,8 @@ pub(crate) struct LeaderPosition(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// The last entry that the leader had committed; index 0 if the leader did not answer.
+    /// The term and index of the last entry that the leader had committed; index 0 if the leader did not
+    /// answer.
     committed: Token,
     asked: Option<Instant>,
 }
@@ -30,7 +31,8 @@ impl LeaderPosition {
         lock(&self.0).committed = committed;
     }
 
-    /// Whether the caller has to ask the leader again, because that was last done at least this long ago.
+    /// Whether the caller has to ask the leader for its commit index again, because the last request was at
+    /// least `pause` ago.
     pub(crate) fn is_due(&self, pause: Duration) -> bool {
         let now = Instant::now();
         let mut state = lock(&self.0);

@@ -29,9 +29,10 @@ impl Written {
         self.receipt.index
     }
 
-    /// Returns a token that another client can take over, so that its session reads see this write. If the
-    /// write is not committed yet and a failover drops it, reads with the token end as
-    /// [`TokenLost`](crate::Refusal::TokenLost). The client itself keeps only tokens of committed writes.
+    /// Returns a token for the write's log position. Another client can take over the token, so that its
+    /// session reads see this write. If the write is not committed yet and a failover drops it, reads with
+    /// the token end as [`TokenLost`](crate::Refusal::TokenLost). The client itself keeps only tokens of
+    /// committed writes.
     pub fn token(&self) -> SessionToken {
         SessionToken(Token { term: self.receipt.term, index: self.receipt.index })
     }
@@ -114,7 +115,7 @@ impl NodeStatus {
     }
 }
 
-/// A result as owned data. The driver passes it to the call.
+/// A server's result as owned data. The connection's task passes it to the call.
 #[derive(Debug)]
 pub(crate) enum Reply {
     Written(Written),
@@ -153,7 +154,7 @@ pub(crate) enum Answer {
     /// The deadline passed after the call was queued. `silent` says whether the server sent nothing at all
     /// meanwhile.
     LateSent { silent: bool },
-    /// The driver is gone. Nothing was sent.
+    /// The task that runs the connection is gone. Nothing was sent.
     Closed,
 }
 

@@ -69,8 +69,8 @@ struct Server {
     /// When the client began to avoid the server, or has last probed it since then. None while the server is
     /// available.
     lost: Option<Instant>,
-    /// Whether the client avoids the server only because it lagged behind: it had not applied an entry that a
-    /// read needed.
+    /// Whether the client avoids the server only because the server lagged behind: it had not applied an
+    /// entry that a read needed.
     was_behind: bool,
     /// Why the client cannot use the server, for example because the server has refused it. None if it may be
     /// used.
@@ -84,7 +84,7 @@ struct Server {
 pub(crate) struct Route {
     servers: Vec<Server>,
     /// The cluster of the first server that was reached. The client refuses servers of other clusters,
-    /// because its sessions and tokens mean nothing there.
+    /// because the client's sessions and log positions mean nothing there.
     cluster: Option<ClusterId>,
     /// Whether reads may go to servers that the caller did not name.
     discovers: bool,
@@ -331,8 +331,8 @@ impl Route {
         (self.leader != Some(at) || self.only_has_number_of_leader(at)) && self.not_leader(at, None)
     }
 
-    /// Whether this server counts as the leader only because it has the leader's node number. It reports
-    /// another address than the one at which the leader was named, so it may be a machine that was replaced.
+    /// Whether this server only seems to be the leader. It has the leader's node number, but its own address
+    /// differs from the leader's reported address. So it may be an old machine that was replaced.
     fn only_has_number_of_leader(&self, at: usize) -> bool {
         let reported = &self.servers[at].reported;
         self.leader == Some(at) && reported.as_ref().is_some_and(|own| *own != self.leader_address)
@@ -358,9 +358,9 @@ impl Route {
 
     /// Makes calls leave a leader that reaches no quorum, because another server may know a newer leader.
     ///
-    /// The client then asks the same server as last time who leads, if that server is available. If it asked
-    /// the next one after each refused write, calls would go again and again to a server that hangs, for as
-    /// long as the quorum is missing.
+    /// To find the leader, the client then asks the same server as last time, if that server is available. It
+    /// does not move on through the list after each refused write. Otherwise calls would reach a hanging
+    /// server again and again while the quorum is missing.
     pub(crate) fn avoid_without_quorum(&mut self, at: usize, now: Instant) {
         let asked = self.cursor;
         self.avoid(at, now);
@@ -389,8 +389,8 @@ impl Route {
         self.servers.last().filter(|_| all)?.refusal.clone()
     }
 
-    /// Chooses the server that is asked next for the leader, preferably one that the client does not avoid.
-    /// The server at `at` could not help, so it comes last.
+    /// Chooses the next server to ask who the leader is, preferably one that the client does not avoid. The
+    /// server at `at` could not help, so it comes last.
     ///
     /// The search always continues after the server that was asked last, even if a server has named a leader
     /// meanwhile. So each server gets its turn. This matters if the client cannot reach the leader at the

@@ -13,10 +13,9 @@ use crate::retry::{NoPlace, Place, Sequences};
 
 /// A session in which no write has begun for this long is not used again.
 ///
-/// An idle client does not notice that its connection has died, so its next request may get no answer. If
-/// this request is a write in the old session, the session may expire before the client sends the write
-/// again, and the outcome of the write stays unknown. If it only opens a new session, the client can repeat
-/// it without harm.
+/// An idle client does not notice that its connection has died, so its next request may get no answer. For a
+/// write in the old session, that is a risk: if the session expires before the write is sent again, the
+/// outcome stays unknown. A request that opens a new session can be repeated without harm.
 ///
 /// This time is half of a server's default timeout for sessions.
 const IDLE_MAX: Duration = Duration::from_secs(300);
@@ -86,7 +85,7 @@ pub(crate) struct Opening {
 }
 
 impl Sessions {
-    /// Gives a number in the session to a write that begins at the time `now`. If there is none, the write
+    /// Gives a sequence number to a write that begins at the time `now`. If no number is available, the write
     /// has to wait for [`Sessions::changed`].
     pub(crate) fn begin_write(&self, ack_level: AckLevel, now: Instant) -> Result<SessionSlot<'_>, NoPlace> {
         let now = Moment { steady: now, wall: SystemTime::now() };

@@ -13,7 +13,7 @@ pub(crate) struct Settings {
     pub(crate) servers: Vec<String>,
     pub(crate) discovers: bool,
     pub(crate) cluster: String,
-    /// The token that the client shows to each server; none if it has no user.
+    /// The access token that the client sends to each server to identify its user; none if it has no user.
     pub(crate) token: Option<AccessToken>,
     /// The certificates for connections with TLS. `None`: nothing is encrypted.
     pub(crate) tls: Option<Arc<TlsFiles>>,

@@ -37,7 +37,8 @@ pub(crate) struct Shared {
     pub(crate) sessions: Sessions,
     pub(crate) calls: InFlight,
     pub(crate) leader_position: LeaderPosition,
-    /// Passes tasks to the driver. The reference is weak, so that it shows when the driver was dropped.
+    /// Passes new tasks to the [`Driver`](crate::Driver), which runs all background tasks of the client. The
+    /// reference is weak, so that it shows when the driver was dropped.
     tasks: Weak<Tasks>,
 }
 
@@ -45,12 +46,13 @@ struct Servers {
     route: Route,
     /// The link to each server, in the order of the list of servers.
     links: Vec<Arc<Link>>,
-    /// Whether the driver was dropped. Nothing would then run a new link.
+    /// Whether the [`Driver`](crate::Driver) that runs the client's connections was dropped. A new link could
+    /// then never connect.
     is_abandoned: bool,
 }
 
-/// All clones of a client share this handle. It is dropped with the last clone, and then closes the client,
-/// which ends its driver.
+/// All clones of a client share this handle. It is dropped with the last clone. Dropping it closes the
+/// client, which ends the client's background tasks.
 pub(crate) struct Handle {
     pub(crate) shared: Arc<Shared>,
 }
@@ -118,7 +120,8 @@ impl Shared {
         Some(result)
     }
 
-    /// Passes a new link to the driver. This wakes the driver, so the caller must hold no lock.
+    /// Starts the task that runs a new link's connection. This calls a waker, so the caller must hold no
+    /// lock.
     fn run(self: &Arc<Self>, link: Arc<Link>) {
         match self.tasks.upgrade() {
             Some(tasks) => {
@@ -129,7 +132,8 @@ impl Shared {
         }
     }
 
-    /// Lets the driver run a task. If the driver is gone, the task is dropped.
+    /// Runs a task in the background, on the client's [`Driver`](crate::Driver). If the driver is gone, the
+    /// task is dropped.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(tasks) = self.tasks.upgrade() {
             tasks.spawn(task);
@@ -154,10 +158,11 @@ impl Shared {
         self.link_at(at)
     }
 
-    /// Lets the driver ask a server that the client avoids whether it is available again, so that no call of
-    /// the application has to find out. If the server is silent, its connection is closed. A replica that
-    /// lagged behind is available only once it has applied what the client has seen, and what the leader had
-    /// committed when the client last asked it.
+    /// Checks in a background task whether an avoided server is available again, so that no call of the
+    /// application has to find out. If the server does not answer, its connection is closed.
+    ///
+    /// With `was_behind`, the server must also have caught up. It must have applied the last entry that this
+    /// client has seen, and the last entry that the leader has reported as committed.
     fn probe(self: &Arc<Self>, link: Arc<Link>, was_behind: bool) {
         let shared = self.clone();
         self.spawn(async move {
@@ -181,9 +186,9 @@ impl Shared {
         });
     }
 
-    /// Sends a question to a server, and returns the answer. If there is no connection to the server, this
-    /// makes one, and closes it after the answer. Otherwise each client that only watches would keep a
-    /// connection to the leader, which accepts a limited number.
+    /// Sends a request to a server, and returns the answer. If there is no connection to the server, opens
+    /// one just for this request. Keeping it open would make every client that only watches use up one of the
+    /// leader's limited connections.
     pub(crate) async fn ask_briefly(
         self: &Arc<Self>,
         server: &Arc<Link>,
@@ -326,7 +331,8 @@ impl Shared {
         lock(&self.servers).route.refused_by_all()
     }
 
-    /// Ends all calls with an error, because the driver was dropped and would not end them.
+    /// Ends all calls with an error. This is needed when the [`Driver`](crate::Driver) was dropped, because
+    /// the tasks that would end the calls no longer run.
     pub(crate) fn abandon(&self) {
         let mut servers = lock(&self.servers);
         servers.is_abandoned = true;
@@ -344,7 +350,7 @@ impl Shared {
     }
 }
 
-/// Passes news of the connections to a server to the client's list of servers.
+/// Updates the client's list of servers when a connection to one server is made or lost.
 struct Listener {
     shared: Arc<Shared>,
     /// The link to the server in that list.

@@ -61,9 +61,9 @@ use crate::{Change, Client, Consistency, Error, Expected, Scan, SessionToken, Wa
 /// ```
 pub struct Typed<'a, K, V>(Unchecked<'a, K, V>);
 
-/// The methods for values that this program can encode but not decode. They do not check that a written value
-/// can be decoded again. [`Typed`] has methods of the same names that do check this, and the compiler prefers
-/// those if `V` can be decoded.
+/// Methods for value types that this program can encode but not decode. These methods do not check that a
+/// written value can be decoded again. [`Typed`] has methods of the same names that do check it. If `V` can
+/// be decoded, the compiler chooses the methods of [`Typed`].
 pub struct Unchecked<'a, K, V> {
     client: &'a Client,
     prefix: Vec<u8>,

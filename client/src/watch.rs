@@ -21,18 +21,20 @@ use crate::retry::Repeat;
 use crate::shared::{Handle, PROBE, PROBE_KEY, Shared};
 use crate::{Error, ErrorKind, Refusal, SessionToken};
 
-/// How many times a watch checks in each [`nodes_pause`](crate::settings::Settings::nodes_pause) whether its
-/// replica still applies entries.
+/// A watch checks regularly whether its replica still applies entries. This is the number of checks per
+/// [`nodes_pause`](crate::settings::Settings::nodes_pause).
 const CHECKS: u32 = 4;
 
 /// The changes of a range, in order, without gaps or repetitions: an endless [`Stream`].
 ///
-/// A change is the effect of a committed write. A compare-and-set whose condition did not hold, the deletion
-/// of an absent key, and a repeated write change nothing, so the watch does not report them.
+/// The watch reports only committed writes that change something. So it does not report a compare-and-set
+/// whose condition did not hold, or the deletion of an absent key. A write that a client had to send twice is
+/// applied and reported only once.
 ///
-/// If the watch loses its replica, if the replica stops applying entries, or if changes come faster than the
-/// application takes them, the watch continues from the same position at any replica. The watch buffers at
-/// most 4 MiB of changes, and makes progress only while it is polled.
+/// The watch gets its changes from one replica at a time. It starts again from its current position, at any
+/// replica, when the connection is lost or the replica stops applying entries. It does the same when its
+/// buffer of 4 MiB overflows because the application takes the changes too slowly. The watch makes progress
+/// only while it is polled.
 ///
 /// # Errors
 ///
@@ -81,20 +83,21 @@ struct WatchState {
     /// An error if the range or key is not valid.
     is_right: Result<(), InvalidRequest>,
     position: Position,
-    /// The position of the watch once the application has got all of `changes`.
+    /// The log position that the watch will have reached once it has returned all of `changes`.
     through: Token,
     changes: VecDeque<Change>,
     parts: Option<Parts>,
     /// Ends when it is time to check whether the replica still applies entries.
     next_check: Timer,
-    /// None if the replica has sent something since the last check. Otherwise an index up to which the log
-    /// was already committed at that check; 0 if the client knew none.
+    /// Used to detect a replica that has stopped applying entries. None if the replica has sent something
+    /// since the last check. Otherwise the leader's commit index as the client knew it at that check; 0 if
+    /// unknown.
     committed_in_silence: Option<Index>,
     is_over: bool,
 }
 
-/// The last log entry whose changes the application has got completely; none before the watch has begun. The
-/// watch shares the position with the future that waits for the next change, because that future moves it.
+/// The last log entry whose changes were all returned to the application; none before the watch has begun.
+/// The value is shared, because the future that waits for the next change also updates it.
 #[derive(Clone, Default)]
 struct Position(Arc<Mutex<Option<Token>>>);
 
@@ -225,7 +228,8 @@ impl WatchState {
         (self, None)
     }
 
-    /// Notes that the application gets a change. From now on, session reads see it, too.
+    /// Notes that a change is being returned to the application. From now on, session reads see this change,
+    /// too.
     fn moved(&mut self, change: &Change) {
         // All changes of a page belong to one term.
         let token = Token { term: self.through.term, index: change.index };
@@ -262,8 +266,8 @@ impl WatchState {
     }
 
     /// Whether the replica has stopped applying entries, for example because its disk is full or it is cut
-    /// off. While a replica applies entries, it sends something about once a second. So it is stuck if it has
-    /// sent nothing since the last check, although it lacked committed entries then.
+    /// off. A replica that applies entries sends something about once a second. So a replica is stuck if it
+    /// lacked committed entries at the last check and has sent nothing since.
     fn is_stuck(&mut self) -> bool {
         let shared = &self.handle.shared;
         self.next_check.set_after(shared.settings.nodes_pause / CHECKS);
@@ -275,8 +279,8 @@ impl WatchState {
         is_stuck
     }
 
-    /// Continues at another replica, because this one has stopped applying entries. If no other replica
-    /// accepts the watch now, it stays at this one.
+    /// Moves the watch to another replica, because the current one has stopped applying entries. If no other
+    /// replica accepts the watch now, the watch stays where it is.
     async fn leave(&mut self) -> Result<(), Error> {
         let Some(parts) = self.parts.take() else { return Ok(()) };
         self.handle.shared.mark_behind(parts.link());
@@ -298,8 +302,8 @@ impl WatchState {
         self.committed_in_silence = None;
     }
 
-    /// Begins the watch, or continues it. `stuck` is the replica that the watch leaves because it has stopped
-    /// applying entries; none otherwise.
+    /// Begins the watch, or continues it. If the watch is moving away from a replica that has stopped
+    /// applying entries, `stuck` is that replica.
     async fn begin(&mut self, stuck: Option<usize>) -> Result<(), Error> {
         self.is_right.clone()?;
         let shared = &self.handle.shared;
@@ -331,14 +335,14 @@ impl WatchState {
     }
 }
 
-/// Returns the last entry that the leader had committed when it was last asked; 0 if that is not known. If
-/// that was long ago, the driver asks again.
+/// Returns the commit index that the leader has last reported; 0 if it is not known. If the leader was last
+/// asked long ago, also starts a background task that asks again.
 fn committed(shared: &Arc<Shared>) -> Index {
     if shared.leader_position.is_due(shared.settings.nodes_pause) {
         let asking = shared.clone();
-        // Without a connection to the leader, the call first makes one, for at most half of its time. That
-        // half must be enough to look up the address and to connect. But the call must end before the next
-        // one begins.
+        // The call may first have to connect to the leader, and may use only half of its time for that. So
+        // allow twice the time that the DNS lookup and connecting may take together. But limit the time to
+        // `nodes_pause`, so that the call ends before the leader is asked again.
         let connecting = shared.settings.connect_timeout.saturating_mul(4);
         let deadline = Deadline::after(PROBE.saturating_add(connecting).min(shared.settings.nodes_pause));
         shared.spawn(async move {

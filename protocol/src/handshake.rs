@@ -30,9 +30,9 @@ use crate::{
 /// The first bytes of every hello.
 pub const MAGIC: [u8; 4] = *b"QRM\x01";
 
-/// A replica sends this as [`Hello::authentication`] if its data or its log have [users](crate::user). So a
-/// replica that has not received the users yet knows that there are some, and answers no reads from its own
-/// data until it has caught up. The first release (commit 94ed675) ignores this value.
+/// A replica sends this as [`Hello::authentication`] if its data or its log contain [users](crate::user).
+/// This tells a receiver that has no users yet that the cluster has some. The receiver then answers no reads
+/// from its own data until it has caught up. The first release (commit 94ed675) ignores this value.
 pub const HAS_USERS: &[u8] = b"users";
 
 #[derive(Serialize, Deserialize)]
@@ -46,8 +46,8 @@ struct Prelude {
 pub struct Hello<'a> {
     /// The cluster's name. A client may leave it empty to accept any cluster.
     pub cluster: &'a str,
-    /// The [token](crate::user) of a client; empty if it has none. A replica sends [`HAS_USERS`] if its data
-    /// or its log have users, and otherwise nothing.
+    /// The access [token](crate::user) of a client; empty if it has none. A replica sends [`HAS_USERS`] if
+    /// its data or its log have users, and otherwise nothing.
     #[serde(with = "serde_bytes")]
     pub authentication: &'a [u8],
     /// The purpose of the connection.

@@ -132,9 +132,9 @@ pub struct RequestVote {
     pub last_term: Term,
 }
 
-/// The leader asks a follower that has all of its entries to campaign, because it transfers its leadership.
-/// The follower may campaign although it still hears the leader. If `needs` is not 0, the leader only asks
-/// whether the follower could be elected.
+/// Asks a follower to campaign, because the leader is transferring its leadership. The follower already has
+/// all of the leader's entries, and may campaign although it still hears the leader. If `needs` is not 0, the
+/// message only asks whether the follower could be elected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TimeoutNow {
     /// The leader's term.
@@ -150,12 +150,12 @@ pub struct TimeoutNow {
 /// A replica that has lost entries, and does not hear a leader, asks the others where their logs end (R19).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Inquire {
-    /// A replica enters this term before it answers. From then on it refuses entries from leaders of earlier
-    /// terms. So they cannot extend its log after its answer.
+    /// The receiver raises its own term to this one before it answers. From then on it refuses entries from
+    /// leaders of earlier terms. So those leaders cannot extend its log after it has answered.
     pub term: Term,
-    /// Whether the receiver answers without entering the term. A replica that hears no leader first asks in
-    /// this way, to learn whether enough others would answer (R9). A replica that hears its leader asks only
-    /// the leader in this way, with the current term.
+    /// Whether the receiver answers without raising its own term. A sender that hears no leader sets this at
+    /// first, to learn whether enough replicas would answer (R9). A sender that does hear its leader sets
+    /// this, too, and asks only the leader, with the current term.
     pub pre_vote: bool,
     /// A random number, which the answer returns.
     pub question: u64,

@@ -107,13 +107,15 @@ pub enum Operation<'a> {
 pub enum Consistency {
     /// The read sees every write that was committed before the read began (R21).
     Linearizable,
-    /// The read sees everything that the owner of the token has seen or written (R23).
+    /// The read sees the log at least up to this position, which covers all that the client has read or
+    /// written (R23).
     Session(Token),
     /// The read sees some committed prefix of the log. Any replica answers at once.
     Local,
 }
 
-/// Says up to which log entry a client has seen the data. Its later reads must not be older.
+/// A log position: the last entry that a client has seen. The client's later session reads must not return
+/// older data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Token {
     /// The term of the entry at `index`.

@@ -82,16 +82,16 @@ pub enum Outcome<'a> {
     Changes {
         /// All changes up to this entry have been reported.
         through: Token,
-        /// The changes in order. All were made in the term of `through`. This term and the index of a change
-        /// make the token with which a watch can continue after that change.
+        /// The changes in order. All were made in the term of `through`. So a watch can continue after any of
+        /// them: the log position of a change is this term and the change's index.
         #[serde(borrow, deserialize_with = "bounded::<_, _, { limits::SCAN_ITEMS_MAX }>")]
         changes: Vec<Change<'a>>,
     },
     /// The members of the cluster. This is also the answer to a request that changes the members or the
     /// quorum, once the change is complete.
     Members(Box<Members>),
-    /// What is wrong with the machine or the certificates of the node, although the node works: for example,
-    /// its data directory is in memory. Each warning is a line. The text is empty if nothing is wrong.
+    /// Warnings about the node's machine or certificates, one per line; empty if there are none. They name
+    /// problems that do not stop the node, such as a data directory that is in memory.
     Warnings(&'a str),
 }
 

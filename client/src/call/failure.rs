@@ -26,8 +26,7 @@ impl Call<'_> {
                     self.shared.avoid(link);
                 } else if self.allowed == Target::Any {
                     // The replica is alive, but has not answered in time. Perhaps it lacks an entry that the
-                    // read needs, and is so far away that the client was not told in time. So reads go
-                    // elsewhere.
+                    // read needs, and its refusal is still on the way. So send reads to other replicas.
                     self.shared.mark_slow(link);
                 }
                 Failed::Late
@@ -83,9 +82,9 @@ impl Call<'_> {
         }
         match next {
             Next::End(error) => {
-                // A replica was not ready for this read, and another server has now refused the read for
-                // good. So the read was probably the problem, and the replica gets other reads again. For
-                // example, a follower is not ready for a read if it is not sure about the user's rights.
+                // The call has failed for good. If a replica refused this read earlier as "not ready", the
+                // cause was probably the read and not the replica. So stop avoiding that replica. For
+                // example, a follower answers "not ready" if it is unsure of the user's rights.
                 if let Some(replica) = &self.not_ready {
                     self.shared.mark_back(replica);
                 }

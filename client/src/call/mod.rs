@@ -66,10 +66,10 @@ pub(crate) struct Call<'a> {
     leader_failed: bool,
     /// The longest time for one try. It doubles after each try that was too short.
     try_max: Duration,
-    /// The link to a server that had no connection, or no room for more requests, when this read first went
-    /// there. The server can take the read now, so the next try goes there.
+    /// The link to the server for which this read has waited, because there was no connection or no room for
+    /// more requests. That server can take the read now, so the next try goes there.
     waited_at: Option<Arc<Link>>,
-    /// The link to the last replica that this read has left because the replica was not ready.
+    /// The link to the last replica that has refused this read as "not ready".
     not_ready: Option<Arc<Link>>,
     /// Only for a call that opens a session: where the call reports its errors to the writes that wait for
     /// the session.
@@ -167,21 +167,21 @@ impl<'a> Call<'a> {
             }
             let deadline = match (&session_slot, ack_level) {
                 (Some(_), AckLevel::Commit) => self.deadline.of_try(self.try_max),
-                // Without a session there may be no further try. And if too few replicas hold a write that
-                // waits for copies, the server answers only at the deadline. So this try gets all of the time
-                // that is left.
+                // Give this try all of the remaining time. A write without a session may get no second try.
+                // And if a write asks for more copies than it can get, the server answers only at the
+                // deadline.
                 _ => self.deadline,
             };
             let answer = link.exchange(request, deadline).await.or_else(|error| self.begin_failed(error))?;
             match answer {
                 Answer::Reply(Reply::Written(written)) => {
-                    // From now on, session reads of this client see the write. If it is not committed yet, a
-                    // failover may still drop it.
+                    // If the write is committed, later session reads of this client must see it. This does
+                    // not apply to an uncommitted write, because a failover may still drop it.
                     if written.result.is_some() {
                         let token = written.token().0;
                         match &mut session_slot {
-                            // The slot notes the token when the write ends. It has to lock the state of the
-                            // sessions then anyway, so no further lock is needed here.
+                            // The slot records the write's log position when it is dropped. It locks the
+                            // sessions then anyway, so this saves taking the lock here.
                             Some(slot) => slot.seen = token,
                             None => self.shared.sessions.saw(token),
                         }
@@ -211,8 +211,8 @@ impl<'a> Call<'a> {
         Ok(Some(session_slot))
     }
 
-    /// Handles a try that was not sent. Usually the call ends with the error. But if only the limit on calls
-    /// in flight was reached, and an earlier try may have done the write, the call tries again.
+    /// Handles an error that kept a try from being sent. Usually the call ends with this error. There is one
+    /// exception: if too many calls are in flight, a write that may already have happened is tried again.
     fn begin_failed(&self, error: Error) -> Result<Answer, Error> {
         match error {
             Error::InFlight if self.attempts.is_unknown() => Ok(Answer::Full),

@@ -1,7 +1,7 @@
 //! Opens a client's session, in which a write can be sent again without happening twice.
 //!
-//! A task of the driver opens one session for all writes that wait for it. If one of the writes opened the
-//! session instead, the others would depend on that write, although the application may no longer poll it.
+//! A background task opens one session for all writes that wait for it. No write does this itself: the
+//! application might stop polling that write, and all other writes would then be stuck.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,8 +56,8 @@ impl<'a> Call<'a> {
             let Some((opening, is_new)) = sessions.opening(ack_level) else { continue };
             if is_new {
                 let task = OpeningTask::new(self.shared.clone(), ack_level, opening.clone(), self.deadline);
-                // If the driver was dropped, `spawn` drops the new task. The writes that wait for the session
-                // then end with an error.
+                // If the client's background tasks no longer run, `spawn` drops the new task. The writes that
+                // wait for the session then end with an error.
                 self.shared.spawn(task.run());
             }
             let is_in_time = self.wait_for(changed).await;
@@ -71,7 +71,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Waits for a change. Returns false if the deadline comes first.
+    /// Waits until the state of the client's sessions changes. Returns false if the deadline comes first.
     async fn wait_for(&mut self, changed: ChangeListener<'_>) -> bool {
         let has_changed = within(Timer::at(self.deadline.at), changed).await.is_some();
         self.deadline.refresh();

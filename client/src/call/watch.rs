@@ -16,7 +16,7 @@ use crate::reply::{Answer, Reply};
 
 impl Call<'_> {
     /// Begins a watch, and returns when its first answer has arrived. The deadline applies only until then.
-    /// `stuck` is the replica that the watch leaves because it has stopped applying entries; none otherwise.
+    /// If the watch is moving away from a replica that has stopped applying entries, `stuck` is that replica.
     pub(crate) async fn watch(
         mut self,
         operation: Operation<'_>,
@@ -86,9 +86,9 @@ impl Call<'_> {
 #[derive(Default)]
 struct MissingHistory {
     replicas: Vec<usize>,
-    /// The replica that the watch leaves because it has stopped applying entries. It would accept the watch
-    /// again, but send no changes. So if another replica no longer has the next changes, the watch does not
-    /// return to this one, and the application gets an error if no replica has them.
+    /// The replica that has stopped applying entries, if the watch is moving away from one. That replica
+    /// would accept the watch again, but send no changes. So the watch does not return there when other
+    /// replicas lack the next changes. If all others lack them, the application gets an error.
     stuck: Option<usize>,
     /// The refusal of the replica with the longest history.
     error: Option<Error>,

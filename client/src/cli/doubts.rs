@@ -1,4 +1,4 @@
-//! Remarks on lines that `quorate import` writes as they are, but that may mean something else.
+//! Warns about lines that `quorate import` writes unchanged, but that the user may have meant differently.
 //!
 //! Spreadsheets put quotes around some cells, tables have a title, and a path on Windows may look like an
 //! escaped tab. All of these may also belong to the data, and only the user knows that. So no line is changed
@@ -6,7 +6,7 @@
 
 use super::lines::Pair;
 
-/// Why the user may mean something else than a line says.
+/// A reason to suspect that a line does not say what the user meant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Doubt {
     Quotes,

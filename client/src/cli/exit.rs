@@ -98,8 +98,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Whether the text of an error already advises to read the key before it is written again. This is so if the
-/// write has no result because its client session has ended.
+/// Whether the error's message already advises the user to read the key before writing it again. The message
+/// does so if a write has no result because its client session has ended.
 pub(super) fn advises_to_read(error: &Error) -> bool {
     let Error::OutcomeUnknown(Unknown { why: Why::Session(error), .. }) = error else { return false };
     matches!(error, SessionError::Expired | SessionError::SequencePassed)

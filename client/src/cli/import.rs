@@ -91,7 +91,8 @@ fn bad_line(number: u64, reason: &str) -> Failure {
 
 fn not_written(first: u64, error: Error) -> Failure {
     let written = written_before(first, true);
-    // An import need not read a key before it writes it again, because a line has the same value each time.
+    // Leave out the error's advice to read the key before writing it again. Importing a line twice only
+    // writes the same value twice.
     let reason = match advises_to_read(&error) {
         true => "the outcome of some writes is unknown, because their client session has ended".to_owned(),
         false if may_concern_one_line(&error) => format!("line {first} is refused: {error}"),
@@ -156,7 +157,7 @@ struct Flight {
     bytes: usize,
 }
 
-/// Why a batch was not written to its end.
+/// Why a batch was not written completely.
 struct Unwritten {
     /// How many lines at the start of the batch are written. The batch has at least one more.
     written: usize,

@@ -195,8 +195,8 @@ fn change_failure(error: Error) -> Failure {
     }
 }
 
-/// Returns the node that leads in a term, because the answer to a transfer names only the term. Returns none if
-/// no node says it in time, or if a later term has begun.
+/// Finds out which node leads in `term`. This is needed because the answer to a leadership transfer names
+/// only the term. Returns none if no node names the leader in time, or if a later term has begun.
 async fn leader_in(client: &Client, term: u64) -> Option<NodeId> {
     let status = client.status(false).await.ok()?;
     let status = status.view();

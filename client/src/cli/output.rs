@@ -144,8 +144,8 @@ pub(super) fn lookup(
     }
 }
 
-/// Prints a key and its value, for `scan` and `export`. If the token `seen` is given, JSON output also
-/// contains this token and the revision of the key.
+/// Prints a key and its value, for `scan` and `export`. `seen` is the log position at which the key was read.
+/// If it is given, JSON output also contains this position and the revision of the key.
 pub(super) fn item(
     out: &mut impl Write,
     format: Format,
@@ -167,8 +167,8 @@ pub(super) fn item(
     }
 }
 
-/// Prints a change for `watch`. JSON output contains the token, with which another watch can continue after
-/// this change.
+/// Prints a change for `watch`. JSON output also contains a token, which stands for a log position. Another
+/// watch can use this token to continue after this change.
 pub(super) fn change(
     out: &mut impl Write,
     format: Format,

@@ -38,8 +38,8 @@ impl StopSignals {
 }
 
 /// Waits for the result of a change to the cluster, or for a signal. If a signal comes first, prints that the
-/// outcome is unknown, and the advice `look`. Then the signal ends the process as if it had not been caught,
-/// so that Ctrl-C also ends a loop of the shell around this command.
+/// outcome is unknown, followed by the advice in `look`. The signal then ends the process as if it had not
+/// been caught. That way, Ctrl-C also ends a shell loop that runs this command.
 pub(super) async fn unless_interrupted<T>(
     change: impl Future<Output = Result<T, Failure>>,
     look: &str,

@@ -37,7 +37,8 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
         };
     };
     match text::read(path, FILE_BYTES_MAX) {
-        // The shell empties a file before `quorate --token-file FILE users new-token NAME > FILE` reads it.
+        // The file may be empty because of `quorate --token-file FILE users new-token NAME > FILE`: the shell
+        // empties FILE before the command reads it.
         Ok(token) if token.trim().is_empty() => Err(wrong(format!(
             "{} is empty: write your user's token into it, which 'quorate users add' or 'new-token' has printed",
             path.display()

@@ -1,9 +1,9 @@
 //! `quorate watch`: prints committed changes until it is told to stop.
 //!
-//! When the watch ends, it prints a token on standard error. Another watch can continue with this token,
-//! after the last change that was written to standard output. A program that reads the output may stop before
-//! it has handled all changes. It should then continue with the token of the last change that it has handled.
-//! In JSON output, each line contains such a token.
+//! When the watch ends, it prints a token on standard error. The token stands for the log position of the
+//! last change that was written to standard output. Another watch can continue from there. A program that
+//! reads the output may stop before it has handled all changes. It should then continue with the token of the
+//! last change that it has handled. In JSON output, each line contains such a token.
 
 use std::fs::File;
 use std::future::pending;
@@ -56,8 +56,8 @@ fn begin(client: &Client, arguments: &WatchArguments) -> Watch {
     }
 }
 
-/// Prints changes. Sets `printed` to the token of the last change that was certainly written to standard
-/// output.
+/// Prints changes. Sets `printed` to the log position of the last change that was certainly written to
+/// standard output.
 async fn show(
     watch: &mut Watch,
     count: Option<u64>,

@@ -40,12 +40,12 @@ const INPUT_BYTES: usize = 128 << 10;
 /// The size of the longest response, as a frame.
 const INPUT_BYTES_MAX: usize = frame::HEADER_BYTES + limits::RESPONSE_BYTES_MAX;
 
-/// When a deadline has passed or the connection ends, the driver reads from the socket without knowing
-/// whether data has arrived. This is the most that it reads in this way at once. Without a limit, a fast
-/// server could keep the driver from sending, and from serving its other connections.
+/// When a deadline has passed or the connection ends, the connection's task reads from the socket without
+/// knowing whether data has arrived. This constant limits how much the task reads that way in one go. Without
+/// a limit, a fast server could keep the client from sending, and from serving its other connections.
 const AT_ONCE_BYTES_MAX: usize = 16 << 20;
 
-/// Is told when a link has made or lost a connection.
+/// A listener that is told when a link has made or lost a connection.
 pub(crate) trait Listener {
     /// Called when a server has accepted the client. An error means that the client does not accept the
     /// server.
@@ -140,8 +140,8 @@ impl<'a> Connection<'a> {
         let mut state = lock(&link.state);
         state.open();
         let served = connected.welcome.limits.in_flight_max as usize;
-        // A server stops reading when it owes as many answers as its limit allows. One request less is
-        // allowed here, so that the server still reads the ping that checks whether it is alive.
+        // A server stops reading requests when its limit on unanswered requests is reached. Stay one below
+        // that limit, so that the server can still read a ping that checks whether it is alive.
         state.in_flight_max = link.settings.in_flight_max.min(served.saturating_sub(1)).max(1);
         state.release_waiting(&mut wakers);
         let sent = state.queued_bytes;
@@ -173,8 +173,8 @@ impl<'a> Connection<'a> {
     /// Receives and sends as much as possible without waiting. Must be called each time that the task of the
     /// connection is polled. Ready with the reason once the connection has ended.
     fn turn(&mut self, cx: &mut Context<'_>, deadlines: &mut Deadlines) -> Poll<(EndReason, String)> {
-        // Receive before checking deadlines. So an answer that has already arrived counts as in time, however
-        // late this task was polled.
+        // Read the server's answers before checking deadlines. An answer that has already arrived then counts
+        // as in time, however late this task was polled.
         let now = Instant::now();
         if let Err(reason) = self.receive(cx, deadlines.are_due(now)) {
             return Poll::Ready((EndReason::Broken, reason));
@@ -189,8 +189,8 @@ impl<'a> Connection<'a> {
             }
             DeadlineCheck::Finished => (EndReason::Finished, "the client no longer uses this server".into()),
         };
-        // Hand out the answers that have arrived since. If the server has ended the connection, this also
-        // finds its reason.
+        // Give the answers that have arrived meanwhile to their calls. If the server has ended the
+        // connection, this also reads the reason that the server gave.
         let reason = self.receive(cx, true).err().unwrap_or(reason);
         Poll::Ready((ended, reason))
     }
@@ -369,12 +369,13 @@ impl Deadlines {
         if is_earlier {
             self.armed = state.due;
             let due = state.due.expect("it is earlier");
-            // If the deadline has already passed, the call ends only when this task is polled again. The task
-            // then receives first, because the answer may have arrived.
+            // Even if the deadline has already passed, do not end the call now: its answer may be waiting in
+            // the socket. The timer wakes this task again, and the task reads the socket before it ends any
+            // call.
             self.timer.set_at(due.max(now + DEADLINE_GRAIN));
         }
-        // Poll the timer only if it was set just now, or is due. Otherwise it was polled before, and will
-        // wake this task.
+        // Poll the timer only if it was set just now, or is due. In all other cases an earlier poll has
+        // already registered this task's waker with the timer.
         if is_earlier || self.are_due(now) {
             while Pin::new(&mut self.timer).poll(cx).is_ready() {
                 state.expire(now, &mut self.wakers);

@@ -42,7 +42,7 @@ pub(crate) enum ConnectError {
     /// server hangs.
     #[error("a program listens at this address, but no Quorate server has answered")]
     Silent,
-    /// The client has a token, which others could read on the way to this address.
+    /// The client has an access token, but does not send it: others could read it on the way to this address.
     #[error(
         "the client's token is not sent to {0}, because the connection is not encrypted, and others could read \
          the token: use --tls, or `Builder::tls` in Rust"
@@ -132,7 +132,7 @@ pub(super) async fn connect(
     }
 }
 
-/// Connects to a server only to get its welcome, and closes the connection.
+/// Connects to a server only to get its answer to the handshake, and closes the connection.
 pub(crate) async fn ask_for_welcome(server: &Arc<str>, settings: &Settings) -> Result<Welcome, ConnectError> {
     let connected = connect(&mut ServerName::new(server.clone()), settings, 0, || {}).await?;
     Ok(connected.welcome)
@@ -190,8 +190,8 @@ async fn greet(
     }
 }
 
-/// Returns the token to show to a server; empty if the client has none. Fails if others could read the token
-/// on the way.
+/// Returns the access token to send to a server; empty if the client has none. Fails if others could read the
+/// token on the way.
 fn authentication(settings: &Settings, server: SocketAddr) -> Result<&[u8], ConnectError> {
     // With TLS, the client sends the token only after the server has shown that it belongs to the cluster.
     let is_protected = settings.tls.is_some() || server.ip().to_canonical().is_loopback();

@@ -15,8 +15,8 @@ use quorate_protocol::{frame, limits};
 /// The time between two checks whether the server is alive.
 pub(super) const LOOK: Duration = Duration::from_millis(500);
 
-/// A check finds the server silent if nothing was received since the previous check. After this many silent
-/// checks in a row, one more means that the server is gone. The client sends a ping at the first silent
+/// How many checks in a row may find the server silent before the next such check declares it gone. Silent
+/// means that nothing was received since the previous check. The client sends a ping at the first silent
 /// check, so the server has until the third to answer.
 const SILENT_LOOKS_MAX: u64 = 2;
 
@@ -46,8 +46,8 @@ pub(super) struct Liveness {
     heard: u64,
     /// The number of checks in a row that have found the server silent.
     silent_looks: u64,
-    /// The number of further checks that may find the server silent, because requests were still on their way
-    /// to it at the first silent check.
+    /// The number of extra silent checks that are tolerated, because requests were still on their way to the
+    /// server at the first silent check.
     arriving_looks: u64,
 }
 

@@ -1,9 +1,9 @@
 //! The link to one server: the calls that go there, and their queued frames.
 //!
-//! A call writes its frame straight into [`State::output`], and the link's driver takes all frames there
-//! together. Frames are written only while there is a connection. Without one, calls wait, so a waiting call
-//! is certainly unsent. After a failed attempt to connect, the link refuses calls for a while, so that they
-//! go to other servers.
+//! A call writes its frame straight into [`State::output`]. The task that runs the connection, here called
+//! the driver, takes all frames from there at once. Frames are written only while there is a connection.
+//! Without one, calls wait, so a waiting call is certainly unsent. After a failed attempt to connect, the
+//! link refuses calls for a while, so that they go to other servers.
 //!
 //! No waker is woken or dropped while the lock is held, because that could deadlock: the waker may own a task
 //! whose calls need the same lock.
@@ -45,8 +45,8 @@ use slots::{Phase, Slots};
 /// While more bytes than this are queued, further calls wait for the socket.
 const OUTPUT_BYTES_MAX: usize = 8 << 20;
 
-/// How late a deadline may be noticed. So the driver wakes up only once for calls whose deadlines are close
-/// together.
+/// How late a deadline may be noticed. This tolerance lets the connection's task wake up only once for calls
+/// whose deadlines are close together.
 const DEADLINE_GRAIN: Duration = Duration::from_millis(5);
 
 /// A connection has a limited number of slots, and each open call needs one. When a slot becomes free, it is
@@ -77,14 +77,14 @@ enum BeginError {
     Failed(Error),
 }
 
-/// What the calls and the driver share.
+/// The state that the calls share with the task that runs the connection.
 struct State {
     slots: Slots,
     /// Whether there is a connection, so that frames may be queued.
     is_open: bool,
     /// The link refuses calls until this time, because an attempt to connect has failed.
     shut_until: Option<Instant>,
-    /// Frames that the driver has not taken yet.
+    /// Frames that the connection's task has not yet taken for sending.
     output: Vec<u8>,
     /// The number of bytes ever put into `output`.
     queued_bytes: u64,
@@ -94,25 +94,25 @@ struct State {
     /// received, or if requests were still unanswered at that time.
     is_owed: bool,
     liveness: Liveness,
-    /// When the driver must next check whether the server is alive. None while no answer is owed.
+    /// When the connection's task must next check whether the server is alive. None while no answer is owed.
     look_at: Option<Instant>,
     /// The id of the last ping, and the position of its frame among all bytes ever queued on the link. The
-    /// answer to the ping shows that the server has received everything before that position. Without pings,
-    /// a client that only watches would not know this: otherwise it is noted only when a request ends.
+    /// answer to the ping shows that the server has received everything before that position. The last answer
+    /// to any request shows the same, but a client that only watches gets no such answers.
     ping: Option<(u64, u64)>,
     /// The most calls that may be open at once: the client's setting, or the server's limit if that is lower.
     in_flight_max: usize,
     /// Why there is no connection.
     down_reason: Arc<str>,
-    /// When the driver must next check deadlines.
+    /// When the connection's task must next check deadlines.
     due: Option<Instant>,
     /// Whether the link accepts no further calls, because the server has moved or the client is closed.
     is_over: bool,
-    /// Whether the driver was dropped.
+    /// Whether the client's [`Driver`](crate::Driver) was dropped, so that no task runs the connection.
     is_abandoned: bool,
-    /// Wakes the driver's task for this link.
+    /// Wakes the task that runs the connection.
     driver: Waker,
-    /// Whether the driver was woken and has not run since.
+    /// Whether the connection's task was woken and has not run since.
     notified: bool,
     /// The number of calls that wait for a free slot.
     slot_waiters: usize,
@@ -121,8 +121,8 @@ struct State {
     reserved: usize,
     reserved_until: Instant,
     /// The number of this client's watches at the server. A server accepts [`limits::WATCHES_MAX`] per
-    /// connection. The client counts them itself, because it could not tell the server's refusal of one watch
-    /// too many from the refusal of an overloaded server.
+    /// connection. The client counts them itself, because a server gives the same refusal for too many
+    /// watches as for overload.
     watches: usize,
 }
 
@@ -153,8 +153,8 @@ impl State {
         }
     }
 
-    /// Returns the driver's waker, which the caller has to wake. Returns none if the driver was already
-    /// woken.
+    /// Returns the waker of the connection's task, which the caller has to wake. Returns none if the task was
+    /// already woken.
     fn notify(&mut self) -> Option<Waker> {
         if std::mem::replace(&mut self.notified, true) { None } else { Some(self.driver.clone()) }
     }
@@ -304,7 +304,7 @@ impl Link {
     }
 
     /// Frees the slot of a call that was given up, and releases the lock. If the server has not answered the
-    /// call yet, also asks it to end the call, which could otherwise take long.
+    /// call yet, also asks the server to cancel it. Otherwise the server could keep the call for a long time.
     fn give_up(&self, mut state: MutexGuard<'_, State>, id: u64) {
         let waker = match state.slots.is_queued(id) {
             true => {
@@ -356,8 +356,8 @@ impl Link {
 struct PendingAnswer<'a> {
     link: &'a Link,
     id: u64,
-    /// Whether the call is a write that waits for a number of copies. While copies are missing, the server
-    /// keeps it until its deadline. So the server has to be told if the call is given up.
+    /// Whether the call is a write that waits until a given number of replicas hold it. While too few do, the
+    /// server keeps the call open until its deadline. So the server has to be told if the call is given up.
     waits_for_copies: bool,
     /// Whether the answer was taken. The slot is then already free.
     is_answered: bool,
@@ -370,8 +370,8 @@ impl Future for PendingAnswer<'_> {
         let mut state = lock(&self.link.state);
         let answer = state.slots.take(self.id);
         let waker = match answer {
-            // This frees the slot. No waiting call has to be told of this: a call counts as open only until
-            // its answer comes, so waiting calls were told then.
+            // Free the slot. The calls that wait for a slot need not be woken here: they were already woken
+            // when the answer arrived, because this call stopped counting as open then.
             Some(_) => state.slots.remove(self.id),
             None => state.slots.wake_by(self.id, cx.waker()),
         };

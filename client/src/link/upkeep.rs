@@ -51,7 +51,7 @@ impl Link {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Refuses further calls, so that the driver ends.
+    /// Refuses further calls, so that the task that runs the connection ends.
     pub(crate) fn finish(&self) {
         let mut state = lock(&self.state);
         state.is_over = true;
@@ -60,7 +60,8 @@ impl Link {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// Ends all calls with an error, because the client's driver was dropped and would not end them.
+    /// Ends all calls with an error. This is needed when the client's [`Driver`](crate::Driver) was dropped,
+    /// because the connection's task then no longer runs.
     pub(crate) fn abandon(&self) {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
@@ -141,7 +142,7 @@ impl State {
         seen == ServerState::Gone
     }
 
-    /// Returns when the driver next has to check deadlines or the server.
+    /// Returns when the connection's task must next check deadlines, or check whether the server is alive.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let deadline = self.slots.earliest_deadline().map(|deadline| deadline + DEADLINE_GRAIN);
         deadline.into_iter().chain(self.look_at).min()

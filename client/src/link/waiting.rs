@@ -75,8 +75,8 @@ impl Link {
             if look_at == deadline {
                 return Err(Error::InFlight);
             }
-            // Check from time to time. The call that was told about a free slot may no longer be polled, and
-            // then no other call is told.
+            // Check for a free slot from time to time. A free slot wakes only one waiting call. If the
+            // application no longer polls that call, nothing else would wake this one.
             if lock(&self.state).has_free_slot() {
                 return Ok(waiting);
             }

@@ -65,7 +65,7 @@ impl Route {
     }
 }
 
-/// Whether the server that has sent this welcome is the leader.
+/// Whether the server that has sent this answer to the handshake is the leader.
 fn leads(welcome: &Welcome) -> bool {
     welcome.leader.as_ref().is_some_and(|leader| leader.node == welcome.node)
 }

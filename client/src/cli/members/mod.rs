@@ -62,7 +62,8 @@ async fn show(client: &Client, format: Format, out: &mut impl Write) -> Result<(
     // Both requests together keep to the time limit of the command.
     let mut deadline = Deadline::after(client.deadline);
     let members = client.members().await?;
-    // Without a leader or without a token, the members are known, but not their states.
+    // If there is no leader or no access token, the status request may not tell the members' states. The
+    // members are printed anyway.
     let status = client.with_deadline(deadline.refresh()).status(false).await;
     let status = status.as_ref().map(NodeStatus::view);
     Ok(output::members(out, format, &members, status.as_ref().map_err(|error| *error))?)

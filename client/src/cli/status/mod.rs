@@ -49,7 +49,7 @@ struct Answer {
     nodes: Vec<(NodeId, Arc<str>)>,
     /// The learners: members that store all writes, but never vote.
     learners: NodeSet,
-    /// Whether the node is missing among the members that it knows: it was removed, or is not added yet.
+    /// Whether the node is missing from its own list of members: it was removed, or is not added yet.
     is_outside: bool,
     /// What is wrong with the node's machine, although the node works.
     warnings: Vec<String>,
@@ -116,7 +116,7 @@ async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedSer
             refusal = match error {
                 _ if error.kind() != ErrorKind::Refused => None,
                 Error::Refused(_) => Some(Failure::new(Exit::Refused, reason.clone())),
-                // Scripts know this exit code for every status that no node has answered.
+                // Scripts expect the exit code `Later` whenever no node has reported its status.
                 Error::HelloRefused { .. } => Some(Failure::new(Exit::Later, reason.clone())),
                 _ => None,
             };
@@ -136,7 +136,8 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     let learners = members.iter().flat_map(Configuration::members).filter(|member| !member.is_voter());
     let learners = learners.map(|member| member.node).collect();
     let is_outside = members.is_some_and(|members| members.member(status.view().node).is_none());
-    // A node of an older release does not know this request, and only logs its warnings.
+    // A node of an older release does not support this request. Its warnings appear only in its own log
+    // output.
     let warnings = client.with_deadline(deadline.refresh()).warnings().await.unwrap_or_default();
     let (cluster, nodes) = client.handle.shared.cluster();
     Ok(Answer { status, cluster, nodes, learners, is_outside, warnings })

@@ -118,7 +118,8 @@ impl<'a> Cluster<'a> {
                 let own = asked.answer.as_ref().ok().map(|answer| answer.status.view());
                 let by_address = || addresses.iter().find(|(_, address)| **address == *asked.server);
                 let id = own.as_ref().map(|own| own.node).or_else(|| by_address().map(|(id, _)| *id));
-                // The leader knows best. It has no follower that is not a member.
+                // Prefer the leader's view of who is a member: the leader lists only members as its
+                // followers.
                 let is_outside = match &leader {
                     Some(leader) => own.as_ref().is_some_and(|own| !is_with(leader, own.node)),
                     None => asked.answer.as_ref().is_ok_and(|answer| answer.is_outside),

@@ -108,8 +108,8 @@ async fn add(client: &Client, name: &str, rights: Vec<Right>, has_token: bool) -
                     "there is a user \"{name}\" already: change it with 'quorate users allow' or 'new-token'"
                 ));
             }
-            // Another command has added the first user, and `anonymous` with it. Try again without
-            // `anonymous`.
+            // Another command has meanwhile added the first user, and with it the user `anonymous`. Try again
+            // without adding `anonymous`.
             Some(WriteResult::ConditionFailed { .. }) => {}
             _ => {
                 if records.len() > 1 {
