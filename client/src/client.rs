@@ -12,7 +12,7 @@ use crate::call::{Call, NotReadyRetry, Target};
 use crate::deadline::{Deadline, within};
 use crate::operations::{Data, GetCall, WriteCall, WriteKind};
 use crate::reply::Reply;
-use crate::retry::Repeat;
+use crate::retry::RetryPolicy;
 use crate::scan::Scan;
 use crate::shared::Handle;
 use crate::watch::Watch;
@@ -226,7 +226,7 @@ impl Client {
     pub async fn configure(&self, change: ConfigurationChange) -> Result<Members, Error> {
         let shared = &self.handle.shared;
         let open_call = shared.calls.enter(self.deadline)?;
-        let call = Call::new(shared, open_call.deadline, Target::Leader, Repeat::Idempotent);
+        let call = Call::new(shared, open_call.deadline, Target::Leader, RetryPolicy::Idempotent);
         match call.run(Operation::Configure(change)).await.map_err(of_older_server)? {
             Reply::Members(members) => Ok(*members),
             _ => Err(Error::bad_answer_to_write(None)),
@@ -259,7 +259,7 @@ impl Client {
             let deadline = Deadline::after(for_sessions);
             for session in shared.sessions.leave() {
                 // If this fails, the session expires later.
-                let call = Call::new(shared, deadline, Target::Leader, Repeat::Harmless);
+                let call = Call::new(shared, deadline, Target::Leader, RetryPolicy::Harmless);
                 let _ = call.run(Operation::CloseSession { session }).await;
             }
             shared.calls.give_up();
@@ -276,7 +276,7 @@ impl Client {
     async fn ask(&self, deadline: Deadline, operation: Operation<'_>) -> Result<Reply, Error> {
         let shared = &self.handle.shared;
         let target = if shared.settings.discovers { Target::Leader } else { Target::Any };
-        Call::new(shared, deadline, target, Repeat::Harmless).run(operation).await
+        Call::new(shared, deadline, target, RetryPolicy::Harmless).run(operation).await
     }
 
     /// Asks one server after the other for its status, until the leader answers. If no server knows a leader,
@@ -319,7 +319,7 @@ impl Client {
         operation: Operation<'_>,
         retry: NotReadyRetry,
     ) -> Result<Reply, Error> {
-        let call = Call::new(&self.handle.shared, deadline, Target::Leader, Repeat::Never);
+        let call = Call::new(&self.handle.shared, deadline, Target::Leader, RetryPolicy::Never);
         call.run_once(operation, retry).await
     }
 }

@@ -18,7 +18,7 @@ use crate::call::{Call, ProgressCall, Target};
 use crate::error::Appended;
 use crate::in_flight::OpenCall;
 use crate::reply::Reply;
-use crate::retry::Repeat;
+use crate::retry::RetryPolicy;
 use crate::session::AckLevel;
 use crate::shared::Shared;
 use crate::{Error, Lookup, Written};
@@ -250,7 +250,7 @@ impl WriteParameters<'_> {
         let operation = Operation::Write { options, write };
         let mut request = Request { id: 0, deadline_ms: 0, operation };
         let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
-        let mut call = Call::new(self.shared, open_call.deadline, Target::Leader, Repeat::Never);
+        let mut call = Call::new(self.shared, open_call.deadline, Target::Leader, RetryPolicy::Never);
         call.write(&mut request, ack_level).await
     }
 }
@@ -345,7 +345,7 @@ impl Receipts<'_> {
                     let open_call = shared.calls.enter(*deadline)?;
                     check(&write)?;
                     let options = WriteOptions { acks: *acks, progress: true, session: None };
-                    let call = Call::new(shared, open_call.deadline, Target::Leader, Repeat::Never);
+                    let call = Call::new(shared, open_call.deadline, Target::Leader, RetryPolicy::Never);
                     none.insert((open_call, ProgressCall::begin(call, options).await?))
                 }
             };
@@ -440,7 +440,7 @@ impl GetParameters<'_> {
         let key = &*self.key.0;
         check_key(key)?;
         let (consistency, to) = self.consistency.of(self.shared);
-        let call = Call::new(self.shared, open_call.deadline, to, Repeat::Harmless);
+        let call = Call::new(self.shared, open_call.deadline, to, RetryPolicy::Harmless);
         match call.run(Operation::Get { consistency, key }).await? {
             Reply::Lookup(lookup) => {
                 self.shared.sessions.saw(lookup.token.0);

@@ -26,7 +26,7 @@ use crate::error::{Appended, Error, Unknown, Why, passes};
 
 /// The session of a write, and the write's number in it. A write keeps both for all its tries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct WriteId {
     /// The session in which the write has its number.
     pub session: SessionId,
     /// The write's number in the session.
@@ -35,7 +35,7 @@ pub struct Place {
 
 /// Why a new write cannot get a number now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NoPlace {
+pub enum SequenceError {
     /// There is no session. One has to be opened first.
     NoSession,
     /// The session's window of sequence numbers is full. Another write can begin only after the open write
@@ -78,19 +78,19 @@ impl Sequences {
     }
 
     /// Gives a new write its number.
-    pub fn begin(&mut self) -> Result<Place, NoPlace> {
-        let session = self.session.ok_or(NoPlace::NoSession)?;
+    pub fn begin(&mut self) -> Result<WriteId, SequenceError> {
+        let session = self.session.ok_or(SequenceError::NoSession)?;
         if self.open.len() as u64 >= limits::SESSION_WINDOW {
-            return Err(NoPlace::WindowFull);
+            return Err(SequenceError::WindowFull);
         }
         let sequence = self.lowest_open + self.open.len() as u64;
         self.open.push_back(true);
-        Ok(Place { session, sequence })
+        Ok(WriteId { session, sequence })
     }
 
     /// Returns the session data that a write sends with each try.
-    pub fn stamp(&self, place: Place) -> SessionSequence {
-        let Place { session, sequence } = place;
+    pub fn stamp(&self, write_id: WriteId) -> SessionSequence {
+        let WriteId { session, sequence } = write_id;
         // The lowest open number is known only for the current session. For an earlier session, send 0: if
         // the number were too high, the cluster would forget results that the client still needs.
         let lowest_open = if self.session == Some(session) { self.lowest_open } else { 0 };
@@ -99,12 +99,12 @@ impl Sequences {
 
     /// Notes that a write has ended, with any result. Its number is not used again. Returns true if this
     /// makes room for writes that wait for a number.
-    pub fn end(&mut self, place: Place) -> bool {
-        if self.session != Some(place.session) {
+    pub fn end(&mut self, write_id: WriteId) -> bool {
+        if self.session != Some(write_id.session) {
             return false;
         }
         let was_full = self.open.len() as u64 >= limits::SESSION_WINDOW;
-        self.open[(place.sequence - self.lowest_open) as usize] = false;
+        self.open[(write_id.sequence - self.lowest_open) as usize] = false;
         while self.open.front() == Some(&false) {
             self.open.pop_front();
             self.lowest_open += 1;
@@ -115,11 +115,11 @@ impl Sequences {
 
 /// Whether a call may be sent again if an earlier try may have been carried out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Repeat {
+pub enum RetryPolicy {
     /// The call may be sent again, because repeating it does no harm.
     Harmless,
     /// The write may be sent again. It has a number in a session, so it happens only once.
-    InSession(Place),
+    InSession(WriteId),
     /// The change may be sent again, because it has the same effect however often it is made. Until a server
     /// has answered, the outcome is unknown.
     Idempotent,
@@ -129,7 +129,7 @@ pub enum Repeat {
 
 /// Why a try had no result.
 #[derive(Clone, Debug)]
-pub enum Failed {
+pub enum TryFailure {
     /// The server refused.
     Refused(Refusal),
     /// The leader has the write in its log, but did not see it committed in time.
@@ -146,20 +146,20 @@ pub enum Failed {
 
 /// What to do after a try.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Next {
+pub enum RetryDecision {
     /// End the call with this error.
-    End(Error),
+    Fail(Error),
     /// Send the same request again.
-    Again,
+    Retry,
     /// Send the write again with a number in a new session: the old session has ended, and the write did not
     /// happen in it.
-    Anew,
+    RetryInNewSession,
 }
 
 /// The state of one call: what its tries may have done, and whether it may be sent again.
 #[derive(Debug)]
 pub struct Attempts {
-    repeat: Repeat,
+    policy: RetryPolicy,
     /// Why the call may have been carried out although no result came; none if it certainly was not.
     unknown: Option<Why>,
     /// The write's last known position in a leader's log. None if no leader has reported it, or if a leader
@@ -173,20 +173,27 @@ pub struct Attempts {
     lacks_quorum: bool,
     /// The error to return if time runs out: the latest one, unless an earlier one is more useful. Boxed, as
     /// most calls have none.
-    why: Option<Box<Error>>,
+    best_error: Option<Box<Error>>,
 }
 
 impl Attempts {
     /// Creates the state of a call before its first try.
-    pub fn new(repeat: Repeat) -> Self {
-        Self { repeat, unknown: None, appended: None, is_committed: false, lacks_quorum: false, why: None }
+    pub fn new(policy: RetryPolicy) -> Self {
+        Self {
+            policy,
+            unknown: None,
+            appended: None,
+            is_committed: false,
+            lacks_quorum: false,
+            best_error: None,
+        }
     }
 
     /// Gives the write a number in a session. If the write already had a number, the caller must be certain
     /// that it did not happen under that number.
-    pub fn moved(&mut self, place: Place) {
+    pub fn set_write_id(&mut self, write_id: WriteId) {
         debug_assert!(self.unknown.is_none(), "the write may have happened under its earlier number");
-        self.repeat = Repeat::InSession(place);
+        self.policy = RetryPolicy::InSession(write_id);
     }
 
     /// Notes that the leader has the write in its log. `uncommitted` is the write's position there; none if
@@ -207,16 +214,16 @@ impl Attempts {
     }
 
     /// Decides what to do after a try without a result.
-    pub fn failed(&mut self, failed: Failed) -> Next {
+    pub fn failed(&mut self, failed: TryFailure) -> RetryDecision {
         match failed {
-            Failed::Refused(refusal) => self.refused(refusal),
-            Failed::Unsent(how) => self.again(Error::Unreachable(how)),
-            Failed::Full => self.again(Error::InFlight),
-            Failed::Lost(how) => {
+            TryFailure::Refused(refusal) => self.refused(refusal),
+            TryFailure::Unsent(how) => self.retry(Error::Unreachable(how)),
+            TryFailure::Full => self.retry(Error::InFlight),
+            TryFailure::Lost(how) => {
                 self.may_have_happened(Why::ConnectionLost(how.clone()), Error::Unreachable(how))
             }
-            Failed::Late => self.may_have_happened(Why::Deadline, Error::Deadline),
-            Failed::Uncommitted(appended) => {
+            TryFailure::Late => self.may_have_happened(Why::Deadline, Error::Deadline),
+            TryFailure::Uncommitted(appended) => {
                 self.is_appended(Some(appended));
                 self.may_have_happened(Why::Uncommitted, Error::Deadline)
             }
@@ -225,7 +232,7 @@ impl Attempts {
 
     /// Returns the error for a call that has run out of time.
     pub fn out_of_time(&self) -> Error {
-        self.or_unknown(self.why.as_deref().cloned().unwrap_or(Error::Deadline))
+        self.or_unknown(self.best_error.as_deref().cloned().unwrap_or(Error::Deadline))
     }
 
     /// Returns the error for a call that cannot continue. This is `error` if the call was certainly not
@@ -242,60 +249,62 @@ impl Attempts {
         Error::bad_answer_to_write(self.appended)
     }
 
-    fn refused(&mut self, refusal: Refusal) -> Next {
+    fn refused(&mut self, refusal: Refusal) -> RetryDecision {
         if let Refusal::Session(error) = refusal {
             return self.refused_by_session(error);
         }
         // This leader refuses the change, but an earlier leader may have made it.
-        if self.repeat == Repeat::Idempotent && self.unknown.is_some() && !passes(&refusal) {
+        if self.policy == RetryPolicy::Idempotent && self.unknown.is_some() && !passes(&refusal) {
             self.unknown = Some(Why::Refused(refusal.to_string().into()));
-            return Next::End(self.or_unknown(Error::Refused(refusal)));
+            return RetryDecision::Fail(self.or_unknown(Error::Refused(refusal)));
         }
         // If an earlier try may have been carried out, go on in spite of the refusal: a further try can still
         // return the result.
         let is_first_without_quorum =
             matches!(refusal, Refusal::NoQuorum { .. }) && !std::mem::replace(&mut self.lacks_quorum, true);
         if passes(&refusal) || is_first_without_quorum || self.unknown.is_some() {
-            return self.again(Error::Refused(refusal));
+            return self.retry(Error::Refused(refusal));
         }
-        Next::End(Error::Refused(refusal))
+        RetryDecision::Fail(Error::Refused(refusal))
     }
 
-    fn refused_by_session(&mut self, error: SessionError) -> Next {
-        let is_in_session = matches!(self.repeat, Repeat::InSession(_));
+    fn refused_by_session(&mut self, error: SessionError) -> RetryDecision {
+        let is_in_session = matches!(self.policy, RetryPolicy::InSession(_));
         match (error, &self.unknown) {
-            (SessionError::Expired, None) if is_in_session => Next::Anew,
-            (_, None) => Next::End(Error::Refused(error.into())),
-            (_, Some(_)) => Next::End(Error::OutcomeUnknown(Unknown {
+            (SessionError::Expired, None) if is_in_session => RetryDecision::RetryInNewSession,
+            (_, None) => RetryDecision::Fail(Error::Refused(error.into())),
+            (_, Some(_)) => RetryDecision::Fail(Error::OutcomeUnknown(Unknown {
                 why: Why::Session(error),
                 appended: self.appended,
             })),
         }
     }
 
-    fn may_have_happened(&mut self, why: Why, if_harmless: Error) -> Next {
-        match self.repeat {
-            Repeat::Harmless => self.again(if_harmless),
-            Repeat::InSession(_) | Repeat::Idempotent => {
+    fn may_have_happened(&mut self, why: Why, if_harmless: Error) -> RetryDecision {
+        match self.policy {
+            RetryPolicy::Harmless => self.retry(if_harmless),
+            RetryPolicy::InSession(_) | RetryPolicy::Idempotent => {
                 self.unknown = Some(why);
-                Next::Again
+                RetryDecision::Retry
             }
-            Repeat::Never => Next::End(Error::OutcomeUnknown(Unknown { why, appended: self.appended })),
+            RetryPolicy::Never => {
+                RetryDecision::Fail(Error::OutcomeUnknown(Unknown { why, appended: self.appended }))
+            }
         }
     }
 
-    fn again(&mut self, error: Error) -> Next {
-        if self.why.as_ref().is_none_or(|why| says(why) <= says(&error)) {
-            self.why = Some(error.into());
+    fn retry(&mut self, error: Error) -> RetryDecision {
+        if self.best_error.as_ref().is_none_or(|best| usefulness(best) <= usefulness(&error)) {
+            self.best_error = Some(error.into());
         }
-        Next::Again
+        RetryDecision::Retry
     }
 }
 
 /// Ranks errors by how useful they are to the caller. An answer is more useful than silence, and silence more
 /// than a missing connection. A refusal that only names the leader has the lowest rank, because the call then
 /// goes to that leader.
-fn says(error: &Error) -> u8 {
+fn usefulness(error: &Error) -> u8 {
     match error {
         Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => 0,
         Error::Deadline | Error::InFlight => 1,
@@ -307,14 +316,14 @@ fn says(error: &Error) -> u8 {
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place { session: 5, sequence: 1 };
+    const WRITE_ID: WriteId = WriteId { session: 5, sequence: 1 };
 
-    fn lost() -> Failed {
-        Failed::Lost("it broke".into())
+    fn lost() -> TryFailure {
+        TryFailure::Lost("it broke".into())
     }
 
-    fn not_ready() -> Failed {
-        Failed::Refused(Refusal::NotReady("not yet".into()))
+    fn not_ready() -> TryFailure {
+        TryFailure::Refused(Refusal::NotReady("not yet".into()))
     }
 
     fn is_unknown(error: &Error) -> bool {
@@ -324,14 +333,14 @@ mod tests {
     #[test]
     fn numbers_rise_and_the_lowest_open_one_follows_what_has_ended() {
         let mut sequences = Sequences::default();
-        assert_eq!(sequences.begin(), Err(NoPlace::NoSession));
+        assert_eq!(sequences.begin(), Err(SequenceError::NoSession));
         sequences.opened(5);
-        let places: Vec<_> = (0..3).map(|_| sequences.begin().unwrap()).collect();
-        assert_eq!(places.iter().map(|place| place.sequence).collect::<Vec<_>>(), [1, 2, 3]);
-        sequences.end(places[1]);
-        assert_eq!(sequences.stamp(places[2]).lowest_open, 1, "the first is open");
-        sequences.end(places[0]);
-        assert_eq!(sequences.stamp(places[2]).lowest_open, 3);
+        let write_ids: Vec<_> = (0..3).map(|_| sequences.begin().unwrap()).collect();
+        assert_eq!(write_ids.iter().map(|write_id| write_id.sequence).collect::<Vec<_>>(), [1, 2, 3]);
+        sequences.end(write_ids[1]);
+        assert_eq!(sequences.stamp(write_ids[2]).lowest_open, 1, "the first is open");
+        sequences.end(write_ids[0]);
+        assert_eq!(sequences.stamp(write_ids[2]).lowest_open, 3);
         assert_eq!(sequences.begin().unwrap().sequence, 4);
     }
 
@@ -339,21 +348,21 @@ mod tests {
     fn a_full_window_waits_for_its_lowest_number() {
         let mut sequences = Sequences::default();
         sequences.opened(5);
-        let places: Vec<_> = (0..limits::SESSION_WINDOW).map(|_| sequences.begin().unwrap()).collect();
-        assert_eq!(sequences.begin(), Err(NoPlace::WindowFull));
-        assert!(!sequences.end(places[1]), "the lowest holds it up");
-        assert_eq!(sequences.begin(), Err(NoPlace::WindowFull));
-        assert!(sequences.end(places[0]));
+        let write_ids: Vec<_> = (0..limits::SESSION_WINDOW).map(|_| sequences.begin().unwrap()).collect();
+        assert_eq!(sequences.begin(), Err(SequenceError::WindowFull));
+        assert!(!sequences.end(write_ids[1]), "the lowest holds it up");
+        assert_eq!(sequences.begin(), Err(SequenceError::WindowFull));
+        assert!(sequences.end(write_ids[0]));
         assert_eq!(sequences.begin().unwrap().sequence, limits::SESSION_WINDOW + 1);
     }
 
     #[test]
-    fn what_is_open_in_an_expired_session_keeps_its_place_and_disturbs_no_other() {
+    fn what_is_open_in_an_expired_session_keeps_its_id_and_disturbs_no_other() {
         let mut sequences = Sequences::default();
         sequences.opened(5);
         let old = sequences.begin().unwrap();
         sequences.expired(5);
-        assert_eq!(sequences.begin(), Err(NoPlace::NoSession));
+        assert_eq!(sequences.begin(), Err(SequenceError::NoSession));
         sequences.opened(9);
         let new = sequences.begin().unwrap();
         assert_eq!((old.sequence, new.sequence), (1, 1));
@@ -364,57 +373,64 @@ mod tests {
 
     #[test]
     fn a_write_in_a_session_is_repeated_and_ends_as_unknown_only() {
-        let mut attempts = Attempts::new(Repeat::InSession(PLACE));
-        assert_eq!(attempts.failed(lost()), Next::Again);
-        assert_eq!(attempts.failed(not_ready()), Next::Again);
-        let refused = Failed::Refused(Refusal::NoQuorum { have: 1, need: 2 });
-        assert_eq!(attempts.failed(refused), Next::Again, "an earlier try may have been done");
+        let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
+        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
+        assert_eq!(attempts.failed(not_ready()), RetryDecision::Retry);
+        let refused = TryFailure::Refused(Refusal::NoQuorum { have: 1, need: 2 });
+        assert_eq!(attempts.failed(refused), RetryDecision::Retry, "an earlier try may have been done");
         assert!(is_unknown(&attempts.out_of_time()));
     }
 
     #[test]
     fn what_was_only_refused_was_not_done() {
-        let mut attempts = Attempts::new(Repeat::InSession(PLACE));
-        assert_eq!(attempts.failed(not_ready()), Next::Again);
+        let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
+        assert_eq!(attempts.failed(not_ready()), RetryDecision::Retry);
         let no_quorum = Refusal::NoQuorum { have: 1, need: 2 };
-        let refused = || Failed::Refused(no_quorum.clone());
-        assert_eq!(attempts.failed(refused()), Next::Again, "it may not know yet that another leads");
-        assert_eq!(attempts.failed(refused()), Next::End(Error::Refused(no_quorum.clone())));
-        let mut attempts = Attempts::new(Repeat::InSession(PLACE));
+        let refused = || TryFailure::Refused(no_quorum.clone());
+        assert_eq!(
+            attempts.failed(refused()),
+            RetryDecision::Retry,
+            "it may not know yet that another leads"
+        );
+        assert_eq!(attempts.failed(refused()), RetryDecision::Fail(Error::Refused(no_quorum.clone())));
+        let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
         attempts.failed(not_ready());
         assert!(matches!(attempts.out_of_time(), Error::Refused(Refusal::NotReady(_))));
     }
 
     #[test]
     fn an_expired_session_is_left_only_by_a_write_that_was_not_done_in_it() {
-        let expired = || Failed::Refused(SessionError::Expired.into());
-        let mut attempts = Attempts::new(Repeat::InSession(PLACE));
-        assert_eq!(attempts.failed(expired()), Next::Anew);
-        attempts.moved(Place { session: 9, sequence: 1 });
-        assert_eq!(attempts.failed(lost()), Next::Again);
-        let Next::End(error) = attempts.failed(expired()) else { panic!("it may have been done") };
+        let expired = || TryFailure::Refused(SessionError::Expired.into());
+        let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
+        assert_eq!(attempts.failed(expired()), RetryDecision::RetryInNewSession);
+        attempts.set_write_id(WriteId { session: 9, sequence: 1 });
+        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
+        let RetryDecision::Fail(error) = attempts.failed(expired()) else { panic!("it may have been done") };
         assert!(is_unknown(&error), "{error}");
     }
 
     #[test]
     fn a_write_that_goes_on_in_another_session_does_not_end_with_the_end_of_the_first() {
-        let mut attempts = Attempts::new(Repeat::InSession(PLACE));
-        assert_eq!(attempts.failed(Failed::Refused(SessionError::Expired.into())), Next::Anew);
-        attempts.moved(Place { session: 9, sequence: 1 });
+        let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
+        assert_eq!(
+            attempts.failed(TryFailure::Refused(SessionError::Expired.into())),
+            RetryDecision::RetryInNewSession
+        );
+        attempts.set_write_id(WriteId { session: 9, sequence: 1 });
         assert_eq!(attempts.out_of_time(), Error::Deadline);
-        assert_eq!(attempts.failed(Failed::Unsent("it is not there".into())), Next::Again);
+        assert_eq!(attempts.failed(TryFailure::Unsent("it is not there".into())), RetryDecision::Retry);
         assert_eq!(attempts.out_of_time(), Error::Unreachable("it is not there".into()));
     }
 
     #[test]
     fn a_write_that_was_reported_as_committed_is_not_called_uncommitted_because_of_its_repetition() {
-        let mut attempts = Attempts::new(Repeat::InSession(PLACE));
+        let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
         attempts.is_appended(None);
-        assert_eq!(attempts.failed(lost()), Next::Again);
+        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
         // The next leader has a further entry for it.
         let repetition = Appended { index: 9, copies: 1 };
         attempts.is_appended(Some(repetition));
-        assert_eq!(attempts.failed(Failed::Uncommitted(repetition)), Next::Again);
+        assert_eq!(attempts.failed(TryFailure::Uncommitted(repetition)), RetryDecision::Retry);
         let Error::OutcomeUnknown(Unknown { appended, .. }) = attempts.out_of_time() else {
             panic!("its result is missing")
         };
@@ -423,58 +439,62 @@ mod tests {
 
     #[test]
     fn a_write_without_a_session_is_sent_again_only_if_it_was_not_sent() {
-        let mut attempts = Attempts::new(Repeat::Never);
-        assert_eq!(attempts.failed(Failed::Unsent("no connection".into())), Next::Again);
-        assert!(matches!(attempts.failed(lost()), Next::End(error) if is_unknown(&error)));
+        let mut attempts = Attempts::new(RetryPolicy::Never);
+        assert_eq!(attempts.failed(TryFailure::Unsent("no connection".into())), RetryDecision::Retry);
+        assert!(matches!(attempts.failed(lost()), RetryDecision::Fail(error) if is_unknown(&error)));
     }
 
     #[test]
     fn an_idempotent_change_is_repeated_until_a_leader_refuses_it_for_good() {
-        let refused = || Failed::Refused(Refusal::BadRequest("no".into()));
-        let mut attempts = Attempts::new(Repeat::Idempotent);
+        let refused = || TryFailure::Refused(Refusal::BadRequest("no".into()));
+        let mut attempts = Attempts::new(RetryPolicy::Idempotent);
         assert!(
-            matches!(attempts.failed(refused()), Next::End(Error::Refused(_))),
+            matches!(attempts.failed(refused()), RetryDecision::Fail(Error::Refused(_))),
             "it was never sent before"
         );
-        let mut attempts = Attempts::new(Repeat::Idempotent);
-        assert_eq!(attempts.failed(lost()), Next::Again);
-        assert_eq!(attempts.failed(not_ready()), Next::Again);
+        let mut attempts = Attempts::new(RetryPolicy::Idempotent);
+        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
+        assert_eq!(attempts.failed(not_ready()), RetryDecision::Retry);
         assert!(is_unknown(&attempts.out_of_time()));
-        let Next::End(error) = attempts.failed(refused()) else { panic!("it is refused for good") };
+        let RetryDecision::Fail(error) = attempts.failed(refused()) else { panic!("it is refused for good") };
         assert!(is_unknown(&error) && error.to_string().contains("no"), "{error}");
     }
 
     #[test]
     fn a_read_is_never_unknown() {
-        let mut attempts = Attempts::new(Repeat::Harmless);
-        assert_eq!(attempts.failed(lost()), Next::Again);
-        assert_eq!(attempts.failed(Failed::Late), Next::Again);
+        let mut attempts = Attempts::new(RetryPolicy::Harmless);
+        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
+        assert_eq!(attempts.failed(TryFailure::Late), RetryDecision::Retry);
         assert_eq!(attempts.out_of_time(), Error::Deadline);
     }
 
     #[test]
     fn an_answer_says_more_than_silence_and_that_more_than_that_nobody_is_there() {
         let refused = |reason: &str| Refusal::NotReady(reason.into());
-        let unsent = || Failed::Unsent("it is not there".into());
-        let mut attempts = Attempts::new(Repeat::InSession(PLACE));
+        let unsent = || TryFailure::Unsent("it is not there".into());
+        let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
         let mut then = |failed| {
-            assert_eq!(attempts.failed(failed), Next::Again);
+            assert_eq!(attempts.failed(failed), RetryDecision::Retry);
             attempts.out_of_time()
         };
         assert_eq!(then(unsent()), Error::Unreachable("it is not there".into()));
-        assert_eq!(then(Failed::Full), Error::InFlight);
+        assert_eq!(then(TryFailure::Full), Error::InFlight);
         assert_eq!(then(unsent()), Error::InFlight);
         for reason in ["forming", "starting"] {
-            assert_eq!(then(Failed::Refused(refused(reason))), Error::Refused(refused(reason)), "the last");
+            assert_eq!(
+                then(TryFailure::Refused(refused(reason))),
+                Error::Refused(refused(reason)),
+                "the last"
+            );
             assert_eq!(then(unsent()), Error::Refused(refused(reason)));
         }
     }
 
     #[test]
     fn what_the_leader_said_of_a_write_is_in_its_error() {
-        let mut attempts = Attempts::new(Repeat::Never);
+        let mut attempts = Attempts::new(RetryPolicy::Never);
         attempts.is_appended(Some(Appended { index: 7, copies: 1 }));
-        let Next::End(error) = attempts.failed(lost()) else { panic!("it is not repeated") };
+        let RetryDecision::Fail(error) = attempts.failed(lost()) else { panic!("it is not repeated") };
         let text = error.to_string();
         assert!(
             text.contains("log entry 7") && text.contains("1 replica") && text.contains("it broke"),

@@ -12,7 +12,7 @@ use quorate_protocol::{limits, user};
 
 use crate::call::Call;
 use crate::reply::Reply;
-use crate::retry::Repeat;
+use crate::retry::RetryPolicy;
 use crate::shared::Shared;
 use crate::{Consistency, Error, KeyValue, Page};
 
@@ -137,7 +137,7 @@ impl Parameters<'_> {
         let (consistency, to) = self.consistency.of(self.shared);
         let range = Range { start: &start, end: self.end };
         let items_max = self.items_per_page.clamp(1, limits::SCAN_ITEMS_MAX) as u32;
-        let call = Call::new(self.shared, open_call.deadline, to, Repeat::Harmless);
+        let call = Call::new(self.shared, open_call.deadline, to, RetryPolicy::Harmless);
         match call.run(Operation::Scan { consistency, range, items_max }).await? {
             Reply::Page(page) => {
                 self.shared.sessions.saw(page.token.0);

@@ -9,7 +9,7 @@ use quorate_protocol::request::{SessionSequence, Token};
 use crate::Error;
 use crate::changes::Changes;
 use crate::lock::lock;
-use crate::retry::{NoPlace, Place, Sequences};
+use crate::retry::{SequenceError, Sequences, WriteId};
 
 /// A session in which no write has begun for this long is not used again.
 ///
@@ -87,17 +87,21 @@ pub(crate) struct Opening {
 impl Sessions {
     /// Gives a sequence number to a write that begins at the time `now`. If no number is available, the write
     /// has to wait for [`Sessions::changed`].
-    pub(crate) fn begin_write(&self, ack_level: AckLevel, now: Instant) -> Result<SessionSlot<'_>, NoPlace> {
+    pub(crate) fn begin_write(
+        &self,
+        ack_level: AckLevel,
+        now: Instant,
+    ) -> Result<SessionSlot<'_>, SequenceError> {
         let now = Moment { steady: now, wall: SystemTime::now() };
         let mut state = lock(&self.state);
         let session = &mut state.by_ack_level[ack_level as usize];
         if session.used.is_some_and(|used| now.since(used) >= IDLE_MAX) {
             session.sequences = Sequences::default();
         }
-        let place = session.sequences.begin()?;
+        let write_id = session.sequences.begin()?;
         session.used = Some(now);
-        let stamp = session.sequences.stamp(place);
-        Ok(SessionSlot { sessions: self, place, stamp, ack_level, seen: Token::default() })
+        let stamp = session.sequences.stamp(write_id);
+        Ok(SessionSlot { sessions: self, write_id, stamp, ack_level, seen: Token::default() })
     }
 
     /// Returns the progress of opening the session, and whether the caller has to start the task that opens
@@ -191,7 +195,7 @@ impl Opening {
 /// A write's number in its session. Dropping this value marks the write as ended.
 pub(crate) struct SessionSlot<'a> {
     sessions: &'a Sessions,
-    pub(crate) place: Place,
+    pub(crate) write_id: WriteId,
     /// The session data that the write sends with each try.
     pub(crate) stamp: SessionSequence,
     pub(crate) ack_level: AckLevel,
@@ -204,7 +208,7 @@ impl Drop for SessionSlot<'_> {
     fn drop(&mut self) {
         let mut state = lock(&self.sessions.state);
         state.saw(self.seen);
-        let others_may_begin = state.by_ack_level[self.ack_level as usize].sequences.end(self.place);
+        let others_may_begin = state.by_ack_level[self.ack_level as usize].sequences.end(self.write_id);
         drop(state);
         if others_may_begin {
             self.sessions.changed.tell_all();
@@ -227,7 +231,7 @@ mod tests {
         for halves in 0..4 {
             assert!(begin(halves).is_ok(), "it is in use");
         }
-        assert_eq!(begin(5).err(), Some(NoPlace::NoSession));
+        assert_eq!(begin(5).err(), Some(SequenceError::NoSession));
         assert!(sessions.opening(AckLevel::Commit).is_some_and(|(_, is_new)| is_new));
     }
 
@@ -241,7 +245,7 @@ mod tests {
             assert!(begin().is_ok(), "it is in use");
             let used = Moment { steady: Instant::now(), wall };
             lock(&sessions.state).by_ack_level[AckLevel::Commit as usize].used = Some(used);
-            assert_eq!(begin().err(), Some(NoPlace::NoSession));
+            assert_eq!(begin().err(), Some(SequenceError::NoSession));
         }
     }
 

@@ -9,7 +9,9 @@ use std::time::Duration;
 use async_io::Timer;
 use futures_lite::{Stream, StreamExt};
 use quorate_protocol::Index;
-use quorate_protocol::request::{Consistency, InvalidRequest, Operation, Range, RangeEnd, Token, check_key};
+use quorate_protocol::request::{
+    Consistency, InvalidRequest, Operation, OwnedRange, Range, RangeEnd, Token, check_key,
+};
 
 use crate::call::{Call, Target};
 use crate::deadline::{Deadline, within};
@@ -17,7 +19,7 @@ use crate::error::passes;
 use crate::link::{Part, Parts};
 use crate::lock::lock;
 use crate::reply::{Answer, Change, Reply};
-use crate::retry::Repeat;
+use crate::retry::RetryPolicy;
 use crate::shared::{Handle, PROBE, PROBE_KEY, Shared};
 use crate::{Error, ErrorKind, Refusal, SessionToken};
 
@@ -111,37 +113,6 @@ impl Position {
     }
 }
 
-struct OwnedRange {
-    start: Vec<u8>,
-    end: OwnedEnd,
-}
-
-enum OwnedEnd {
-    Open,
-    Before(Vec<u8>),
-    Prefix(Vec<u8>),
-}
-
-impl OwnedRange {
-    fn of(range: Range<'_>) -> Self {
-        let end = match range.end {
-            RangeEnd::Open => OwnedEnd::Open,
-            RangeEnd::Before(end) => OwnedEnd::Before(end.to_vec()),
-            RangeEnd::Prefix(prefix) => OwnedEnd::Prefix(prefix.to_vec()),
-        };
-        Self { start: range.start.to_vec(), end }
-    }
-
-    fn borrowed(&self) -> Range<'_> {
-        let end = match &self.end {
-            OwnedEnd::Open => RangeEnd::Open,
-            OwnedEnd::Before(end) => RangeEnd::Before(end),
-            OwnedEnd::Prefix(prefix) => RangeEnd::Prefix(prefix),
-        };
-        Range { start: &self.start, end }
-    }
-}
-
 impl Watch {
     pub(crate) fn new(handle: Arc<Handle>, deadline: Duration, range: Range<'_>) -> Self {
         Self::checked(handle, deadline, range, range.check())
@@ -163,7 +134,7 @@ impl Watch {
         let state = WatchState {
             handle,
             deadline,
-            range: OwnedRange::of(range),
+            range: OwnedRange::from(range),
             is_right,
             position: position.clone(),
             through: Token::default(),
@@ -308,7 +279,7 @@ impl WatchState {
         self.is_right.clone()?;
         let shared = &self.handle.shared;
         let open_call = shared.calls.enter(self.deadline)?;
-        let call = Call::new(shared, open_call.deadline, Target::Any, Repeat::Harmless);
+        let call = Call::new(shared, open_call.deadline, Target::Any, RetryPolicy::Harmless);
         let operation = Operation::Watch { range: self.range.borrowed(), after: self.position.get() };
         let begun = call.watch(operation, stuck).await;
         drop(open_call);
@@ -346,7 +317,7 @@ fn committed(shared: &Arc<Shared>) -> Index {
         let connecting = shared.settings.connect_timeout.saturating_mul(4);
         let deadline = Deadline::after(PROBE.saturating_add(connecting).min(shared.settings.nodes_pause));
         shared.spawn(async move {
-            let call = Call::new(&asking, deadline, Target::Leader, Repeat::Harmless);
+            let call = Call::new(&asking, deadline, Target::Leader, RetryPolicy::Harmless);
             let operation = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
             let committed = match call.run_briefly(operation).await {
                 Ok(Reply::Lookup(lookup)) => lookup.token.0,

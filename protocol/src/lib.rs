@@ -39,6 +39,7 @@ pub mod peer;
 pub mod request;
 pub mod response;
 mod settings;
+mod status;
 pub mod user;
 
 pub use configuration::{

@@ -8,7 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::response::{MessageCounts, Obstacle};
+use crate::response::Obstacle;
 use crate::{ClusterId, Index, Term};
 
 /// One message from one replica to another.
@@ -235,23 +235,4 @@ pub enum CheckpointState {
     Damaged,
     /// The follower cannot accept the checkpoint now. The leader should ask again later.
     Blocked(Obstacle),
-}
-
-impl MessageCounts {
-    /// Counts a message.
-    pub fn count(&mut self, message: &PeerMessage<'_>) {
-        *match message {
-            PeerMessage::Append(_) => &mut self.append,
-            PeerMessage::Ack(_) => &mut self.ack,
-            PeerMessage::Reject(_) => &mut self.reject,
-            PeerMessage::RequestVote(_) => &mut self.request_vote,
-            PeerMessage::Vote(_) => &mut self.vote,
-            PeerMessage::Stored(_)
-            | PeerMessage::TimeoutNow(_)
-            | PeerMessage::Inquire(_)
-            | PeerMessage::Position(_)
-            | PeerMessage::CheckpointChunk(_)
-            | PeerMessage::CheckpointAck(_) => &mut self.other,
-        } += 1;
-    }
 }

@@ -171,6 +171,44 @@ impl RangeEnd<'_> {
     }
 }
 
+/// A copy of a [`Range`] that outlives the request that contained it.
+#[derive(Debug)]
+pub struct OwnedRange {
+    start: Vec<u8>,
+    end: OwnedRangeEnd,
+}
+
+#[derive(Debug)]
+enum OwnedRangeEnd {
+    Open,
+    Before(Vec<u8>),
+    Prefix(Vec<u8>),
+}
+
+impl From<Range<'_>> for OwnedRange {
+    fn from(range: Range<'_>) -> Self {
+        let end = match range.end {
+            RangeEnd::Open => OwnedRangeEnd::Open,
+            RangeEnd::Before(end) => OwnedRangeEnd::Before(end.to_vec()),
+            RangeEnd::Prefix(prefix) => OwnedRangeEnd::Prefix(prefix.to_vec()),
+        };
+        Self { start: range.start.to_vec(), end }
+    }
+}
+
+impl OwnedRange {
+    /// The range in the form that requests use.
+    #[inline]
+    pub fn borrowed(&self) -> Range<'_> {
+        let end = match &self.end {
+            OwnedRangeEnd::Open => RangeEnd::Open,
+            OwnedRangeEnd::Before(end) => RangeEnd::Before(end),
+            OwnedRangeEnd::Prefix(prefix) => RangeEnd::Prefix(prefix),
+        };
+        Range { start: &self.start, end }
+    }
+}
+
 /// How a write is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct WriteOptions {

@@ -9,18 +9,18 @@ use crate::Error;
 use crate::backoff::Pauses;
 use crate::link::Link;
 use crate::reply::Answer;
-use crate::retry::{Failed, Next};
+use crate::retry::{RetryDecision, TryFailure};
 
 impl Call<'_> {
     /// Handles a try without a result: pauses before the next try, or ends the call. Returns true if the call
     /// is a write whose session has ended, so that the write needs another session.
     pub(super) async fn after(&mut self, link: &Arc<Link>, answer: Answer) -> Result<bool, Error> {
         let failed = match answer {
-            Answer::Refused(refusal) => Failed::Refused(refusal),
-            Answer::Uncommitted(appended) => Failed::Uncommitted(appended),
-            Answer::Unsent(how) => Failed::Unsent(how),
-            Answer::Full => Failed::Full,
-            Answer::Lost(how) => Failed::Lost(how),
+            Answer::Refused(refusal) => TryFailure::Refused(refusal),
+            Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
+            Answer::Unsent(how) => TryFailure::Unsent(how),
+            Answer::Full => TryFailure::Full,
+            Answer::Lost(how) => TryFailure::Lost(how),
             Answer::LateSent { silent } => {
                 if silent {
                     self.shared.avoid(link);
@@ -29,11 +29,11 @@ impl Call<'_> {
                     // read needs, and its refusal is still on the way. So send reads to other replicas.
                     self.shared.mark_slow(link);
                 }
-                Failed::Late
+                TryFailure::Late
             }
             Answer::Unconnected(how) => {
                 self.shared.avoid(link); // The connection may still succeed. Ask other servers meanwhile.
-                Failed::Unsent(how)
+                TryFailure::Unsent(how)
             }
             Answer::LateUnsent => return Err(self.attempts.out_of_time()),
             Answer::Closed => return Err(self.attempts.or_unknown(Error::Closed)),
@@ -46,13 +46,13 @@ impl Call<'_> {
         let elsewhere = match &failed {
             // The replica has not applied the entry that the read needs. Further reads go to other replicas
             // while one of them can answer.
-            Failed::Refused(Refusal::Behind { .. }) => {
+            TryFailure::Refused(Refusal::Behind { .. }) => {
                 self.shared.mark_behind(link);
                 true
             }
             // A replica that is not ready may have no data for a long time, so reads go elsewhere. A leader
             // is ready after a moment, so it is not avoided.
-            Failed::Refused(Refusal::NotReady(_)) if self.target == Target::Any => {
+            TryFailure::Refused(Refusal::NotReady(_)) if self.target == Target::Any => {
                 self.shared.avoid(link);
                 self.not_ready = Some(link.clone());
                 true
@@ -60,17 +60,22 @@ impl Call<'_> {
             // This leader reaches no quorum. The other replicas may have elected a new leader that this one
             // does not know, so ask them next. After a second refusal for this reason, do not avoid the
             // leader any more: there is probably no other one.
-            Failed::Refused(Refusal::NoQuorum { .. }) if !self.attempts.lacks_quorum() => {
+            TryFailure::Refused(Refusal::NoQuorum { .. }) if !self.attempts.lacks_quorum() => {
                 self.shared.avoid_without_quorum(link);
                 true
             }
-            Failed::Refused(refusal) => self.shared.note_refusal(link, refusal),
-            Failed::Unsent(_) | Failed::Lost(_) | Failed::Full | Failed::Late | Failed::Uncommitted(_) => {
-                true
-            }
+            TryFailure::Refused(refusal) => self.shared.note_refusal(link, refusal),
+            TryFailure::Unsent(_)
+            | TryFailure::Lost(_)
+            | TryFailure::Full
+            | TryFailure::Late
+            | TryFailure::Uncommitted(_) => true,
         };
-        let is_disconnected = matches!(failed, Failed::Unsent(_) | Failed::Lost(_));
-        if matches!(failed, Failed::Late | Failed::Uncommitted(_) | Failed::Refused(Refusal::Behind { .. })) {
+        let is_disconnected = matches!(failed, TryFailure::Unsent(_) | TryFailure::Lost(_));
+        if matches!(
+            failed,
+            TryFailure::Late | TryFailure::Uncommitted(_) | TryFailure::Refused(Refusal::Behind { .. })
+        ) {
             self.try_max = self.try_max.saturating_mul(2);
         }
         let next = self.attempts.failed(failed);
@@ -81,7 +86,7 @@ impl Call<'_> {
             self.target = if self.leader_failed { self.allowed } else { Target::Leader };
         }
         match next {
-            Next::End(error) => {
+            RetryDecision::Fail(error) => {
                 // The call has failed for good. If a replica refused this read earlier as "not ready", the
                 // cause was probably the read and not the replica. So stop avoiding that replica. For
                 // example, a follower answers "not ready" if it is unsure of the user's rights.
@@ -90,11 +95,11 @@ impl Call<'_> {
                 }
                 Err(error)
             }
-            Next::Anew => {
+            RetryDecision::RetryInNewSession => {
                 self.deadline.refresh();
                 Ok(true)
             }
-            Next::Again => {
+            RetryDecision::Retry => {
                 // Check `refused_by_all` only after `attempts` was told that the connection was lost.
                 // Otherwise a call that may have been carried out could end as refused.
                 if is_disconnected && let Some(error) = self.shared.refused_by_all() {

@@ -21,7 +21,7 @@ use crate::backoff::Pauses;
 use crate::deadline::Deadline;
 use crate::link::Link;
 use crate::reply::{Answer, Reply, Written};
-use crate::retry::{Attempts, Repeat};
+use crate::retry::{Attempts, RetryPolicy};
 use crate::session::{AckLevel, Opening, SessionSlot};
 use crate::shared::Shared;
 
@@ -77,7 +77,12 @@ pub(crate) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub(crate) fn new(shared: &'a Arc<Shared>, deadline: Deadline, target: Target, repeat: Repeat) -> Self {
+    pub(crate) fn new(
+        shared: &'a Arc<Shared>,
+        deadline: Deadline,
+        target: Target,
+        repeat: RetryPolicy,
+    ) -> Self {
         Self {
             shared,
             deadline,
@@ -207,7 +212,7 @@ impl<'a> Call<'a> {
             // Boxed, so that the future stays small for writes that get their number at once.
             Err(_) => Box::pin(self.wait_for_session_slot(ack_level)).await?,
         };
-        self.attempts.moved(session_slot.place);
+        self.attempts.set_write_id(session_slot.write_id);
         Ok(Some(session_slot))
     }
 
@@ -232,7 +237,7 @@ impl<'a> Call<'a> {
             && matches!(answer, Answer::Refused(Refusal::Session(SessionError::Expired)))
         {
             // Later writes need another session, even if the outcome of this write stays unknown.
-            self.shared.sessions.expired(slot.place.session);
+            self.shared.sessions.expired(slot.write_id.session);
         }
         if self.after(link, answer).await? {
             let left = session_slot.take().expect("only a session can have ended");

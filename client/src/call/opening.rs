@@ -15,7 +15,7 @@ use super::{Call, Target};
 use crate::changes::ChangeListener;
 use crate::deadline::{Deadline, within};
 use crate::reply::Reply;
-use crate::retry::{NoPlace, Repeat};
+use crate::retry::{RetryPolicy, SequenceError};
 use crate::session::{AckLevel, Opening, SessionSlot};
 use crate::settings::WhenFull;
 use crate::shared::Shared;
@@ -45,13 +45,13 @@ impl<'a> Call<'a> {
             let changed = sessions.changed.listen();
             match sessions.begin_write(ack_level, self.deadline.looked_at()) {
                 Ok(session_slot) => return Ok(session_slot),
-                Err(NoPlace::WindowFull) => {
+                Err(SequenceError::WindowFull) => {
                     if !self.wait_for(changed).await {
                         return Err(Error::InFlight);
                     }
                     continue;
                 }
-                Err(NoPlace::NoSession) => {}
+                Err(SequenceError::NoSession) => {}
             }
             let Some((opening, is_new)) = sessions.opening(ack_level) else { continue };
             if is_new {
@@ -114,7 +114,7 @@ impl OpeningTask {
     async fn open(&self, time: Duration) -> Result<SessionId, Error> {
         // A repeated try may open a second session. This does no harm: the first one is not used, and
         // expires.
-        let call = Call::new(&self.shared, Deadline::after(time), Target::Leader, Repeat::Harmless);
+        let call = Call::new(&self.shared, Deadline::after(time), Target::Leader, RetryPolicy::Harmless);
         let call = Call { opening: Some(&self.opening), ..call };
         match call.run(Operation::OpenSession).await? {
             Reply::Written(written) => Ok(written.receipt.index),

@@ -12,11 +12,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_protocol::request::{Consistency, Operation, Token};
+use quorate_protocol::request::{Consistency, Operation, OwnedRange, Token};
 use quorate_protocol::response::{Item, Outcome, Refusal};
 use quorate_protocol::{limits, user};
 
-use super::range::OwnedRange;
+use super::range;
 use super::requests::Requester;
 use super::{ClientId, Effects, Node};
 use crate::mutant::{Mutant, is_on};
@@ -112,7 +112,7 @@ impl WaitingRead {
     fn bytes(&self) -> usize {
         let asked = match &self.what {
             ReadOperation::Key(key) => key.len(),
-            ReadOperation::Range { range, .. } => range.bytes(),
+            ReadOperation::Range { range, .. } => range::bytes(range),
         };
         size_of::<Self>() + asked
     }
@@ -137,7 +137,7 @@ impl ReadOperation {
         match operation {
             Operation::Get { key, .. } => Some(Self::Key(key.to_vec())),
             Operation::Scan { range, items_max, .. } => {
-                Some(Self::Range { range: range.into(), items_max: *items_max })
+                Some(Self::Range { range: range::bounded_copy(range), items_max: *items_max })
             }
             _ => None,
         }

@@ -19,11 +19,11 @@
 
 use std::time::Duration;
 
-use quorate_protocol::request::{Range, Token};
+use quorate_protocol::request::{OwnedRange, Range, Token};
 use quorate_protocol::response::{Change, Outcome, Refusal};
 use quorate_protocol::{Index, limits};
 
-use super::range::{self, OwnedRange};
+use super::range;
 use super::requests::Requester;
 use super::{ClientId, Effects, Node};
 use crate::replica::{Replica, Time};
@@ -171,7 +171,8 @@ impl Node {
             ));
         }
         self.watches.check_bounds(&requester)?;
-        self.watches.list.push(Watch { requester, range: range.into(), state: State::Waiting(after) });
+        let range = range::bounded_copy(range);
+        self.watches.list.push(Watch { requester, range, state: State::Waiting(after) });
         Ok(())
     }
 
@@ -307,7 +308,7 @@ impl Turn<'_> {
             }
             bytes +=
                 size_of::<Change<'_>>() + change.key.len() + change.value.map_or(0, |value| value.0.len());
-            if range.includes(change.key) {
+            if range::includes(range, change.key) {
                 changes.push(change);
             }
             cursor = next;

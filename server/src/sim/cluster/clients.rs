@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::retry::{Attempts, Failed, Next, Place as SessionSlot, Repeat, Sequences};
+use quorate_client::retry::{Attempts, RetryDecision, RetryPolicy, Sequences, TryFailure, WriteId};
 use quorate_client::{Appended, Error};
 use quorate_protocol::entry::{Entry, Payload};
 use quorate_protocol::request::{
@@ -76,7 +76,7 @@ pub(super) struct Deed {
     other: Vec<u8>,
     pub(super) value: Vec<u8>,
     /// The call's place in the client's session.
-    pub(super) slot: Option<SessionSlot>,
+    pub(super) slot: Option<WriteId>,
 }
 
 /// A call under way.
@@ -217,9 +217,9 @@ impl Cluster {
         let is_patient = deed.slot.is_some() || matches!(deed.what, OperationKind::OpenSession);
         let tries = if is_patient { 1 + self.random.below(8) } else { 1 };
         let repeat = match (&deed.slot, deed.write()) {
-            (Some(slot), _) => Repeat::InSession(*slot),
-            (None, Some(_)) => Repeat::Never,
-            (None, None) => Repeat::Harmless,
+            (Some(slot), _) => RetryPolicy::InSession(*slot),
+            (None, Some(_)) => RetryPolicy::Never,
+            (None, None) => RetryPolicy::Harmless,
         };
         if deed.slot.is_some() {
             self.counts.add(Happened::SessionWrites);
@@ -273,7 +273,7 @@ impl Cluster {
             // For the client, the copy is an attempt without an answer.
             self.count_sent_again(client, number);
             let calls = &mut self.clients[client].calls;
-            let _ = calls.get_mut(&number).map(|call| call.attempts.failed(Failed::Late));
+            let _ = calls.get_mut(&number).map(|call| call.attempts.failed(TryFailure::Late));
         }
     }
 
@@ -335,7 +335,7 @@ impl Cluster {
 
     /// Takes the next sequence number of a client's session. `None` if the client has no session, or too many
     /// open calls in it. The client then opens a new session.
-    fn slot(&mut self, client: usize) -> Option<SessionSlot> {
+    fn slot(&mut self, client: usize) -> Option<WriteId> {
         if self.random.below(self.plan.sessions.length) == 0 {
             self.leave_session(client);
         }
@@ -387,7 +387,7 @@ impl Cluster {
         call.waits_for_session = slot.is_none();
         if let Some(slot) = slot {
             call.deed.slot = Some(slot);
-            call.attempts.moved(slot);
+            call.attempts.set_write_id(slot);
         }
         slot.is_some()
     }
@@ -404,7 +404,7 @@ impl Cluster {
     }
 
     /// Gives up waiting for the answer to an attempt.
-    pub(super) fn give_up(&mut self, client: usize, request: u64, failed: Failed) {
+    pub(super) fn give_up(&mut self, client: usize, request: u64, failed: TryFailure) {
         let members = self.plan.members() as u64;
         let number = request / TRIES;
         let Client { calls, leader, .. } = &mut self.clients[client];
@@ -413,7 +413,7 @@ impl Cluster {
         if self.random.below(2) == 0 {
             *leader = self.random.below(members) as Place;
         }
-        if call.deed.slot.is_some() && matches!(failed, Failed::Late) {
+        if call.deed.slot.is_some() && matches!(failed, TryFailure::Late) {
             self.count_sent_again(client, number);
         }
         self.failed(client, number, failed);
@@ -429,16 +429,16 @@ impl Cluster {
     }
 
     /// Handles an attempt without a result.
-    fn failed(&mut self, client: usize, number: u64, failed: Failed) {
+    fn failed(&mut self, client: usize, number: u64, failed: TryFailure) {
         let Some(call) = self.clients[client].calls.get_mut(&number) else { return };
         if call.deed.is_read() {
             return self.ended(client, number, None);
         }
         call.is_under_way = false; // A later answer to this attempt is ignored.
         match call.attempts.failed(failed) {
-            Next::End(error) => self.ended(client, number, Some(&error)),
-            Next::Again => self.again_later(client, number),
-            Next::Anew => {
+            RetryDecision::Fail(error) => self.ended(client, number, Some(&error)),
+            RetryDecision::Retry => self.again_later(client, number),
+            RetryDecision::RetryInNewSession => {
                 self.counts.add(Happened::CallsMoved);
                 self.moves(client, number);
                 self.again_later(client, number);
@@ -537,7 +537,7 @@ impl Cluster {
                 if deed.slot.is_some() {
                     self.count_sent_again(client, number);
                 }
-                self.failed(client, number, Failed::Uncommitted(appended));
+                self.failed(client, number, TryFailure::Uncommitted(appended));
             }
             Outcome::Refused(refusal) => self.was_refused(client, &deed, refusal),
             other => panic!("{other:?} is no answer to what was asked"),
@@ -557,8 +557,8 @@ impl Cluster {
                 assert_eq!(ended.iter().map(|ended| ended.session).collect::<Vec<_>>(), [session]);
             }
             (Payload::Write { session, write }, _) => {
-                let slot = session
-                    .map(|SessionSequence { session, sequence, .. }| SessionSlot { session, sequence });
+                let slot =
+                    session.map(|SessionSequence { session, sequence, .. }| WriteId { session, sequence });
                 assert_eq!((slot, Some(write)), (deed.slot, deed.write().as_ref()), "entry {index}");
             }
             other => panic!("entry {index} is acknowledged: {other:?}"),
@@ -653,7 +653,7 @@ impl Cluster {
             _ => self.clients[client].leader = self.random.below(members) as Place,
         }
         self.counts.add(Happened::Refusals);
-        self.failed(client, deed.number, Failed::Refused(refusal.clone()));
+        self.failed(client, deed.number, TryFailure::Refused(refusal.clone()));
     }
 
     /// Checks the refusal of a call in a session. Only an ended session may refuse it.

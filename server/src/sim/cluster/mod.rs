@@ -79,7 +79,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Instant;
 
-use quorate_client::retry::Failed;
+use quorate_client::retry::TryFailure;
 use quorate_protocol::Index;
 use quorate_protocol::entry::{Entry, Payload};
 
@@ -244,9 +244,9 @@ impl Cluster {
                     _ => self.answered(client, from, &message),
                 }
             }
-            Happening::GiveUp { client, request } => self.give_up(client, request, Failed::Late),
+            Happening::GiveUp { client, request } => self.give_up(client, request, TryFailure::Late),
             Happening::Unsent { client, request } => {
-                self.give_up(client, request, Failed::Unsent("nobody is there".into()));
+                self.give_up(client, request, TryFailure::Unsent("nobody is there".into()));
             }
             Happening::Again { client, number } => self.try_again(client, number),
             Happening::EndLinger { client, number } => self.end_linger(client, number),
