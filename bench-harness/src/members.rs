@@ -7,17 +7,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use quorate_client::{Builder, Client, Consistency, Durability, NodeStatus, Role};
-use quorate_protocol::{Leadership, Quorums};
+use quorate_protocol::{Index, Leadership, Quorums};
 use smol::Timer;
 
-use crate::cluster::wait_applied;
 use crate::plan::Case;
 use crate::units::format_duration;
 
 /// How long a node may take to answer a status request.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Pause before the nodes are asked again which of them leads.
+/// How long a node may take to say how many entries it has applied, before it is asked again.
+const APPLIED_ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Pause before the nodes are asked again for their status.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The key of reads whose value does not matter. They are made for the token in the answer, which says which
@@ -191,6 +193,39 @@ impl Members {
                 .with_context(|| format!("node {node} did not catch up with the leader"))?;
         }
         Ok(leader)
+    }
+}
+
+/// Waits until the node that `client` talks to has applied all entries up to `index`. Fails when `check`
+/// fails, or when the node applies nothing new for `patience`. The total time is not limited, as the node may
+/// have many entries to catch up on.
+pub(crate) async fn wait_applied(
+    client: &Client,
+    index: Index,
+    patience: Duration,
+    check: &mut dyn FnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let client = client.with_deadline(APPLIED_ANSWER_TIME_MAX);
+    let (mut applied, mut since) = (0, Instant::now());
+    loop {
+        check()?;
+        let reason = match client.status(false).await {
+            Ok(status) => {
+                let now = status.view().applied;
+                if now >= index {
+                    return Ok(());
+                }
+                if now > applied {
+                    (applied, since) = (now, Instant::now());
+                }
+                format!("the node has applied {now} of {index} entries")
+            }
+            Err(error) => error.to_string(),
+        };
+        if since.elapsed() >= patience {
+            bail!("the node applied no new log entry for {}: {reason}", format_duration(patience));
+        }
+        Timer::after(POLL).await;
     }
 }
 

@@ -46,7 +46,6 @@ use crate::node::SUBCOMMAND;
 use crate::proxy::Proxy;
 use address::Reservation;
 use process::Process;
-pub use readiness::wait_applied;
 
 /// How long nodes may take to stop after SIGTERM before they are killed.
 pub const STOP_TIME_MAX: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use quorate_protocol::{Index, Term};
 use smol::Timer;
 
 use super::Cluster;
-use crate::members::ANY_KEY;
+use crate::members::{ANY_KEY, wait_applied};
 use crate::units::format_duration;
 
 /// Pause between two status requests to a node.
@@ -61,39 +61,6 @@ impl Cluster {
         let waited = wait_applied(&client, index, patience, &mut || self.check_running()).await;
         waited
             .with_context(|| format!("node {node} did not catch up with the leader{}", self.log_words(node)))
-    }
-}
-
-/// Waits until the node that `client` talks to has applied all entries up to `index`. Fails when `check`
-/// fails, or when the node applies nothing new for `patience`. The total time is not limited, as the node may
-/// have many entries to catch up on.
-pub async fn wait_applied(
-    client: &Client,
-    index: Index,
-    patience: Duration,
-    check: &mut dyn FnMut() -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let client = client.with_deadline(ANSWER_TIME_MAX);
-    let (mut applied, mut since) = (0, Instant::now());
-    loop {
-        check()?;
-        let reason = match client.status(false).await {
-            Ok(status) => {
-                let now = status.view().applied;
-                if now >= index {
-                    return Ok(());
-                }
-                if now > applied {
-                    (applied, since) = (now, Instant::now());
-                }
-                format!("the node has applied {now} of {index} entries")
-            }
-            Err(error) => error.to_string(),
-        };
-        if since.elapsed() >= patience {
-            bail!("the node applied no new log entry for {}: {reason}", format_duration(patience));
-        }
-        Timer::after(POLL).await;
     }
 }
 

@@ -76,11 +76,6 @@ impl Distribution {
         Deserializer::new().deserialize(&mut Cursor::new(bytes)).map_err(|_| damaged())
     }
 
-    /// Returns the value at a quantile between 0 and 1, read from the histogram.
-    pub fn at_quantile(&self, quantile: f64) -> anyhow::Result<f64> {
-        Ok(tenths(self.histogram()?.value_at_quantile(quantile) as f64 / self.hdr_scale as f64))
-    }
-
     /// Returns the distribution of all values of `self` and `other` together.
     pub fn merged(&self, other: &Self) -> anyhow::Result<Self> {
         if self.count == 0 || other.count == 0 {
@@ -153,7 +148,6 @@ mod tests {
         let read: Distribution = serde_json::from_str(&json).unwrap();
         assert_eq!(read, distribution);
         assert_eq!(read.histogram().unwrap(), histogram(1..=1000));
-        assert!((read.at_quantile(0.25).unwrap() - 250.0).abs() < 1.0);
     }
 
     #[test]

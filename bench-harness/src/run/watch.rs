@@ -58,8 +58,8 @@ impl Observations {
     pub(super) fn lag_of_followers(&self) -> anyhow::Result<Vec<Follower>> {
         let Some(leader) = self.leader() else { return Ok(Vec::new()) };
         let end = &self.end.statuses[&leader];
-        let is_same_office = |begin: &&NodeStatus| begin.view().term == end.view().term;
-        lag::between(self.begin.statuses.get(&leader).filter(is_same_office), end)
+        let is_same_term = |begin: &&NodeStatus| begin.view().term == end.view().term;
+        lag::between(self.begin.statuses.get(&leader).filter(is_same_term), end)
     }
 
     /// The node that led at the end of the measured time. None if no node did.

@@ -406,4 +406,26 @@ mod tests {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }
     }
+
+    #[test]
+    fn the_lag_is_that_of_the_slowest_follower() {
+        let lag = |lags_us: [f64; 2]| {
+            let mut run = run(2);
+            for (follower, p99) in run.followers.iter_mut().zip(lags_us) {
+                follower.lag_us.as_mut().unwrap().p99 = p99;
+            }
+            rows(&report_of(vec![run]))[0].lag_p99_us
+        };
+        assert_eq!([[900.0, 100.0], [100.0, 900.0]].map(lag), [Some(900.0); 2]);
+    }
+
+    #[test]
+    fn a_single_quorum_is_told_by_its_level() {
+        let mut run = run(2);
+        run.writes.per_second = 38_832.0;
+        (run.writes.latency_us.p50, run.writes.latency_us.p99) = (1_700.0, 2_700.0);
+        let row = rows(&report_of(vec![run])).remove(0);
+        let cells: Vec<_> = columns().iter().map(|column| (column.cell)(&row)).collect();
+        assert_eq!(cells[..4], ["2 of 3", "38,832", "1.70 ms", "2.70 ms"]);
+    }
 }

@@ -338,6 +338,7 @@ mod tests {
     use super::super::super::sample::{large, report, run, run_with_a_pause, whole};
     use super::super::tests::report_of;
     use super::*;
+    use crate::plan::Spacing;
 
     /// The sentence for quorums that were each measured several times, with these medians in microseconds.
     fn sentence_of(medians_us: &[(u8, &[f64])]) -> String {
@@ -516,5 +517,15 @@ mod tests {
         let source = "Highest writes/s come from 1 run of a quorum with 64 clients × 64 unanswered calls.";
         assert_eq!(note([300_000.0, 280_000.0]), source);
         assert!(note([280_000.0, 300_000.0]).ends_with("is noise or an effect of sharing one machine."));
+    }
+
+    #[test]
+    fn an_open_loop_is_told_by_what_was_offered() {
+        let mut open = run(2);
+        open.case.load.arrivals = Arrivals::Open { per_second: 20_000.0, spacing: Spacing::Poisson };
+        open.writes.per_second = 12_000.0;
+        let report = report_of(vec![open]);
+        assert_eq!(notes(&report)[0], "Writes/s, latency and lag are those with 20,000 calls/s.");
+        assert_eq!(rows(&report)[0].writes_per_second, Some(12_000.0));
     }
 }

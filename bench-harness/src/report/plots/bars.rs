@@ -222,4 +222,16 @@ mod tests {
         assert!(chart.axis().end() >= 2_000.0, "the line fits");
         assert_eq!(svg.matches("class=\"frame\"").count(), 1, "{svg}");
     }
+
+    #[test]
+    fn the_parts_follow_each_other_and_add_up() {
+        let mut chart = chart(&[1_000.0]);
+        chart.groups[0].bars[0].parts = vec![(40.0, "b0"), (160.0, "b1"), (500.0, "b2"), (300.0, "b3")];
+        assert_eq!(chart.groups[0].bars[0].length(), 1_000.0);
+        let (svg, axis) = (chart.svg("p9"), chart.axis());
+        for (class, begin) in [("b0", 0.0), ("b1", 40.0), ("b2", 200.0), ("b3", 700.0)] {
+            let x = LEFT + axis.position(begin) * (WIDTH - LEFT - RIGHT);
+            assert!(svg.contains(&format!("<rect class=\"{class}\" x=\"{x:.1}\"")), "{class}: {svg}");
+        }
+    }
 }

@@ -194,4 +194,14 @@ mod tests {
             assert_eq!(fault_in_words(&run(2), 1.0, what), words);
         }
     }
+
+    #[test]
+    fn faults_whose_letters_would_overlap_share_a_letter() {
+        let events = [1.0, 1.2, 1.4, 1.6, 1.8].map(|t_s| event(t_s, "pause 3")).into();
+        let mut report = with_faults([events, Vec::new(), Vec::new()]);
+        report.runs.iter_mut().for_each(|run| run.duration_s = 10.0);
+        let marks = marks(&rows(&report));
+        let lines: Vec<_> = marks.iter().map(|mark| (mark.letter, mark.lines.len())).collect();
+        assert_eq!(lines, [('A', 3), ('B', 2)]);
+    }
 }

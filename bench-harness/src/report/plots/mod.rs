@@ -504,4 +504,15 @@ mod tests {
         assert_eq!([0.0, 0.5, 5_000.0, 10_000.0].map(short_count), ["0", "0.5", "5,000", "10,000"]);
         assert_eq!([0.0, 500.0, 1_000.0, 2e6].map(short_us), ["0", "500 µs", "1 ms", "2 s"]);
     }
+
+    #[test]
+    fn the_bar_of_a_lag_has_the_stages_in_order_and_a_stroke_at_their_sum() {
+        let mut follower = run(2).followers.remove(0);
+        let stages = follower.stages.as_mut().unwrap();
+        (stages.queue_us.mean, stages.network_us.mean, stages.disk_us.mean) = (40.0, 160.0, 500.0);
+        (stages.sync_us.mean, stages.apply_us.mean) = (220.0, 300.0);
+        let bar = stages_of(&follower, "n = 2").unwrap().bars.remove(0);
+        assert_eq!(bar.parts, [(40.0, "b0"), (160.0, "b1"), (500.0, "b2"), (300.0, "b3")]);
+        assert_eq!((bar.hatched, bar.stroke), (Some((480.0, 700.0)), Some(700.0)));
+    }
 }
