@@ -22,7 +22,7 @@ use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES, Segment
 use super::newest;
 use super::pace::first_bytes;
 use super::roll::NewSegment;
-use super::scan::{BreakReason, Run, Scan, SegmentFiles, TornTail, damaged};
+use super::scan::{BreakReason, Run, Scan, SegmentFile, SegmentFiles, TornTail, damaged};
 use super::segment::{Segment, Segments, Shared};
 use super::{Active, Log, LogError, LogSettings, ROLL_FILE_NAME};
 use crate::disk::{Disk, DiskFile};
@@ -58,12 +58,66 @@ pub(super) fn recover(
     base: Index,
     newest_checkpoint: Index,
 ) -> Result<(Log, Recovery), LogError> {
-    disk.create_directory(&directory).map_err(LogError::io("create", &directory))?;
+    create_directory(&*disk, &directory)?;
+    let found = list_segments(&*disk, &directory, base)?;
+    let mut noted = newest::load(&*disk, &directory)?;
+    newest::check(&directory, noted, found.newest, settings.may_be_absent)?;
+    let Run { kept, obsolete, cut_off, broken_off } = found.split_at_base(&*disk, base)?;
+    report_break(broken_off);
+    let mut cut_off = open_cut_off(&*disk, cut_off, found.headless)?;
+    let mut scan = scan_kept(&*disk, &kept, base)?;
+    if !settings.may_lag_base {
+        check_reaches_checkpoint(&directory, &kept, scan.last, newest_checkpoint)?;
+    }
+
+    let mut recovery = Recovery { mark: scan.mark, ..Recovery::default() };
+    remove_oldest_first(&*disk, &directory, &found.temporary)?;
+    let mut obsolete: Vec<PathBuf> = obsolete.into_iter().map(|(path, _)| path).collect();
+    if scan.last < base {
+        // The damaged segments are removed first. Otherwise a crash could leave one of them as the newest
+        // segment.
+        obsolete.extend(cut_off.drain(..).map(|segment| segment.path));
+        obsolete.extend(kept.iter().map(|(path, _)| path.clone()));
+        scan = Scan::new(base);
+        remove_all(&*disk, &directory, &obsolete, &mut noted)?;
+    } else {
+        remove_oldest_first(&*disk, &directory, &obsolete)?;
+    }
+    recovery.segments_removed = obsolete.len();
+    if scan.segments.is_empty() {
+        // A segment without the file `newest` counts as damage. So if the node is killed after it has created
+        // the segment, the next start must find this file.
+        if noted.is_none() {
+            newest::store(&*disk, &directory, 0)?;
+            noted = Some(0);
+        }
+        scan.segments.push_back(first_segment(&*disk, &directory, settings, base + 1)?);
+    }
+    recovery.torn = scan.cut_torn()?;
+    recovery.rewritten_bytes = scan.write_again()?;
+    let noted = note_newest(&*disk, &directory, noted, &scan)?;
+
+    let mut log = Log::from_scan(disk, directory, settings, scan, noted, cut_off, base);
+    recovery.first = log.shared.lock().first();
+    recovery.last = log.last;
+    recovery.committed = log.commit;
+    log.mark_recovered()?;
+    Ok((log, recovery))
+}
+
+/// Creates the log's directory if it is missing, and makes its name durable.
+fn create_directory(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+    disk.create_directory(directory).map_err(LogError::io("create", directory))?;
     if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         disk.sync_directory(parent).map_err(LogError::io("sync", parent))?;
     }
+    Ok(())
+}
+
+/// Lists the segments. A damaged header is accepted only if checkpoints contain the segment's entries.
+fn list_segments(disk: &dyn Disk, directory: &Path, base: Index) -> Result<SegmentFiles, LogError> {
     let mut problems = Vec::new();
-    let found = SegmentFiles::list(&*disk, &directory, |error| {
+    let found = SegmentFiles::list(disk, directory, |error| {
         problems.push(error);
         Ok(())
     })?;
@@ -77,16 +131,18 @@ pub(super) fn recover(
              entries"
         );
     }
-    let mut noted = newest::load(&*disk, &directory)?;
-    newest::check(&directory, noted, found.newest, settings.may_be_absent)?;
-    let Run { kept, obsolete, cut_off, broken_off } = found.split_at_base(&*disk, base)?;
+    Ok(found)
+}
+
+/// Reports why old segments are not part of the log, if there are any.
+fn report_break(broken_off: Option<BreakReason>) {
     match broken_off {
         // The operator is told, because another replica may still need the removed entries.
         Some(BreakReason::Gap(error)) => {
             tracing::warn!(
-                "the log has a gap between old segments, so this node removes the segments before the gap. No \
-                 data is lost: the checkpoints contain all their entries. A crash can cause such a gap, which \
-                 looks like damage: {error}"
+                "the log has a gap between old segments, so this node removes the segments before the gap. \
+                 No data is lost: the checkpoints contain all their entries. A crash can cause such a gap, \
+                 which looks like damage: {error}"
             );
         }
         Some(BreakReason::Damage(error)) => tracing::error!(
@@ -96,98 +152,108 @@ pub(super) fn recover(
         ),
         None => {}
     }
-    // Segments without a usable header are treated like other damaged ones: the check above has shown that
+}
+
+/// Opens the old segments that damage has cut off from the log.
+fn open_cut_off(
+    disk: &dyn Disk,
+    cut_off: Vec<SegmentFile>,
+    headless: Vec<PathBuf>,
+) -> Result<Vec<Segment>, LogError> {
+    // Segments without a usable header are treated like other damaged ones: `list_segments` has shown that
     // checkpoints contain their entries.
-    let headless = found.headless.into_iter().map(|path| (path, SegmentHeader::default()));
+    let headless = headless.into_iter().map(|path| (path, SegmentHeader::default()));
     let cut_off = cut_off.into_iter().chain(headless).map(|(path, header)| {
         let file = disk.open_read(&path).map_err(LogError::io("open", &path))?;
         Ok(Segment::new(path, file, header, 0))
     });
-    let mut cut_off: Vec<Segment> = cut_off.collect::<Result<_, LogError>>()?;
+    cut_off.collect()
+}
+
+/// Reads and checks the segments that form the log.
+fn scan_kept(disk: &dyn Disk, kept: &[SegmentFile], base: Index) -> Result<Scan, LogError> {
     let mut scan = Scan::new(kept.first().map_or(base, |(_, header)| header.first - 1));
     for (place, (path, header)) in kept.iter().enumerate() {
         let file = disk.open(path).map_err(LogError::io("open", path))?;
         scan.segment(file, path.clone(), *header, kept.get(place + 1).map(|(_, next)| *next))?;
     }
-    let is_short = scan.last < newest_checkpoint || newest_checkpoint > 0 && kept.is_empty();
-    if !settings.may_lag_base && is_short {
+    Ok(scan)
+}
+
+/// Refuses a log whose `last` entry is before the newest checkpoint, or that has a checkpoint but no segment.
+fn check_reaches_checkpoint(
+    directory: &Path,
+    kept: &[SegmentFile],
+    last: Index,
+    newest_checkpoint: Index,
+) -> Result<(), LogError> {
+    if last < newest_checkpoint || newest_checkpoint > 0 && kept.is_empty() {
         let what = format!(
-            "the log ends at entry {}, but it once had entry {newest_checkpoint}, the last one in the newest \
-             checkpoint",
-            scan.last
+            "the log ends at entry {last}, but it once had entry {newest_checkpoint}, the last one in the \
+             newest checkpoint"
         );
-        let newest = kept.last().map_or(&directory, |(path, _)| path);
+        let newest = kept.last().map_or(directory, |(path, _)| path.as_path());
         return Err(damaged(newest, 0, what));
     }
-    let mut recovery = Recovery { mark: scan.mark, ..Recovery::default() };
-    remove_oldest_first(&*disk, &directory, &found.temporary)?;
-    let mut obsolete: Vec<PathBuf> = obsolete.into_iter().map(|(path, _)| path).collect();
-    if scan.last < base {
-        // The damaged segments are removed first. Otherwise a crash could leave one of them as the newest
-        // segment.
-        obsolete.extend(cut_off.drain(..).map(|segment| segment.path));
-        obsolete.extend(kept.iter().map(|(path, _)| path.clone()));
-        scan = Scan::new(base);
-        // All segments are removed. The file `newest` still names the newest segment, so that segment is
-        // removed last. The older ones are removed before `newest` is replaced, because the new version of
-        // this file may need their space.
-        if let Some((_, older)) = obsolete.split_last().filter(|_| noted.is_some()) {
-            remove_oldest_first(&*disk, &directory, older)?;
-            recovery.segments_removed = older.len();
-            obsolete.drain(..older.len());
-            newest::store(&*disk, &directory, 0)?;
-            noted = Some(0);
-        }
-    }
-    remove_oldest_first(&*disk, &directory, &obsolete)?;
-    recovery.segments_removed += obsolete.len();
-    if scan.segments.is_empty() {
-        // A segment without the file `newest` counts as damage. So if the node is killed after it has created
-        // the segment, the next start must find this file.
-        if noted.is_none() {
-            newest::store(&*disk, &directory, 0)?;
-            noted = Some(0);
-        }
-        scan.segments.push_back(first_segment(&*disk, &directory, settings, base + 1)?);
-    }
-    recovery.torn = scan.cut_torn()?;
-    recovery.rewritten_bytes = scan.write_again()?;
+    Ok(())
+}
 
-    let noted = note_newest(&*disk, &directory, noted, &scan)?;
-
-    let active = Active::new(scan.segments.back().expect("an open log has a segment"));
-    let (last, mark_written) = (scan.last, scan.mark);
-    let commit = scan.commit.max(base).min(last);
-    let shared = Arc::new(Shared::new(Segments { begins: 0, list: scan.segments, last }));
-    recovery.first = shared.lock().first();
-    recovery.last = last;
-    recovery.committed = commit;
-    let mut log = Log {
-        disk,
-        directory,
-        settings,
-        shared,
-        active,
-        last,
-        commit,
-        mark: last,
-        mark_written,
-        noted,
-        stopped: false,
-        preparer: None,
-        cut_off,
-        base,
-        removers: Vec::new(),
-        is_ending: Arc::default(),
-        failure: Arc::default(),
-        buffer: Vec::new(),
-        points: Vec::new(),
-    };
-    log.mark_recovered()?;
-    Ok((log, recovery))
+/// Removes all segments of the log. The file `newest` still names the newest segment, so that segment is
+/// removed last. The older ones are removed before `newest` is replaced, because the new version of this file
+/// may need their space.
+fn remove_all(
+    disk: &dyn Disk,
+    directory: &Path,
+    mut paths: &[PathBuf],
+    noted: &mut Option<Index>,
+) -> Result<(), LogError> {
+    if let Some((_, older)) = paths.split_last().filter(|_| noted.is_some()) {
+        remove_oldest_first(disk, directory, older)?;
+        paths = &paths[older.len()..];
+        newest::store(disk, directory, 0)?;
+        *noted = Some(0);
+    }
+    remove_oldest_first(disk, directory, paths)
 }
 
 impl Log {
+    /// The log that continues the scanned segments. All their entries must be durable.
+    fn from_scan(
+        disk: Arc<dyn Disk>,
+        directory: PathBuf,
+        settings: LogSettings,
+        scan: Scan,
+        noted: Index,
+        cut_off: Vec<Segment>,
+        base: Index,
+    ) -> Self {
+        let active = Active::new(scan.segments.back().expect("an open log has a segment"));
+        let (last, mark_written) = (scan.last, scan.mark);
+        let commit = scan.commit.max(base).min(last);
+        let shared = Arc::new(Shared::new(Segments { begins: 0, list: scan.segments, last }));
+        Self {
+            disk,
+            directory,
+            settings,
+            shared,
+            active,
+            last,
+            commit,
+            mark: last,
+            mark_written,
+            noted,
+            stopped: false,
+            preparer: None,
+            cut_off,
+            base,
+            removers: Vec::new(),
+            is_ending: Arc::default(),
+            failure: Arc::default(),
+            buffer: Vec::new(),
+            points: Vec::new(),
+        }
+    }
+
     /// Writes a batch that records which entries are durable. It is synced even with [`Durability::Os`]. If
     /// the current segment has no room for this batch, nothing is written, and the log [still needs
     /// it](Log::needs_mark).

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures_lite::future;
 use quorate_protocol::{Durability, NodeId, NodeSet};
-use smol::{Async, LocalExecutor};
+use smol::{Async, LocalExecutor, Task};
 use thiserror::Error;
 
 use crate::checkpoint;
@@ -140,8 +140,8 @@ impl ServerSettings {
     /// behind address translation or a container's published port, set [`listen_peers`](Self::listen_peers):
     /// the replica then listens there instead.
     ///
-    /// If the settings have neither another replica nor a cluster to [join](Self::join), this cluster of one can
-    /// still grow later. So the replica listens for others, too, but it also starts if it cannot.
+    /// If the settings have neither another replica nor a cluster to [join](Self::join), this cluster of one
+    /// can still grow later. So the replica listens for others, too, but it also starts if it cannot.
     ///
     /// # Errors
     ///
@@ -180,7 +180,8 @@ pub enum ServerError {
     Node(#[from] NodeError),
     /// The system does not report which sockets are ready.
     #[error(
-        "cannot wait for network connections: {0}; check the limits of this process, such as that of open files"
+        "cannot wait for network connections: {0}; check the limits of this process, such as that of open \
+         files"
     )]
     Reactor(io::Error),
     /// The system has no random numbers, from which a new data directory gets its identity.
@@ -278,7 +279,28 @@ async fn serve(
     let pulse = inquiries.pulse.clone();
     let event_loop = open(&settings, opened, reactor.clone(), stop_request.clone(), pulse)?;
     starting.cancel().await;
-    let dialer = dialer(&settings, &listeners);
+    let tasks = start_tasks(&executor, &settings, &event_loop, listeners, keeping_current, inquiries);
+    let turning = event_loop.clone();
+    let turns = executor.spawn(async move { turning.run_turns().await });
+    (settings.started)();
+
+    let gone = directory_gone(&reactor, &settings, lock);
+    let reason = wait_for_end(&event_loop, &stop_request, killed, turns, gone).await;
+    end(&event_loop, tasks, reason).await
+}
+
+/// Starts the tasks that run beside the event loop's turns. Returns them and `keeping_current`, in the order
+/// in which they are to be cancelled.
+fn start_tasks(
+    executor: &Rc<LocalExecutor<'static>>,
+    settings: &ServerSettings,
+    event_loop: &Rc<EventLoop>,
+    listeners: Listeners,
+    keeping_current: Option<Task<()>>,
+    inquiries: Inquiries,
+) -> Vec<Task<()>> {
+    let spawn = |task: future::BoxedLocal<()>| executor.spawn(task);
+    let dialer = dialer(settings, &listeners);
     let (for_clients, for_peers) = listeners.into_sockets();
     let for_clients = for_clients.into_iter().map(|listener| (listener, ListenerKind::Clients));
     let for_peers = for_peers.into_iter().map(|listener| (listener, ListenerKind::Replicas));
@@ -289,12 +311,20 @@ async fn serve(
     tasks.extend(keeping_current);
     tasks.push(spawn(Box::pin(links::keep_links(event_loop.clone(), dialer))));
     tasks.push(spawn(Box::pin(inquiries.answer(event_loop.clone()))));
-    let (ticking, forming, turning) = (event_loop.clone(), event_loop.clone(), event_loop.clone());
+    let (ticking, forming) = (event_loop.clone(), event_loop.clone());
     tasks.push(spawn(Box::pin(async move { ticking.tick().await })));
     tasks.push(spawn(Box::pin(async move { tell_awaited(&forming).await })));
-    let turns = executor.spawn(async move { turning.run_turns().await });
-    (settings.started)();
+    tasks
+}
 
+/// Waits until the replica is killed, fails, or is told to stop. In the last case, it drains the event loop.
+async fn wait_for_end(
+    event_loop: &Rc<EventLoop>,
+    stop_request: &StopRequest,
+    killed: impl Future<Output = ()>,
+    turns: Task<NodeError>,
+    gone: impl Future<Output = NodeError>,
+) -> EndReason {
     let stop = async {
         stop_request.wait().await;
         tracing::info!("stopping");
@@ -302,19 +332,23 @@ async fn serve(
         EndReason::Stopped
     };
     let failed = async { EndReason::Failed(turns.await) };
-    let gone = async { EndReason::Failed(directory_gone(&reactor, &settings, lock).await) };
+    let gone = async { EndReason::Failed(gone.await) };
     let killed = async {
         killed.await;
         EndReason::Killed
     };
-    let end = future::or(killed, future::or(failed, future::or(gone, stop))).await;
+    future::or(killed, future::or(failed, future::or(gone, stop))).await
+}
+
+/// Ends the tasks, and then the event loop.
+async fn end(event_loop: &EventLoop, tasks: Vec<Task<()>>, reason: EndReason) -> Result<(), ServerError> {
     // Every task is cancelled and awaited. A task that is only dropped stays in the executor, and the
     // listeners' tasks keep the executor alive. If the process continues, sockets and the log thread would
     // then outlive the replica.
     for task in tasks {
         task.cancel().await;
     }
-    match end {
+    match reason {
         EndReason::Stopped => Ok(event_loop.stop()?),
         EndReason::Killed => {
             event_loop.abort();

@@ -5,11 +5,16 @@ mod last_leader;
 mod set_aside;
 mod unreadable;
 
-use quorate_protocol::entry::{MembershipChange, Payload};
-use quorate_protocol::{ClusterId, Configuration, ConfiguredMember, Member, MemberRole, NodeId, Quorums};
+use std::path::PathBuf;
+
+use quorate_protocol::entry::{self, MembershipChange, Payload};
+use quorate_protocol::{
+    ClusterId, Configuration, ConfiguredMember, Leadership, Member, MemberRole, NodeId, Quorums,
+};
 
 use super::*;
-use crate::checkpoint::{CheckpointHeader, CheckpointWriter};
+use crate::checkpoint::{self, CheckpointHeader, CheckpointWriter};
+use crate::directory::DirectoryErrorKind;
 use crate::disk::simulated::{Call, Failure, Fault, Kept, Replay, SimDisk};
 use crate::offline::{self, Severity};
 use crate::replica::Promise;

@@ -1,0 +1,135 @@
+//! Loads the checkpoint from which a node starts. The log continues after this base.
+
+use std::path::Path;
+
+use quorate_protocol::Index;
+
+use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Loaded, Owner, Skipped, part};
+use crate::directory::{DataDirectory, Identity};
+use crate::disk::Disk;
+use crate::log::inspect::has_committed_from_first;
+use crate::node::NodeSettings;
+use crate::node::checkpoints::members_at;
+use crate::replica::{Membership, Terms};
+use crate::store::Store;
+
+/// The checkpoint from which a node starts.
+pub(super) struct Base {
+    /// The header of the newest intact checkpoint; `None` if the node starts from its log alone.
+    pub(super) header: Option<CheckpointHeader>,
+    /// The damaged checkpoints that are newer.
+    skipped: Vec<Skipped>,
+}
+
+impl Base {
+    /// Loads the newest intact checkpoint. Also returns a store with its keys and values.
+    pub(super) fn load(
+        disk: &dyn Disk,
+        directory: &DataDirectory,
+        node: &NodeSettings,
+    ) -> Result<(Store, Self), CheckpointError> {
+        let mut store = Store::default();
+        let owner = Owner { cluster: directory.identity.cluster_id(), origin: directory.identity.origin };
+        install_received(disk, &directory.checkpoint(), owner)?;
+        let (loaded, skipped) = load_checkpoint(disk, directory, owner, &mut store)?;
+        let base = Self { header: loaded.map(|loaded| loaded.header), skipped };
+        store.restored(base.index());
+        store.keep_history(node.watch_history_bytes);
+        Ok((store, base))
+    }
+
+    /// The checkpoint's last entry; 0 without a checkpoint.
+    pub(super) fn index(&self) -> Index {
+        self.header.as_ref().map_or(0, |header| header.index)
+    }
+
+    /// The terms up to the checkpoint's last entry.
+    pub(super) fn terms(&self) -> Terms {
+        match &self.header {
+            Some(header) => Terms::from_starts(header.terms.clone(), header.index),
+            None => Terms::default(),
+        }
+    }
+
+    /// The members from which the replay starts. `noted` are those in the files that list the members.
+    pub(super) fn members(&self, identity: &Identity, noted: Option<&Membership>) -> Membership {
+        let members = match &self.header {
+            Some(header) => members_at(header, identity),
+            None => identity.membership(),
+        };
+        Membership::of_checkpoint(members, self.index(), noted)
+    }
+
+    /// The last entry of the checkpoint before this one; `None` if there is no usable one.
+    pub(super) fn older(
+        &self,
+        disk: &dyn Disk,
+        directory: &DataDirectory,
+    ) -> Result<Option<Index>, CheckpointError> {
+        if !self.skipped.is_empty() {
+            return Ok(None);
+        }
+        let all = checkpoint::list(disk, &directory.checkpoint())?;
+        Ok(all.into_iter().filter(|index| *index < self.index()).max())
+    }
+
+    /// Reports and removes the damaged checkpoints. The log must be known to have all entries after the base.
+    pub(super) fn remove_skipped(
+        &self,
+        disk: &dyn Disk,
+        directory: &DataDirectory,
+    ) -> Result<(), CheckpointError> {
+        let reassurance = if self.header.is_some() {
+            "No data is lost: an older checkpoint and the log contain everything"
+        } else {
+            "No data is lost: the log contains everything"
+        };
+        for skipped in &self.skipped {
+            tracing::error!("a checkpoint is damaged, so check the disk: {skipped}. {reassurance}");
+        }
+        if self.header.is_some() || !self.skipped.is_empty() {
+            checkpoint::remove_skipped(disk, &directory.checkpoint(), &self.skipped)?;
+        }
+        Ok(())
+    }
+}
+
+/// Loads the newest intact checkpoint into `store`. Also returns the damaged ones that are newer. If all
+/// checkpoints are damaged, the node can still start from its log alone, provided that the log has all their
+/// entries. The log keeps these entries until the second checkpoint is written.
+fn load_checkpoint(
+    disk: &dyn Disk,
+    directory: &DataDirectory,
+    owner: Owner,
+    store: &mut Store,
+) -> Result<(Option<Loaded>, Vec<Skipped>), CheckpointError> {
+    match checkpoint::load_newest(disk, &directory.checkpoint(), owner, |item| item.restore(store)) {
+        Ok(mut loaded) => {
+            let skipped = loaded.as_mut().map(|loaded| std::mem::take(&mut loaded.skipped));
+            Ok((loaded, skipped.unwrap_or_default()))
+        }
+        Err(CheckpointError::AllDamaged(skipped))
+            if has_committed_from_first(disk, &directory.log(), skipped[0].index) =>
+        {
+            Ok((None, skipped))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Installs a checkpoint that the leader had sent completely before this node stopped. This happens before
+/// the node loads its own checkpoint. Otherwise two stores would be in memory at once, and the node could run
+/// out of memory at every start.
+fn install_received(disk: &dyn Disk, directory: &Path, owner: Owner) -> Result<(), CheckpointError> {
+    match part::install_if_whole(disk, directory, owner) {
+        Ok(None) => {}
+        Ok(Some(index)) => tracing::info!(index, "installed the checkpoint that the leader had sent"),
+        Err(error) if error.is_no_room() => {
+            tracing::warn!(
+                "no room to install the checkpoint that the leader had sent: free some disk space ({error})"
+            );
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}

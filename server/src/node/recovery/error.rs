@@ -1,0 +1,138 @@
+//! Why a node cannot start from its data directory, and what the operator can do about it.
+
+use std::path::PathBuf;
+
+use quorate_protocol::{Index, Leadership, Quorums, Term};
+use thiserror::Error;
+
+use crate::checkpoint::CheckpointError;
+use crate::directory::{DirectoryError, DirectoryErrorKind, Identity};
+use crate::log::{LogError, ReadError};
+
+/// Why a data directory cannot be used.
+#[derive(Debug, Error)]
+pub enum RecoveryError {
+    /// The lock, the identity or the vote cannot be used.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The checkpoints cannot be used.
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    /// The log cannot be opened.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// The log cannot be read back.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// Entries between the checkpoint and the log are missing.
+    #[error(
+        "entries {} to {} are missing: they are neither in an intact checkpoint nor in the log {directory}",
+        checkpoint + 1,
+        first - 1
+    )]
+    Gap {
+        /// The log's directory.
+        directory: PathBuf,
+        /// The first entry in the log.
+        first: Index,
+        /// The last entry in the checkpoint.
+        checkpoint: Index,
+    },
+    /// The vote is from a lower term than the last entry of the log or the checkpoint (R5).
+    #[error(
+        "the vote files are out of date: they end with term {promised}, but this node has entries of term \
+         {last}. Put back the current vote files. If they are lost, start this node with an empty directory"
+    )]
+    OldVote {
+        /// The promised term.
+        promised: Term,
+        /// The term of the last entry in the log or the checkpoint.
+        last: Term,
+    },
+    /// Data of this node is damaged. Other replicas may still have it.
+    #[error("{error}; {advice}")]
+    Lost {
+        /// The damage.
+        error: Box<RecoveryError>,
+        /// What the operator can do.
+        advice: String,
+    },
+    /// An entry in the log cannot be decoded.
+    #[error("entry {index} in the log cannot be read: {reason}")]
+    Entry {
+        /// The index that the entry should have.
+        index: Index,
+        /// What is wrong with the entry.
+        reason: String,
+    },
+}
+
+impl RecoveryError {
+    /// Whether data is damaged, so that the operator has to restore it.
+    pub fn is_damage(&self) -> bool {
+        self.kind() == DirectoryErrorKind::Damaged
+    }
+
+    /// Whether only the log is damaged.
+    pub(super) fn is_of_the_log(&self) -> bool {
+        matches!(
+            self,
+            Self::Log(LogError::Damaged { .. } | LogError::Missing { .. })
+                | Self::Read(ReadError::Damaged { .. })
+                | Self::Gap { .. }
+                | Self::Entry { .. }
+        )
+    }
+
+    /// Whether the log or all checkpoints are damaged.
+    pub(super) fn is_of_the_data(&self) -> bool {
+        use CheckpointError::{AllDamaged, Changed};
+        self.is_of_the_log() || matches!(self, Self::Checkpoint(AllDamaged(_) | Changed { .. }))
+    }
+
+    /// Describes the damage without advice. An error about a missing file tells the operator to put it back,
+    /// which is wrong advice if the node repairs its log.
+    pub(super) fn damage(&self) -> String {
+        match self {
+            Self::Log(LogError::Missing { file, what }) => format!("{}: {what}", file.display()),
+            other => other.to_string(),
+        }
+    }
+
+    /// Adds advice for the operator to an error about damaged data. `quorums` are the
+    /// [current](Identity::current_quorums) ones.
+    pub(super) fn advised(self, identity: &Identity, quorums: Quorums) -> Self {
+        let node = identity.node;
+        let advice = match quorums.replicas() == 1 || identity.leadership == Leadership::Configured(node) {
+            true => {
+                "if this cannot be repaired, restore a backup as a new cluster ('quorate-server restore'), \
+                 because no other node is sure to have this data"
+                    .into()
+            }
+            false => format!(
+                "if this cannot be repaired, but another node leads, start this one with an empty directory, \
+                 and run 'quorate admit {node}' once it has caught up; if no node leads, restore a backup as \
+                 a new cluster ('quorate-server restore')"
+            ),
+        };
+        Self::Lost { error: Box::new(self), advice }
+    }
+
+    /// The kind of the error, from which the program's exit code follows.
+    pub fn kind(&self) -> DirectoryErrorKind {
+        use DirectoryErrorKind::{Damaged, Failed, NotForUs};
+        match self {
+            Self::Directory(error) => error.kind(),
+            Self::Lost { error, .. } => error.kind(),
+            Self::Checkpoint(CheckpointError::AllDamaged(_) | CheckpointError::Changed { .. })
+            | Self::Log(LogError::Damaged { .. } | LogError::Missing { .. })
+            | Self::Read(ReadError::Damaged { .. })
+            | Self::Gap { .. }
+            | Self::OldVote { .. }
+            | Self::Entry { .. } => Damaged,
+            Self::Checkpoint(CheckpointError::OtherVersion { .. } | CheckpointError::OtherCluster { .. })
+            | Self::Log(LogError::Version { .. }) => NotForUs,
+            Self::Checkpoint(_) | Self::Log(_) | Self::Read(_) => Failed,
+        }
+    }
+}

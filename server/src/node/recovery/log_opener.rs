@@ -1,0 +1,172 @@
+//! Opens the log so that it continues the newest checkpoint.
+//!
+//! The log must contain all entries after the older of the two checkpoints. The node can then start from the
+//! older one if the newest is damaged. If there is no usable older checkpoint, the log needs only the entries
+//! after the newest one.
+
+use std::sync::Arc;
+
+use quorate_protocol::entry::Entry;
+use quorate_protocol::{Index, Term};
+
+use super::base::Base;
+use super::error::RecoveryError;
+use super::expected_log::{Evidence, must_have_log, must_reach_checkpoint};
+use crate::checkpoint::{self, CheckpointError, CheckpointHeader};
+use crate::directory::{DataDirectory, Identity};
+use crate::disk::Disk;
+use crate::log::{Log, LogError, LogReader, LogSettings, Recovery};
+
+/// Opens the log, and removes the checkpoints that it does not continue.
+pub(super) struct LogOpener<'a> {
+    disk: &'a Arc<dyn Disk>,
+    directory: &'a DataDirectory,
+    settings: LogSettings,
+    base: &'a Base,
+    /// The last entry of the older checkpoint, as long as the node can start from it.
+    older: Option<Index>,
+}
+
+impl<'a> LogOpener<'a> {
+    /// Decides what the log must contain. `identity` is the [formed](Identity::into_formed) one. `held` is as
+    /// in [`Evidence`].
+    pub(super) fn new(
+        disk: &'a Arc<dyn Disk>,
+        directory: &'a DataDirectory,
+        identity: &Identity,
+        base: &'a Base,
+        held: Option<(Term, Index)>,
+        log: LogSettings,
+    ) -> Result<Self, CheckpointError> {
+        let older = base.older(&**disk, directory)?;
+        let evidence = Evidence {
+            newest: base.header.as_ref(),
+            has_older: older.is_some(),
+            vote: Some(directory.vote.stored()),
+            held,
+        };
+        let settings = LogSettings {
+            durability: identity.durability,
+            may_lag_base: !must_reach_checkpoint(identity, &evidence),
+            may_be_absent: log.may_be_absent
+                || !must_have_log(&directory.identity, directory.vote.promise().term),
+            ..log
+        };
+        Ok(Self { disk, directory, settings, base, older })
+    }
+
+    /// Opens the log. Also returns the last entry of the older checkpoint, if that is still usable.
+    pub(super) fn open(mut self) -> Result<(Log, Recovery, Option<Index>), RecoveryError> {
+        let base = self.base.index();
+        let (mut log, mut recovery) = self.open_after_oldest_usable()?;
+        if recovery.last < base {
+            (log, recovery) = self.replace_short(log, recovery)?;
+        }
+        if let Some(header) = &self.base.header
+            && differs_at(&log.reader(), header)?
+        {
+            self.replace_differing(&mut log, &mut recovery)?;
+        }
+        if recovery.first > base + 1 {
+            let (directory, first) = (self.directory.log(), recovery.first);
+            return Err(RecoveryError::Gap { directory, first, checkpoint: base });
+        }
+        Ok((log, recovery, self.older))
+    }
+
+    /// Opens the log after the older checkpoint if possible, and otherwise after the newest one.
+    fn open_after_oldest_usable(&mut self) -> Result<(Log, Recovery), RecoveryError> {
+        // Only the newest two checkpoints are useful. A crash or a failed removal may have left older ones,
+        // but the log may lack the entries after them.
+        let reach = self.older.unwrap_or(self.base.index());
+        checkpoint::remove_before(&**self.disk, &self.directory.checkpoint(), reach)?;
+        let mut opened = self.open_after(reach);
+        if self.older.is_some() && matches!(opened, Err(LogError::Damaged { .. })) {
+            opened = self.open_after(reach); // The error may be temporary.
+        }
+        match opened {
+            Err(LogError::Damaged { .. }) if self.older.is_some() => {
+                // The newest checkpoint may contain all damaged entries. Only the older checkpoint needs them
+                // in the log, so the node gives up the older one.
+                let opened = self.open_after(self.base.index())?;
+                self.give_up_older()?;
+                Ok(opened)
+            }
+            opened => Ok(opened?),
+        }
+    }
+
+    /// Replaces a log that ends before the newest checkpoint with an empty one.
+    fn replace_short(&mut self, log: Log, before: Recovery) -> Result<(Log, Recovery), RecoveryError> {
+        let base = self.base.index();
+        tracing::warn!(
+            last = before.last,
+            checkpoint = base,
+            "the log ends before the newest checkpoint, so this node continues from the checkpoint with a \
+             new log. This is normal after a crash. Only if the quorum is 1 and this node was the last \
+             leader, it may have lost acknowledged writes"
+        );
+        drop(log);
+        // The older checkpoint is useless now, because the log lacks the entries after it. It must be removed
+        // before the new log begins. Otherwise the next start would report these entries as lost.
+        self.give_up_older()?;
+        let (log, mut recovery) = self.open_after(base)?;
+        recovery.torn = before.torn;
+        recovery.segments_removed += before.segments_removed;
+        Ok((log, recovery))
+    }
+
+    /// Empties a log that [differs](differs_at) from the newest checkpoint, unless that shows damage.
+    fn replace_differing(&mut self, log: &mut Log, recovery: &mut Recovery) -> Result<(), RecoveryError> {
+        let base = self.base.index();
+        if !self.settings.may_lag_base || recovery.committed > base {
+            let what = format!("entry {base} differs from the last entry of the checkpoint");
+            return Err(LogError::Damaged { file: self.directory.log(), offset: 0, what }.into());
+        }
+        tracing::warn!(
+            last = recovery.last,
+            checkpoint = base,
+            "the log has uncommitted entries that the newest checkpoint replaces, so this node continues \
+             from the checkpoint with a new log. This is normal after a crash while the node was catching up"
+        );
+        self.give_up_older()?;
+        begin_anew(log, base)?;
+        (recovery.first, recovery.last, recovery.committed) = (base + 1, base, base);
+        Ok(())
+    }
+
+    fn open_after(&self, reach: Index) -> Result<(Log, Recovery), LogError> {
+        Log::open_reaching(self.disk.clone(), self.directory.log(), self.settings, reach, self.base.index())
+    }
+
+    fn give_up_older(&mut self) -> Result<(), CheckpointError> {
+        checkpoint::remove_before(&**self.disk, &self.directory.checkpoint(), self.base.index())?;
+        self.older = None;
+        Ok(())
+    }
+}
+
+/// Whether the checkpoint's last entry differs from the log's entry at the same index. The log's entry was
+/// then never committed: it comes from an earlier leader, and a later leader has replaced it.
+fn differs_at(reader: &LogReader, header: &CheckpointHeader) -> Result<bool, RecoveryError> {
+    let index = header.index;
+    if !(reader.first()..=reader.last()).contains(&index) {
+        return Ok(false);
+    }
+    let entries = reader.read(index, 1)?;
+    let entry =
+        Entry::parse(&entries).map_err(|error| RecoveryError::Entry { index, reason: error.to_string() })?;
+    Ok(entry.term != header.term)
+}
+
+/// Removes all entries from the log, so that it continues after `base`. On a full disk, an attempt may fail
+/// but still remove a file. The next attempt then has more room.
+fn begin_anew(log: &mut Log, base: Index) -> Result<(), LogError> {
+    loop {
+        let bytes = log.reader().bytes();
+        match log.restart(base) {
+            Err(error) if error.is_no_room() && log.reader().bytes() < bytes => {}
+            done => return done,
+        }
+    }
+}
