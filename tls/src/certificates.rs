@@ -275,7 +275,7 @@ fn certified(
 /// The encryption algorithms of the library ring. None of them resists quantum computers, but ring builds
 /// with a C compiler alone. AES with 128 bits comes first, because it takes less time for each message.
 #[allow(deprecated, reason = "only because ring has no post-quantum algorithms")]
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.sort_by_key(|its| its.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)

@@ -60,8 +60,8 @@ impl Session {
     }
 
     /// Decrypts received bytes, and appends them to `plain`. This overwrites `received`. After that, the
-    /// session may [have output](Self::has_output) for the other side. After an error, this output tells the
-    /// other side the reason.
+    /// session may [have output](Self::has_output) for the other side. After an error of TLS itself, this
+    /// output tells the other side the reason.
     ///
     /// # Errors
     ///

@@ -93,18 +93,20 @@ impl Buffers<'_> {
 
     fn encrypt<Side>(&mut self, mut traffic: WriteTraffic<'_, Side>) -> Result<(), Error> {
         let (plain, start) = (mem::take(&mut self.to_send), self.output.len());
-        // This is too little only if rustls changes its keys, and so adds a record.
-        let mut room = plain.len() + plain.len().div_ceil(RECORD_BYTES_MAX) * RECORD_OVERHEAD_BYTES;
-        loop {
+        let mut encrypt_into = |room| {
             self.output.resize(start + room, 0);
             let written = traffic.encrypt(plain, &mut self.output[start..]);
             self.output.truncate(start + written.as_ref().unwrap_or(&0));
-            match written {
-                Ok(_) => return Ok(()),
-                Err(EncryptError::InsufficientSize(needed)) => room = needed.required_size,
-                Err(EncryptError::EncryptExhausted) => return Err(Error::EncryptError),
-            }
-        }
+            written
+        };
+        let room = plain.len() + plain.len().div_ceil(RECORD_BYTES_MAX) * RECORD_OVERHEAD_BYTES;
+        let written = match encrypt_into(room) {
+            // rustls has changed its keys, and adds a record that says so. There is no third try: if the other
+            // side prevents the change, each try adds an alert, and no room is ever enough.
+            Err(EncryptError::InsufficientSize(needed)) => encrypt_into(needed.required_size),
+            written => written,
+        };
+        written.map(drop).map_err(|_| Error::EncryptError)
     }
 
     fn encode<Side>(&mut self, mut record: EncodeTlsData<'_, Side>) -> Result<(), Error> {

@@ -31,7 +31,7 @@ fn provider() -> Arc<CryptoProvider> {
     let real = rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().unwrap();
     let common = CipherSuiteCommon { confidentiality_limit: RECORDS_FOR_A_KEY, ..real.common };
     let suite = SupportedCipherSuite::Tls13(Box::leak(Box::new(Tls13CipherSuite { common, ..*real })));
-    Arc::new(CryptoProvider { cipher_suites: vec![suite], ..rustls::crypto::ring::default_provider() })
+    Arc::new(CryptoProvider { cipher_suites: vec![suite], ..(*crate::certificates::provider()).clone() })
 }
 
 /// A pair whose session is the client, and one whose session is the server. The other program makes records
