@@ -63,7 +63,9 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                     );
                 }
                 // A replica that has started again connects to this node at once, and writes may wait for it.
-                future::or(replica_connected, event_loop.reactor.sleep(pause)).await;
+                // The shortest pause remains, or nodes with wrong addresses could wake each other without end.
+                event_loop.reactor.sleep(REDIAL.0).await;
+                future::or(replica_connected, event_loop.reactor.sleep(pause - REDIAL.0)).await;
             }
         }
         pause = (pause * 2).min(REDIAL.1);
