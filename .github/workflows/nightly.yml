@@ -30,3 +30,18 @@ jobs:
 
       - name: Rolling upgrade from the first release to this commit
         run: .ci/upgrade --seconds 20
+
+  packages:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+
+      - name: Every package builds as it would be published
+        run: cargo publish --workspace --dry-run
+
+      - name: The client builds with the oldest Rust that it names
+        run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' client/Cargo.toml)
+          rustup toolchain install "$version" --profile minimal
+          cargo "+$version" check -p quorate-client --lib --features tls

@@ -15,29 +15,43 @@
 //! - `certificates`, behind the feature `tls`: makes the certificates of nodes and clients.
 //! - [`cli`]: the command line.
 //! - `testing`, behind the feature of the same name: a cluster inside a test, for the tests of applications.
+//!
+//! An application needs [`server`] or `testing`, and the settings below. `replica`, `store`, `log`,
+//! `checkpoint`, `directory` and `node` are public for benchmarks and tests, so docs.rs does not show them.
 
 // `println!` and `eprintln!` are forbidden, because they panic when their output cannot be written.
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 #[cfg(feature = "tls")]
 pub mod certificates;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod checkpoint;
 pub mod cli;
 mod clock;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod directory;
 pub mod disk;
 mod event_loop;
 mod http;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod log;
 pub mod machine;
 mod mutant;
 mod net;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod node;
 pub mod offline;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod replica;
 pub mod server;
 #[cfg(test)]
 mod sim;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
+
+#[doc(inline)]
+pub use self::directory::{BootId, DirectorySettings};
+#[doc(inline)]
+pub use self::node::NodeSettings;
