@@ -95,7 +95,7 @@ fn not_written(first: u64, error: Error) -> Failure {
     // writes the same value twice.
     let reason = match advises_to_read(&error) {
         true => "the outcome of some writes is unknown, because their client session has ended".to_owned(),
-        false if may_concern_one_line(&error) => format!("line {first} is refused: {error}"),
+        false if may_concern_one_line(&error) => format!("the import was refused at line {first}: {error}"),
         false => error.to_string(),
     };
     let message = format!("{reason}; {written}: continue with line {first}");

@@ -77,7 +77,7 @@ fn report(failure: Failure) -> ExitCode {
 
 async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure> {
     if let Command::Reference(reference) = &arguments.command {
-        return print(reference, out);
+        return print_reference(reference, out);
     }
     if let Some(directory) = &arguments.tls {
         // Check the certificates first. The client would take an error in them for a temporary one, and try
@@ -181,7 +181,7 @@ fn builder(arguments: &Arguments, token: Option<&str>) -> Builder {
     }
 }
 
-fn print(reference: &Reference, out: &mut impl Write) -> Result<(), Failure> {
+fn print_reference(reference: &Reference, out: &mut impl Write) -> Result<(), Failure> {
     let text = reference.render::<Arguments>();
     Ok(out.write_all(&text.map_err(|message| Failure::new(Exit::WrongUse, message))?)?)
 }

@@ -163,7 +163,7 @@ fn an_import_names_the_line_whose_key_the_user_may_not_write() {
         );
         (code != OUTCOME_UNKNOWN).then_some(said)
     });
-    assert!(said.contains("line 5 is refused: user \"app\" may not write"), "{said}");
+    assert!(said.contains("refused at line 5: user \"app\" may not write"), "{said}");
     assert!(said.ends_with("continue with line 5\n"), "{said}");
     let written = quorate_as(root, servers, &["scan", "a/"]).printed();
     assert!(written.starts_with("a/1\tx\na/3\tx\na/4\tx\n"), "{written}");

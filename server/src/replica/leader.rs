@@ -206,7 +206,7 @@ impl Replica {
                 false => incarnation,
             };
             let member = incarnation.map(|incarnation| Member { node, incarnation });
-            let standing = member.map_or(Standing::Stranger, |its| self.members.standing(self.commit, its));
+            let standing = member.map_or(Standing::NonMember, |its| self.members.standing(self.commit, its));
             let groups = member.map(|its| self.groups_of(its)).unwrap_or_default();
             self.with_progress(node, |progress| {
                 (progress.standing, progress.groups) = (standing, groups);

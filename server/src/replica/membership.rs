@@ -44,7 +44,7 @@ pub enum Standing {
     Leaving,
     /// Not a voting member. The replica's disk is new and not admitted yet, or another disk has replaced it,
     /// or the node is a learner or was removed.
-    Stranger,
+    NonMember,
 }
 
 impl Standing {
@@ -306,7 +306,7 @@ impl Membership {
             }
             (true, false) => Standing::Leaving,
             (false, false) if self.is_admitted_before_it_leaves(commit, member) => Standing::Incoming,
-            (false, false) => Standing::Stranger,
+            (false, false) => Standing::NonMember,
         }
     }
 

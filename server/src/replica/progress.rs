@@ -91,7 +91,7 @@ impl Progress {
         Self {
             incarnation: None,
             voting: false,
-            standing: Standing::Stranger,
+            standing: Standing::NonMember,
             groups: GroupSet::default(),
             connected: false,
             flow: Flow::Probing { round: 0 },

@@ -276,6 +276,6 @@ impl Replica {
 
     /// Whether this node leads although a committed configuration has removed it.
     pub(super) fn is_removed_leader(&self) -> bool {
-        matches!(self.role, Role::Leader(_)) && self.standing() == Standing::Stranger
+        matches!(self.role, Role::Leader(_)) && self.standing() == Standing::NonMember
     }
 }

@@ -130,7 +130,7 @@ impl<'a> LogOpener<'a> {
              from the checkpoint with a new log. This is normal after a crash while the node was catching up"
         );
         self.give_up_older()?;
-        begin_anew(log, base)?;
+        restart_at(log, base)?;
         (recovery.first, recovery.last, recovery.committed) = (base + 1, base, base);
         Ok(())
     }
@@ -161,7 +161,7 @@ fn differs_at(reader: &LogReader, header: &CheckpointHeader) -> Result<bool, Rec
 
 /// Removes all entries from the log, so that it continues after `base`. On a full disk, an attempt may fail
 /// but still remove a file. The next attempt then has more room.
-fn begin_anew(log: &mut Log, base: Index) -> Result<(), LogError> {
+fn restart_at(log: &mut Log, base: Index) -> Result<(), LogError> {
     loop {
         let bytes = log.reader().bytes();
         match log.restart(base) {

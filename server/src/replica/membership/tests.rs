@@ -42,9 +42,9 @@ fn an_admission_takes_the_place_of_an_earlier_incarnation_from_its_index_on() {
         [(1, 11), (2, 99), (2, 22), (3, 33)]
             .map(|(node, incarnation)| membership.standing(commit, member(node, incarnation)))
     };
-    use Standing::{Incoming, Member, Outgoing, Stranger};
-    assert_eq!(standings(4), [Member, Incoming, Outgoing, Stranger]);
-    assert_eq!(standings(5), [Member, Member, Stranger, Stranger]);
+    use Standing::{Incoming, Member, NonMember, Outgoing};
+    assert_eq!(standings(4), [Member, Incoming, Outgoing, NonMember]);
+    assert_eq!(standings(5), [Member, Member, NonMember, NonMember]);
     assert_eq!(membership.at(4), [member(1, 11), member(2, 22)]);
     assert_eq!(membership.at(5), [member(1, 11), member(2, 99)]);
     assert_eq!(membership.admission_after(4), Some((5, member(2, 99))));
@@ -100,18 +100,18 @@ fn a_configuration_adds_and_removes_voting_members_once_it_is_committed() {
         [(1, 11), (3, 33), (4, 44), (4, 99), (5, 55)]
             .map(|(node, incarnation)| membership.standing(commit, member(node, incarnation)))
     };
-    use Standing::{Added, Leaving, Member, Stranger};
-    assert_eq!(standings(&membership, 4), [Member, Leaving, Added, Stranger, Stranger]);
-    assert_eq!(standings(&membership, 5), [Member, Stranger, Member, Stranger, Stranger]);
+    use Standing::{Added, Leaving, Member, NonMember};
+    assert_eq!(standings(&membership, 4), [Member, Leaving, Added, NonMember, NonMember]);
+    assert_eq!(standings(&membership, 5), [Member, NonMember, Member, NonMember, NonMember]);
     assert_eq!((membership.change_after(4), membership.change_after(5)), (Some(5), None));
     assert_eq!(membership.admission_after(4), None);
 
     assert!(membership.truncate(4) && membership == founders(), "another leader did not have it");
-    assert_eq!(standings(&membership, 9), [Member, Member, Stranger, Stranger, Stranger]);
+    assert_eq!(standings(&membership, 9), [Member, Member, NonMember, NonMember, NonMember]);
 
     membership.set(5, configures(&next));
     assert!(membership.commit(5) && !membership.truncate(4), "a committed one stays");
-    assert_eq!(standings(&membership, 0), [Member, Stranger, Member, Stranger, Stranger]);
+    assert_eq!(standings(&membership, 0), [Member, NonMember, Member, NonMember, NonMember]);
 }
 
 #[test]
