@@ -105,7 +105,7 @@ fn quorate_unheard(server: &str, arguments: &[&str]) -> (Option<i32>, String, St
 #[test]
 #[cfg(target_os = "linux")]
 fn help_that_cannot_be_printed_is_an_error() {
-    let (code, _, said) = quorate_unheard("127.0.0.1:0", &["--help"]);
+    let (code, _, said) = quorate_unheard("127.0.0.1:1", &["--help"]);
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("write the output"), "{said}");
 }

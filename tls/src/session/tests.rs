@@ -171,7 +171,7 @@ fn a_changed_record_ends_the_session_and_the_other_side_is_told() {
         assert_eq!(decrypted, b"");
         assert!(pair.session.has_output());
         assert_eq!(pair.send(b""), Err(rustls::Error::AlertReceived(rustls::AlertDescription::BadRecordMac)));
-        assert_eq!(pair.receive(b"more"), Err(TlsError::Closed));
+        assert_eq!(pair.session.receive(&mut [0x17], &mut decrypted), Err(TlsError::Closed));
         assert!(pair.session.send(b"answer", &mut Vec::new()).is_err());
     }
 }
