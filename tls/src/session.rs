@@ -42,9 +42,8 @@ enum State {
     /// Nothing was received yet.
     New,
     Open,
-    /// The other side has said that it sends no more.
-    Closed,
-    Failed,
+    /// The other side has ended the session, or an error has.
+    Ended,
 }
 
 impl Session {
@@ -72,14 +71,14 @@ impl Session {
             return Ok(());
         }
         let result = match self.state {
-            State::Closed | State::Failed => return Err(TlsError::Closed),
+            State::Ended => return Err(TlsError::Closed),
             State::New if !begins_record(received) => Err(TlsError::NotTls),
             State::New | State::Open => {
                 self.state = State::Open;
                 self.decrypt_and_keep_rest(received, plain)
             }
         };
-        result.inspect_err(|_| self.state = State::Failed)
+        result.inspect_err(|_| self.state = State::Ended)
     }
 
     fn decrypt_and_keep_rest(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
@@ -98,7 +97,7 @@ impl Session {
 
     /// Processes all complete records. Returns the number of bytes that rustls has finished with.
     fn decrypt(&mut self, records: &mut [u8], plain: &mut Vec<u8>) -> Result<usize, TlsError> {
-        let mut buffers = Buffers { to_send: &self.early, output: &mut self.output, plain };
+        let mut buffers = Buffers { to_send: &self.early, output: &mut self.output, plain, is_closed: false };
         let mut used = 0;
         loop {
             let (finished, step) = self.connection.step(&mut records[used..], &mut buffers);
@@ -106,7 +105,6 @@ impl Session {
             match step {
                 Ok(Step::Decrypted) if used == records.len() && buffers.to_send.is_empty() => break,
                 Ok(Step::Decrypted | Step::Answered) => {}
-                Ok(Step::Closed) => self.state = State::Closed,
                 Ok(Step::Idle) => break,
                 Err(error) => {
                     // The next steps put out the alert that tells the other side the reason.
@@ -122,6 +120,9 @@ impl Session {
         if buffers.to_send.is_empty() {
             self.early.clear();
         }
+        if buffers.is_closed {
+            self.state = State::Ended;
+        }
         Ok(used)
     }
 
@@ -131,28 +132,25 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// If the session has failed. `output` then has a message that tells the other side why.
+    /// If the session has ended. `output` then has a message that tells the other side why.
     pub fn send(&mut self, plain: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
         output.append(&mut self.output);
         match self.state {
-            State::Failed if plain.is_empty() => return Ok(()),
-            State::Failed => return Err(TlsError::Closed.into()),
-            // The first message of the handshake may still be due.
-            State::New => {}
-            State::Open | State::Closed if plain.is_empty() => return Ok(()),
-            State::Open | State::Closed => {}
+            // A new session goes on, because the first message of the handshake may still be due.
+            State::Open | State::Ended if plain.is_empty() => return Ok(()),
+            State::Ended => return Err(TlsError::Closed.into()),
+            State::New | State::Open => {}
         }
         // Nothing is decrypted here, because `receive` has processed all complete records.
-        let mut buffers = Buffers { to_send: plain, output, plain: &mut Vec::new() };
+        let mut buffers = Buffers { to_send: plain, output, plain: &mut Vec::new(), is_closed: false };
         loop {
             let (finished, step) = self.connection.step(&mut self.unfinished, &mut buffers);
             self.unfinished.drain(..finished);
             match step {
                 Ok(Step::Idle) => break,
-                Ok(Step::Closed) => self.state = State::Closed,
                 Ok(Step::Decrypted | Step::Answered) => {}
                 Err(error) => {
-                    self.state = State::Failed;
+                    self.state = State::Ended;
                     return Err(explain(&error).into());
                 }
             }

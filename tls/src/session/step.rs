@@ -29,16 +29,16 @@ pub(super) struct Buffers<'a> {
     pub(super) output: &'a mut Vec<u8>,
     /// Gets what was decrypted.
     pub(super) plain: &'a mut Vec<u8>,
+    /// Whether the other side has ended the session. It may wait until this side ends it, too.
+    pub(super) is_closed: bool,
 }
 
 /// What a step has done.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Decrypted,
-    /// It has made a record of TLS itself, such as a message of the handshake.
+    /// It has done work of TLS itself, such as a message of the handshake.
     Answered,
-    /// It has found that the other side sends no more.
-    Closed,
     /// It has done all that is possible until more bytes arrive.
     Idle,
 }
@@ -77,6 +77,9 @@ impl Buffers<'_> {
                 }
                 Ok(Step::Decrypted)
             }
+            ConnectionState::WriteTraffic(traffic) if self.is_closed => {
+                self.close(traffic).map(|()| Step::Idle)
+            }
             ConnectionState::WriteTraffic(traffic) => self.encrypt(traffic).map(|()| Step::Idle),
             ConnectionState::EncodeTlsData(record) => self.encode(record).map(|()| Step::Answered),
             ConnectionState::TransmitTlsData(records) => {
@@ -84,8 +87,11 @@ impl Buffers<'_> {
                 Ok(Step::Answered)
             }
             ConnectionState::BlockedHandshake => Ok(Step::Idle),
-            ConnectionState::PeerClosed => Ok(Step::Closed),
-            // The session accepts no early data, and never closes its own side.
+            ConnectionState::PeerClosed => {
+                self.is_closed = true;
+                Ok(Step::Answered)
+            }
+            // The session accepts no early data, and takes no step after it has closed its own side.
             other => Err(Error::General(format!("the state {other:?} is unexpected"))),
         });
         (finished, step)
@@ -107,6 +113,13 @@ impl Buffers<'_> {
             written => written,
         };
         written.map(drop).map_err(|_| Error::EncryptError)
+    }
+
+    fn close<Side>(&mut self, mut traffic: WriteTraffic<'_, Side>) -> Result<(), Error> {
+        let mut alert = [0; 256];
+        let bytes = traffic.queue_close_notify(&mut alert).map_err(|_| Error::EncryptError)?;
+        self.output.extend_from_slice(&alert[..bytes]);
+        Ok(())
     }
 
     fn encode<Side>(&mut self, mut record: EncodeTlsData<'_, Side>) -> Result<(), Error> {

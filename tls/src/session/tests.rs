@@ -177,12 +177,15 @@ fn a_changed_record_ends_the_session_and_the_other_side_is_told() {
 }
 
 #[test]
-fn text_before_the_end_of_a_session_arrives_and_nothing_after_it() {
+fn the_end_of_a_session_is_answered_and_only_text_before_it_arrives() {
     for mut pair in pairs(1_000, None) {
         pair.shake();
         pair.other.writer().write_all(b"last").unwrap();
         pair.other.send_close_notify();
         assert_eq!(pair.receive(b"").unwrap(), b"last");
+        assert!(pair.session.has_output());
+        pair.send(b"").unwrap();
+        assert!(pair.other.process_new_packets().unwrap().peer_has_closed());
         assert_eq!(pair.session.receive(&mut [0x17], &mut Vec::new()), Err(TlsError::Closed));
     }
 }
