@@ -154,7 +154,9 @@ fn unknown(name: &str, value: &str, known: &[String]) -> Option<String> {
         return None;
     }
     let near = |known: &&String| strsim::damerau_levenshtein(&meant, known);
-    let advice = match known.iter().min_by_key(near).filter(|known| near(known) <= 6) {
+    // At most half of the letters after the prefix may differ.
+    let is_similar = |known: &&String| 2 * near(known) + PREFIX.len() <= meant.len().max(known.len());
+    let advice = match known.iter().min_by_key(near).filter(is_similar) {
         _ if meant.ends_with("_PORT") => "give the port as part of an address, see --help".into(),
         Some(near) => format!("did you mean {near}?"),
         None => "see --help".into(),
@@ -253,6 +255,7 @@ mod tests {
         let known = ["QUORATE_REPLICAS".to_owned(), "QUORATE_DATA".to_owned()];
         let told = unknown("QUORATE_REPLICA", "x", &known).unwrap();
         assert!(told.ends_with("did you mean QUORATE_REPLICAS?"), "{told}");
+        assert!(unknown("QUORATE_FOO", "x", &known).unwrap().ends_with("see --help"));
         assert!(unknown("QUORATE_DATA_DIR", "x", &known).unwrap().ends_with("did you mean QUORATE_DATA?"));
         for name in ["quorate_data", "\u{feff}QUORATE_DATA"] {
             assert!(unknown(name, "x", &known).unwrap().ends_with("did you mean QUORATE_DATA?"));

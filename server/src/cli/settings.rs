@@ -338,7 +338,10 @@ impl ClusterSettings {
             let address = address.trim();
             let id = node_id("--replica", id.trim().parse().map_err(|_| form())?)?;
             check_address("--replica", address)?;
-            if let Some((other, _)) = replicas.iter().find(|(_, taken)| taken.as_deref() == Some(address)) {
+            // No name is looked up here, because the other nodes may not exist yet.
+            let spelled = |address: &str| address.to_lowercase().replace("localhost:", "127.0.0.1:");
+            let is_same = |taken: &Option<String>| taken.as_deref().map(spelled) == Some(spelled(address));
+            if let Some((other, _)) = replicas.iter().find(|(_, taken)| is_same(taken)) {
                 return wrong(format!(
                     "--replica gives nodes {other} and {id} the same address {address}: give each its own"
                 ));

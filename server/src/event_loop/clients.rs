@@ -95,10 +95,11 @@ async fn refuse_without_place(event_loop: &Rc<EventLoop>, stream: &Rc<Stream>) -
 /// Answers a hello. Also returns the credentials in it, which are checked with each request. A node that lags
 /// behind may not know the user yet. It then refuses the request, and the client asks the leader.
 fn welcome(event_loop: &EventLoop, body: &[u8]) -> Result<(Reply, Credentials), HelloRefusal> {
-    let hello = Hello::parse(body)?;
-    if hello.role != Role::Client {
+    // This comes first, because a replica offers a newer version than clients do, which is not its mistake.
+    if Hello::parse_for_replica(body).is_ok_and(|(_, hello, _)| hello.role != Role::Client) {
         return Err(HelloRefusal::WrongRole("clients; replicas have a port of their own".into()));
     }
+    let hello = Hello::parse(body)?;
     let welcome = event_loop.welcome_client(hello.cluster)?;
     Ok((Reply::Welcome(welcome), Credentials::new(hello.authentication)))
 }

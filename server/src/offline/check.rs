@@ -165,7 +165,8 @@ pub fn check(disk: &dyn Disk, directory: &Path) -> Result<Checked, OfflineError>
     let is_backup = has(BACKUP) || has(BACKUP_TEMPORARY);
     if !is_backup && ![IDENTITY, LOG, CHECKPOINT, RESTORE_TEMPORARY].into_iter().chain(VOTES).any(has) {
         return wrong_use(format!(
-            "{} is neither a data directory nor a backup: give one of them",
+            "{} is neither a data directory nor a backup: give one of them; 'backup --every' puts each \
+             backup into a subdirectory",
             directory.display()
         ));
     }

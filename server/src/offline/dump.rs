@@ -48,7 +48,8 @@ pub fn dump(
         .any(|name| [IDENTITY, BACKUP, BACKUP_TEMPORARY, LOG, CHECKPOINT].contains(&name.as_str()))
     {
         return wrong_use(format!(
-            "{} is neither a data directory nor a backup: give one of them",
+            "{} is neither a data directory nor a backup: give one of them; 'backup --every' puts each \
+             backup into a subdirectory",
             directory.display()
         ));
     }

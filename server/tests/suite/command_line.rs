@@ -166,6 +166,7 @@ fn a_wrong_setting_ends_with_code_2_and_what_to_change_before_anything_is_writte
         (three("--id 1"), "--quorum is missing"),
         (three("--quorum 2"), "--id is missing"),
         (format!("--id 1 --quorum 2 --replica 1={first} --replica 2={first}"), "the same address"),
+        ("--id 1 --quorum 2 --replica 1=127.0.0.1:1 --replica 2=LocalHost:1".into(), "the same address"),
         (format!("{two} --listen ::1:0"), "not of the form HOST:PORT"),
         (format!("{two} --listen 0.0.0.0:0"), "add --advertise"),
         (three("--id 4 --quorum 2"), "there is no --replica 4=HOST:PORT: add it"),
