@@ -106,6 +106,40 @@ fn is_cell(text: &[u8]) -> bool {
     }
 }
 
+/// Finds spreadsheet cells that contain a line break. Such a cell begins with a quote that its line does not
+/// close, and goes on in lines without a tab. The lines must be given in their order.
+#[derive(Default, Debug)]
+pub(super) struct Cells {
+    /// The line in which the open cell begins, and whether that line is written.
+    open: Option<(u64, bool)>,
+}
+
+impl Cells {
+    /// If a line is invalid because a cell has a line break, returns the number of the line in which the cell
+    /// begins, and the reason for the user.
+    pub(super) fn broken(&mut self, number: u64, line: &[u8], is_valid: bool) -> Option<(u64, String)> {
+        let has_odd_quotes = |text: &[u8]| text.iter().filter(|byte| **byte == b'"').count() % 2 == 1;
+        let last = line.rsplit(|byte| *byte == b'\t').next().unwrap_or(line);
+        let has_tab = last.len() < line.len();
+        if has_tab || self.open.is_none() {
+            self.open = (last.starts_with(b"\"") && has_odd_quotes(last)).then_some((number, is_valid));
+        }
+        let (first, is_written) = self.open.filter(|_| !has_tab)?;
+        if first < number && has_odd_quotes(line) {
+            self.open = None;
+        }
+        let cut = match is_written {
+            true => format!(", so the value of line {first} was cut at the break"),
+            false => String::new(),
+        };
+        let reason = format!(
+            "a spreadsheet cell with a line break seems to begin in line {first}{cut}: write the cell on one \
+             line, without its quotes and with \\n for the break, or use --format json"
+        );
+        Some((first, reason))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,5 +187,24 @@ mod tests {
         ] {
             assert_eq!(remarks(&lines), [""; 0], "{lines:?}");
         }
+    }
+
+    /// Returns each broken line with the line in which its cell begins, and whether a value was cut.
+    fn broken(text: &str) -> Vec<(u64, u64, bool)> {
+        let mut cells = Cells::default();
+        let broken = |(number, line): (u64, &str)| {
+            let is_valid = line.matches('\t').count() == 1;
+            let (first, reason) = cells.broken(number, line.as_bytes(), is_valid)?;
+            Some((number, first, reason.contains("was cut")))
+        };
+        (1..).zip(text.lines()).filter_map(broken).collect()
+    }
+
+    #[test]
+    fn a_cell_with_line_breaks_is_traced_to_its_first_line() {
+        assert_eq!(broken("a\t1\nb\t\"x\ny\nz\"\nno tab"), [(3, 2, true), (4, 2, true)]);
+        assert_eq!(broken("a\t1\t\"x\ny\""), [(2, 1, false)], "its first line is skipped");
+        assert_eq!(broken("\"a\nb\"\t1"), [(1, 1, false)], "it is a key");
+        assert_eq!(broken("a\t\"x\"\nno tab\nb\t\"x\nc\t1\nno tab"), []);
     }
 }

@@ -26,7 +26,7 @@ use quorate_protocol::request;
 use smol::Task;
 
 use super::arguments::Format;
-use super::doubts::Doubts;
+use super::doubts::{Cells, Doubts};
 use super::exit::{Exit, Failure, advises_to_read, exit_of, printed, say};
 use super::input::Lines;
 use super::lines::{self, Pair};
@@ -80,12 +80,13 @@ async fn asked<T>(stop: &mut StopSignals) -> Option<T> {
     None
 }
 
-fn bad_line(number: u64, reason: &str) -> Failure {
+/// Refuses line `number`. Its mistake begins in line `first`, which is the same line or an earlier one.
+fn bad_line(number: u64, first: u64, reason: &str) -> Failure {
     let written = written_before(number, false);
-    let message = format!(
-        "line {number}: {reason}; {written}: correct line {number} and continue with it, or skip invalid \
-         lines with --skip-bad"
-    );
+    // Skipping the rest of a cell would leave its value cut.
+    let skip = if first == number { ", or skip invalid lines with --skip-bad" } else { "" };
+    let message =
+        format!("line {number}: {reason}; {written}: correct line {first} and continue with it{skip}");
     Failure::new(Exit::WrongUse, message)
 }
 
@@ -221,26 +222,33 @@ impl<'a> Import<'a> {
         format: Format,
         skip_bad: bool,
     ) -> Result<(), Failure> {
+        let mut cells = Cells::default();
         loop {
             if !lines.has_another() {
                 self.send().await;
             }
             let line = self.next(lines).await.map_err(|error| not_read(self.taken + 1, error))?;
             let Some(line) = line else { return Ok(()) };
-            match line.and_then(|line| pair(format, &line)) {
+            let number = lines.number();
+            let parsed = line.map_err(|reason| (number, reason)).and_then(|line| {
+                let pair = pair(format, &line);
+                let cell = (format == Format::Text).then(|| cells.broken(number, &line, pair.is_ok()));
+                pair.map_err(|reason| cell.flatten().unwrap_or((number, reason)))
+            });
+            match parsed {
                 Ok(pair) => {
                     if format == Format::Text {
-                        self.doubts.remarks(lines.number(), &pair).iter().for_each(say);
+                        self.doubts.remarks(number, &pair).iter().for_each(say);
                     }
-                    self.add(lines.number(), pair).await;
+                    self.add(number, pair).await;
                 }
-                Err(reason) if skip_bad => {
-                    say(format_args!("line {} is skipped: {reason}", lines.number()));
+                Err((_, reason)) if skip_bad => {
+                    say(format_args!("line {number} is skipped: {reason}"));
                     self.skipped += 1;
                 }
-                Err(reason) => return Err(bad_line(lines.number(), &reason)),
+                Err((first, reason)) => return Err(bad_line(number, first, &reason)),
             }
-            self.taken = lines.number();
+            self.taken = number;
         }
     }
 
@@ -370,6 +378,19 @@ mod tests {
             ended.message,
             "the outcome of some writes is unknown, because their client session has ended; the lines before \
              line 513 are written, and later ones may be: continue with line 513"
+        );
+    }
+
+    #[test]
+    fn the_refusal_of_a_cell_with_a_line_break_says_to_correct_its_first_line() {
+        let mut cells = Cells::default();
+        assert_eq!(cells.broken(2, b"k16\t\"x", true), None);
+        let (first, reason) = cells.broken(3, b"y\"", false).unwrap();
+        assert_eq!(
+            bad_line(3, first, &reason).message,
+            "line 3: a spreadsheet cell with a line break seems to begin in line 2, so the value of line 2 was \
+             cut at the break: write the cell on one line, without its quotes and with \\n for the break, or \
+             use --format json; the lines before line 3 are written: correct line 2 and continue with it"
         );
     }
 }

@@ -35,6 +35,11 @@ const MARK: char = '\u{FEFF}';
 
 /// Parses a line, given without its line end. The error says what is wrong with the line.
 pub(super) fn parse(format: Format, line: &[u8]) -> Result<Pair, String> {
+    // Without a byte-order mark, the decoder recognises UTF-16 only if it begins with two Latin letters. In
+    // UTF-16, a tab has a zero byte before or after it.
+    if line.windows(2).any(|two| two == b"\t\0" || two == b"\0\t") {
+        return Err(r"the text is probably UTF-16 without a byte-order mark: save it as UTF-8 (in UTF-8, write a zero byte as \x00)".into());
+    }
     let line = text::utf8(line).map_err(|error| error.to_string())?;
     if line.starts_with(MARK) {
         return Err(r"it begins with a byte-order mark, probably left over from joining files: remove it, or write it as \xef\xbb\xbf".into());
@@ -296,5 +301,16 @@ mod tests {
         wrong(Format::Json, "{", "write each object on one line");
         wrong(Format::Json, "{”key”:”a”,”value”:”b”}", "character 2 is '”'");
         wrong(Format::Json, "\u{200b}{\"key\":\"a\",\"value\":\"b\"}", r"character 1 is '\u{200b}'");
+    }
+
+    #[test]
+    fn utf16_without_a_byte_order_mark_is_named_as_the_likely_cause() {
+        for line in ["名前\t値", "鍵\t値", "ключ\t1"] {
+            for order in [u16::to_le_bytes, u16::to_be_bytes] {
+                let bytes: Vec<u8> = line.encode_utf16().flat_map(order).collect();
+                let error = parse(Format::Text, &bytes).unwrap_err();
+                assert!(error.contains("UTF-16 without a byte-order mark"), "{line}: {error}");
+            }
+        }
     }
 }

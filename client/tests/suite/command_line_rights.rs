@@ -142,7 +142,7 @@ fn a_user_without_any_right_sees_the_state_of_the_cluster_and_a_stranger_only_it
     let stranger = &format!("gone.{}", "Z".repeat(43));
     let members = quorate_as(stranger, servers, &["members"]).printed();
     assert!(members.contains("127.0.0.1:") && members.contains("┆ unknown"), "{members}");
-    assert!(members.contains("\nthe states are unknown: "), "{members}");
+    assert!(members.starts_with("the states are unknown: "), "{members}");
     let told = refused(stranger, servers, &["status"]);
     assert!(told.contains("'quorate users new-token gone'"), "{told}");
 }

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::super::arguments::Format;
 use super::super::status::{COLUMNS, checkpoint_words, entries_words, wrapped};
-use crate::{ConfiguredMember, Error, Members, Quorums, Role};
+use crate::{ConfiguredMember, Error, ErrorKind, Members, Quorums, Role};
 
 /// Prints the result of a change to the members or the quorum: which failures the cluster survives now.
 pub(super) fn result(out: &mut impl Write, format: Format, members: &Members) -> io::Result<()> {
@@ -37,17 +37,26 @@ pub(super) fn members(
         let state = State::of(member, status).map_or_else(|| "unknown".to_owned(), State::words);
         table.add_row([member.node.to_string(), role(member).into(), member.address.clone(), state]);
     }
+    // This comes first, because the next line would suggest that writes go on.
+    if let Some(reason) = unknown_states(answer) {
+        write!(out, "{}", wrapped("", &reason))?;
+    }
     result(out, format, members)?;
     if !members.settled {
         writeln!(out, "the latest change of the members or the quorum is not complete yet")?;
     }
-    writeln!(out, "{table}")?;
-    let reason = match answer {
-        Ok(_) if status.is_some() => return Ok(()),
-        Ok(_) => "no leader has answered; `quorate status` says why".to_owned(),
-        Err(error) => error.to_string(),
-    };
-    write!(out, "{}", wrapped("", &format!("the states are unknown: {reason}")))
+    writeln!(out, "{table}")
+}
+
+/// Says why the states of the members are unknown; none if the leader has reported them.
+fn unknown_states(answer: Result<&Status<'_>, &Error>) -> Option<String> {
+    const NO_LEADER: &str = "no leader has answered, so the states are unknown";
+    match answer {
+        Ok(status) if status.role == Role::Leader => None,
+        Ok(_) => Some(format!("{NO_LEADER}: `quorate status` says why")),
+        Err(error) if error.kind() == ErrorKind::Refused => Some(format!("the states are unknown: {error}")),
+        Err(error) => Some(format!("{NO_LEADER}: {error}")),
+    }
 }
 
 /// The number of voting members that may be down, whichever they are, while writes go on.
@@ -172,5 +181,12 @@ mod tests {
         ] {
             assert_eq!(survival(Quorums::new(m, n).unwrap()), expected);
         }
+    }
+
+    #[test]
+    fn it_is_said_if_no_leader_has_answered() {
+        use crate::cli::status::tests::status;
+        assert_eq!(unknown_states(Ok(&status(1))), None);
+        assert!(unknown_states(Ok(&status(2))).unwrap().starts_with("no leader has answered"));
     }
 }

@@ -9,6 +9,7 @@ mod summary;
 #[cfg(test)]
 pub(super) mod tests;
 
+use std::collections::HashSet;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +65,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let ask =
         |server: &String| smol::spawn(ask(server.clone(), builder(arguments, token), arguments.timeout));
-    let asking: Vec<_> = arguments.servers.iter().map(ask).collect();
+    let asking: Vec<_> = to_ask(&arguments.servers, arguments.format).map(ask).collect();
     let (mut nodes, mut refusal) = (Vec::new(), None);
     for answer in asking {
         let (node, refused) = answer.await;
@@ -94,6 +95,13 @@ pub(super) async fn run(
         Some(refusal) => Err(refusal),
         None => Err(Failure::new(Exit::Later, no_answer(&nodes))),
     }
+}
+
+/// Returns the servers to ask. The text shows a repeated server once. JSON has an element for each server that
+/// was given, because scripts may rely on their positions.
+fn to_ask(servers: &[String], format: Format) -> impl Iterator<Item = &String> {
+    let mut seen = HashSet::new();
+    servers.iter().filter(move |server| format == Format::Json || seen.insert(*server))
 }
 
 /// Says what to check if no node has answered, and none has refused.

@@ -208,19 +208,25 @@ impl<'a> Cluster<'a> {
             let needed = quorums.quorum();
             return format!("takes no writes: {needed} nodes must store a write, only {there} can; {leads}");
         }
-        let ill: Vec<_> = self.nodes.iter().filter_map(|node| Some((node, node.trouble()?))).collect();
-        match ill.as_slice() {
+        // The leader reports on all members. So a server without a known node is no problem of the cluster.
+        let ill: Vec<_> = self.nodes.iter().filter_map(|node| Some((node.id?, node.trouble()?))).collect();
+        let verdict = match ill.as_slice() {
             [] => match usize::from(quorums.replicas()) + self.learners() {
                 1 => format!("well: {leads}, and is the only node"),
                 all => format!("well: {leads}, and all {all} nodes are up"),
             },
-            [(Node { id: Some(id), .. }, trouble)] => {
+            [(id, trouble)] => {
                 format!("takes writes, but has a problem (node {id}: {trouble}); {leads}")
             }
             _ => {
-                let ill = nodes_words(ill.iter().filter_map(|(node, _)| node.id));
+                let ill = nodes_words(ill.iter().map(|(id, _)| *id));
                 format!("takes writes, but has problems (see {ill}); {leads}")
             }
+        };
+        match self.nodes.iter().filter(|node| node.id.is_none()).collect::<Vec<_>>()[..] {
+            [] => verdict,
+            [only] => format!("{verdict}; {} was not reached: check --servers", only.server),
+            ref several => format!("{verdict}; {} servers were not reached: check --servers", several.len()),
         }
     }
 

@@ -6,7 +6,7 @@ use quorate_protocol::response::{
 };
 use quorate_protocol::{ClusterId, Durability, Leadership, Quorums, frame};
 
-use super::{Answer, COLUMNS, QueriedServer, details, json, summary};
+use super::{Answer, COLUMNS, Format, QueriedServer, details, json, summary};
 use crate::reply::{self, Reply};
 use crate::{NodeId, NodeSet, Obstacle, Role};
 
@@ -19,7 +19,7 @@ fn address(node: u8) -> String {
 }
 
 /// The status of one of three nodes, of which two must hold a write. Node 1 leads.
-fn status(node: u8) -> Status<'static> {
+pub(in crate::cli) fn status(node: u8) -> Status<'static> {
     Status {
         node: id(node),
         cluster: "quorate",
@@ -280,4 +280,21 @@ fn everything_fits_a_terminal_whatever_the_numbers() {
         assert!(line.chars().count() <= COLUMNS, "{line}\n{text}");
     }
     assert!(text.contains("follower 3") && text.contains("elections"), "{text}");
+}
+
+#[test]
+fn a_wrong_server_is_named_and_is_no_problem_of_the_cluster() {
+    let text = summary::text(&[answered(status(1)), silent(9)]).replace('\n', " ");
+    let well = "well: node 1 leads in term 3, and all 3 nodes are up";
+    assert!(text.starts_with(&format!("{well}; 127.0.0.1:7409 was not reached: check --servers")), "{text}");
+    let leader = answered(Status { followers: vec![follower(2), lost(3, 4, 0)], ..status(1) });
+    let text = summary::text(&[leader, silent(8), silent(9)]).replace('\n', " ");
+    assert!(text.contains("(node 3: down)") && text.contains("2 servers were not reached"), "{text}");
+}
+
+#[test]
+fn a_server_that_is_given_twice_is_shown_once_except_in_json() {
+    let servers = [2, 1, 2].map(address);
+    assert!(super::to_ask(&servers, Format::Text).eq(&servers[..2]));
+    assert!(super::to_ask(&servers, Format::Json).eq(&servers));
 }
