@@ -117,11 +117,11 @@ impl Session {
                 }
             }
         }
-        if buffers.to_send.is_empty() {
-            self.early.clear();
-        }
         if buffers.is_closed {
             self.state = State::Ended;
+        }
+        if buffers.to_send.is_empty() {
+            self.early.clear();
         }
         Ok(used)
     }
