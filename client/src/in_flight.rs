@@ -12,7 +12,7 @@ use crate::lock::lock;
 /// The open calls of a client.
 pub(crate) struct InFlight {
     state: Mutex<State>,
-    /// Wakes the tasks that wait for open calls to end. Calls report their end only after the client is
+    /// Wakes the tasks that wait for open calls to end. A call that ends wakes them only if the client is
     /// closed.
     ended: Changes,
 }
@@ -22,8 +22,7 @@ struct State {
     /// The latest deadline of all calls since the client was last idle, including those that have ended.
     latest_deadline: Instant,
     is_closed: bool,
-    /// Whether the client is completely closed. There may still be open calls, but nothing polls them any
-    /// more.
+    /// Whether the client has given up waiting for its open calls to end, so that closing it can finish.
     is_over: bool,
 }
 
@@ -73,8 +72,8 @@ impl InFlight {
         !was_closed
     }
 
-    /// Waits until the client is [closed](Self::close) and only `calls` calls are open. Also returns when
-    /// [`give_up`](Self::give_up) was called.
+    /// Waits until the client is [closed](Self::close) and the number of open calls has fallen to `calls`.
+    /// Also returns when [`give_up`](Self::give_up) was called.
     pub(crate) async fn down_to(&self, calls: u64) {
         let is_down = |state: &State| state.is_over || state.is_closed && state.open == calls;
         loop {

@@ -240,8 +240,8 @@ impl Future for WriteCall<'_> {
 }
 
 impl WriteParameters<'_> {
-    /// Takes `self` by reference to keep the future small: an async function stores an argument twice if it
-    /// is passed by value.
+    /// Carries out the write. Takes `self` by reference to keep the future small: an async function stores an
+    /// argument twice if it is passed by value.
     async fn run(&self) -> Result<Written, Error> {
         let open_call = self.shared.calls.enter(self.deadline)?;
         let write = self.kind.write();

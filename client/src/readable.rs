@@ -1,15 +1,16 @@
 //! Checks, before an encoded value is written, that it can be decoded again.
 //!
-//! The check decodes the value. A decoded `&str` usually borrows its text from the encoded bytes, but these
-//! do not live long enough here. So it borrows zeros from a static array instead.
+//! The check decodes the value. Types such as `&str` normally borrow from the encoded bytes, but here the
+//! decoded value must be `'static`. So such types borrow the same number of zeros from a static array
+//! instead.
 
 use postcard::de_flavors::Flavor;
 use postcard::{Deserializer, Error, Result};
 use quorate_protocol::limits;
 use serde::Deserialize;
 
-/// The zeros that a type such as `&str` borrows instead of its text while a value is checked. It cannot
-/// borrow from the encoded bytes, because its lifetime may be longer than theirs.
+/// The zeros that a type such as `&str` borrows instead of its text while a value is checked. The encoded
+/// bytes cannot be borrowed, because they are not `'static`.
 static ZEROS: [u8; limits::VALUE_BYTES_MAX] = [0; limits::VALUE_BYTES_MAX];
 
 /// An encoded value that is being decoded. `has_zeros` says whether the decoded value has borrowed from

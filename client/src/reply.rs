@@ -29,10 +29,9 @@ impl Written {
         self.receipt.index
     }
 
-    /// Returns a token for the write's log position. Another client can take over the token, so that its
-    /// session reads see this write. If the write is not committed yet and a failover drops it, reads with
-    /// the token end as [`TokenLost`](crate::Refusal::TokenLost). The client itself keeps only tokens of
-    /// committed writes.
+    /// Returns a token for the write's log position. Give it to another client whose session reads must see
+    /// this write. If the write is not committed yet and a failover drops it, reads with the token end as
+    /// [`TokenLost`](crate::Refusal::TokenLost). The client itself keeps only tokens of committed writes.
     pub fn token(&self) -> SessionToken {
         SessionToken(Token { term: self.receipt.term, index: self.receipt.index })
     }

@@ -91,8 +91,9 @@ impl Sequences {
     /// Returns the session data that a write sends with each try.
     pub fn stamp(&self, write_id: WriteId) -> SessionSequence {
         let WriteId { session, sequence } = write_id;
-        // The lowest open number is known only for the current session. For an earlier session, send 0: if
-        // the number were too high, the cluster would forget results that the client still needs.
+        // The cluster forgets the results of writes whose numbers are below `lowest_open`. That number is
+        // known only for the current session. For an earlier session, send 0, so that the cluster forgets no
+        // result that the client still needs.
         let lowest_open = if self.session == Some(session) { self.lowest_open } else { 0 };
         SessionSequence { session, sequence, lowest_open }
     }
@@ -120,8 +121,8 @@ pub enum RetryPolicy {
     Harmless,
     /// The write may be sent again. It has a number in a session, so it happens only once.
     InSession(WriteId),
-    /// The change may be sent again, because it has the same effect however often it is made. Until a server
-    /// has answered, the outcome is unknown.
+    /// The call may be sent again, because it makes a change that has the same effect however often it is
+    /// made. If a try gets no answer, the outcome is unknown until a later try succeeds.
     Idempotent,
     /// The call must not be sent again.
     Never,
@@ -168,8 +169,9 @@ pub struct Attempts {
     /// Whether a leader has reported the write as committed. This stays true if the client then sends the
     /// write to another leader, which may still report it as uncommitted.
     is_committed: bool,
-    /// Whether a leader has already refused the call because it reaches no quorum. The first such refusal may
-    /// come from an old leader that does not know the new one. The second one ends the call.
+    /// Whether a leader has already refused the call for lack of a quorum. The first such refusal may come
+    /// from an old leader that does not know the new one. The second one ends the call, unless an earlier try
+    /// may have been carried out.
     lacks_quorum: bool,
     /// The error to return if time runs out: the latest one, unless an earlier one is more useful. Boxed, as
     /// most calls have none.
@@ -208,7 +210,7 @@ impl Attempts {
         self.unknown.is_some()
     }
 
-    /// Whether a leader has already refused the call because it reaches no quorum.
+    /// Whether a leader has already refused the call for lack of a quorum.
     pub(crate) fn lacks_quorum(&self) -> bool {
         self.lacks_quorum
     }

@@ -2,10 +2,10 @@
 //! failures of connections.
 //!
 //! The client keeps a list of servers. First come the servers that the caller named, in their order, and then
-//! those that other servers have reported. The caller may have named a node by another address than the node
-//! reports, for example by `localhost` or that of a proxy. The client then keeps using the caller's address.
-//! If that stops working, the node may have moved, and the client also tries the reported address. But if the
-//! old address was itself one that the cluster had reported, calls go to the new one at once.
+//! those that other servers have reported. The caller may have named a node by an address that the cluster
+//! does not report, for example `localhost` or that of a proxy. The client keeps using such an address. If it
+//! stops working, the client also tries the reported one. If the client uses a reported address and the
+//! cluster reports a new one, calls go to the new address at once.
 //!
 //! # Invariants
 //!
@@ -59,8 +59,8 @@ pub enum ReadFrom {
 struct Server {
     address: Arc<str>,
     node: Option<NodeId>,
-    /// The address that the server itself tells clients. Until the server has accepted this client, it is the
-    /// address at which another server has reported the node; none if only the caller has named the server.
+    /// The address that the cluster reports for this server. It comes from the server's own handshake, or
+    /// before that from another server. None if no server has reported it.
     reported: Option<String>,
     /// Whether the caller has named this server.
     is_named: bool,
@@ -282,8 +282,8 @@ impl Route {
     pub(crate) fn welcomed(&mut self, at: usize, welcome: &Welcome) -> Result<(), HelloRefusal> {
         self.check_cluster(welcome)?;
         let own = welcome.nodes.iter().find(|node| node.node == welcome.node);
-        // A node that was removed from the cluster is missing from its own list of nodes. Another node may
-        // have its number now, so do not identify the server by that number.
+        // A node that was removed from the cluster does not list itself in `welcome.nodes`. A new node may
+        // have the same node number now, so do not identify a removed node by its number.
         let is_member = own.is_some() || welcome.nodes.is_empty();
         let server = &mut self.servers[at];
         server.node = is_member.then_some(welcome.node);
@@ -358,9 +358,9 @@ impl Route {
 
     /// Makes calls leave a leader that reaches no quorum, because another server may know a newer leader.
     ///
-    /// To find the leader, the client then asks the same server as last time, if that server is available. It
-    /// does not move on through the list after each refused write. Otherwise calls would reach a hanging
-    /// server again and again while the quorum is missing.
+    /// To find the leader, the client asks the server that it asked last time, if that one is available. If
+    /// the client asked the next server in the list after each refused write, it would run into a hanging
+    /// server again and again.
     pub(crate) fn avoid_without_quorum(&mut self, at: usize, now: Instant) {
         let asked = self.cursor;
         self.avoid(at, now);
@@ -411,8 +411,8 @@ impl Route {
         self.find(leader)
     }
 
-    /// Forgets the old address of a node, because the cluster now reports another one. An address that only
-    /// the caller has named may still lead to the node, so it stays.
+    /// Forgets the old address of a node, because the cluster now reports another one. An address that the
+    /// caller named and the cluster did not report is kept, because it may still lead to the node.
     fn leave_old_address(&mut self, node: &NodeAddress) {
         let is_listed = self.servers.iter().any(|server| *server.address == *node.address);
         for server in &mut self.servers {

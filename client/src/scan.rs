@@ -151,8 +151,8 @@ impl Parameters<'_> {
 /// Returns the lowest possible key after `last`, with which the next page begins.
 fn after(last: &[u8]) -> Vec<u8> {
     let next = [last, &[0]].concat();
-    // All reserved keys begin with `RESERVED`, and a page that begins there would show them. So begin after
-    // them.
+    // Keys with the prefix `RESERVED` belong to the cluster itself. A page that began at this prefix would
+    // show them, so skip them.
     if next == user::RESERVED { [last, &[1]].concat() } else { next }
 }
 

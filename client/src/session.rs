@@ -40,8 +40,8 @@ pub(crate) struct Sessions {
 #[derive(Default)]
 struct State {
     /// One session for writes that wait until they are committed, and one for writes that wait for a number
-    /// of copies. The latter may take long, and an open write limits how many later writes its session can
-    /// have.
+    /// of copies. The latter may take long. In a shared session they would hold up other writes, because only
+    /// a limited number of writes can begin after the oldest unfinished one.
     by_ack_level: [Session; 2],
     /// The last log entry that any call has seen.
     seen: Token,
@@ -199,8 +199,8 @@ pub(crate) struct SessionSlot<'a> {
     /// The session data that the write sends with each try.
     pub(crate) stamp: SessionSequence,
     pub(crate) ack_level: AckLevel,
-    /// The log entry of the write, once it is known to be committed; index 0 before. Session reads that begin
-    /// after the end of the write see it.
+    /// The log entry of the write, once it is known to be committed; index 0 before. Once the write has
+    /// ended, new session reads see this entry.
     pub(crate) seen: Token,
 }
 

@@ -22,9 +22,9 @@ pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     /// The longest pause between two tries of a call, and between two attempts to connect to a server.
     pub(crate) pause_max: Duration,
-    /// The shortest pause before the client asks again which nodes the cluster has. The longest pause is
-    /// twice as long. While a watch is silent, the client also asks the leader how far the log is committed,
-    /// at most once in this time. The answer shows whether the watch's replica lacks entries.
+    /// The client regularly asks which nodes the cluster has, and pauses for one to two times this long in
+    /// between. This is also the shortest time between two requests for the leader's commit index, with which
+    /// a watch that receives nothing finds out whether its replica lags behind.
     pub(crate) nodes_pause: Duration,
     pub(crate) exactly_once: bool,
     pub(crate) read_from: ReadFrom,

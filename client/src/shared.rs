@@ -88,8 +88,8 @@ impl Shared {
         self.route_if(is_current, |route| look(route, link.at))
     }
 
-    /// Runs `look` on what is known about the servers, if `may` allows it. Then creates links for new
-    /// servers, and replaces the links of servers that have moved.
+    /// Calls `look` to read or change what is known about the servers, unless `may` returns false for the
+    /// current links. Then creates links for new servers, and replaces the links of servers that have moved.
     fn route_if<T>(
         self: &Arc<Self>,
         may: impl FnOnce(&[Arc<Link>]) -> bool,
@@ -187,8 +187,8 @@ impl Shared {
     }
 
     /// Sends a request to a server, and returns the answer. If there is no connection to the server, opens
-    /// one just for this request. Keeping it open would make every client that only watches use up one of the
-    /// leader's limited connections.
+    /// one just for this request. That connection is closed afterwards. Otherwise every client that only
+    /// watches would permanently take one of the leader's limited connections.
     pub(crate) async fn ask_briefly(
         self: &Arc<Self>,
         server: &Arc<Link>,
@@ -247,8 +247,8 @@ impl Shared {
     }
 
     /// Returns the link to a server that may answer reads, if `is_wanted` accepts the link. Servers that the
-    /// client avoids come last. They are not left out, because they may be available again: a client that
-    /// only watches sends no probes to find out.
+    /// client avoids come last. They are not left out, because a client that only watches sends no probes,
+    /// and would never learn that they are available again.
     pub(crate) fn readable_link(&self, is_wanted: impl Fn(&Link) -> bool) -> Option<Arc<Link>> {
         let servers = lock(&self.servers);
         let readers = servers.route.readers();

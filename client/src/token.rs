@@ -7,8 +7,8 @@ use quorate_protocol::request::Token;
 use quorate_protocol::{Index, Term};
 use thiserror::Error;
 
-/// Stands for how much of the cluster's state a client has seen. Another client can take over the token, also
-/// in another process. Its session reads then see at least as much.
+/// The last log entry that a client has seen. You can give this token to another client, even in another
+/// process. The session reads of that client then see the log at least up to this entry.
 ///
 /// The text form is opaque: print it with [`Display`](fmt::Display), and read it with [`FromStr`]. A token is
 /// valid only in its own cluster, but another cluster cannot detect a foreign token.

@@ -91,9 +91,9 @@ struct WatchState {
     parts: Option<Parts>,
     /// Ends when it is time to check whether the replica still applies entries.
     next_check: Timer,
-    /// Used to detect a replica that has stopped applying entries. None if the replica has sent something
-    /// since the last check. Otherwise the leader's commit index as the client knew it at that check; 0 if
-    /// unknown.
+    /// The leader's commit index as the client knew it when the watch last checked its replica. A silent
+    /// replica that is behind this index is stuck. It is 0 if the index is unknown, or if the silence had
+    /// only just begun. None if the replica has sent something since that check.
     committed_in_silence: Option<Index>,
     is_over: bool,
 }
@@ -212,9 +212,9 @@ impl WatchState {
         }
     }
 
-    /// Moves the position of the watch to a log entry. The watch has returned all changes from its start up
-    /// to this entry. From now on, session reads see the log up to this entry, including the part before the
-    /// start. So an application that starts a watch and then reads misses no change.
+    /// Moves the position of the watch to the log entry `token`. All changes up to this entry must have been
+    /// returned. From now on, the client's session reads see the whole log up to this entry. So an
+    /// application that starts a watch and then reads misses no change.
     fn goes_on_after(&self, token: Token) {
         self.handle.shared.sessions.saw(token);
         self.position.set(token);
@@ -311,9 +311,9 @@ impl WatchState {
 fn committed(shared: &Arc<Shared>) -> Index {
     if shared.leader_position.is_due(shared.settings.nodes_pause) {
         let asking = shared.clone();
-        // The call may first have to connect to the leader, and may use only half of its time for that. So
-        // allow twice the time that the DNS lookup and connecting may take together. But limit the time to
-        // `nodes_pause`, so that the call ends before the leader is asked again.
+        // The call may first have to look up the leader's address and connect. Each of these steps may take
+        // `connect_timeout`, and a call spends only half of its time on connecting: hence the factor 4. The
+        // limit `nodes_pause` makes the call end before the leader is asked again.
         let connecting = shared.settings.connect_timeout.saturating_mul(4);
         let deadline = Deadline::after(PROBE.saturating_add(connecting).min(shared.settings.nodes_pause));
         shared.spawn(async move {
@@ -321,7 +321,8 @@ fn committed(shared: &Arc<Shared>) -> Index {
             let operation = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
             let committed = match call.run_briefly(operation).await {
                 Ok(Reply::Lookup(lookup)) => lookup.token.0,
-                // Perhaps there is no leader. Then all replicas are silent, and none must count as stuck.
+                // Perhaps there is no leader, so that no replica gets new entries. With index 0, no replica
+                // counts as stuck.
                 _ => Token::default(),
             };
             asking.leader_position.set(committed);

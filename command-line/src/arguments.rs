@@ -17,8 +17,8 @@ const HELP_COLUMNS: usize = 80;
 /// The names of all environment variables of Quorate begin with this prefix.
 const PREFIX: &str = "QUORATE_";
 
-/// The environment variables of all programs and tests. A program ignores those of the others, and does not
-/// report them as unknown.
+/// The environment variables that any Quorate program or test reads. A program does not report them as
+/// unknown, even if it does not read them itself.
 const VARIABLES_OF_OTHERS: &[&str] = &[
     // Read by `quorate`:
     "QUORATE_SERVERS",
@@ -154,7 +154,7 @@ fn unknown(name: &str, value: &str, known: &[String]) -> Option<String> {
         return None;
     }
     let near = |known: &&String| strsim::damerau_levenshtein(&meant, known);
-    // At most half of the letters after the prefix may differ.
+    // Two names are similar if at most half of the letters after the prefix differ.
     let is_similar = |known: &&String| 2 * near(known) + PREFIX.len() <= meant.len().max(known.len());
     let advice = match known.iter().min_by_key(near).filter(is_similar) {
         _ if meant.ends_with("_PORT") => "give the port as part of an address, see --help".into(),

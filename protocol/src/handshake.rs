@@ -30,9 +30,9 @@ use crate::{
 /// The first bytes of every hello.
 pub const MAGIC: [u8; 4] = *b"QRM\x01";
 
-/// A replica sends this as [`Hello::authentication`] if its data or its log contain [users](crate::user).
-/// This tells a receiver that has no users yet that the cluster has some. The receiver then answers no reads
-/// from its own data until it has caught up. The first release (commit 94ed675) ignores this value.
+/// A replica sends this as [`Hello::authentication`] if its store or its log contains [users](crate::user). A
+/// receiver that has no users yet learns from this that the cluster has some. Until that receiver has caught
+/// up, it answers no reads from its own data. The first release (commit 94ed675) ignores this value.
 pub const HAS_USERS: &[u8] = b"users";
 
 #[derive(Serialize, Deserialize)]

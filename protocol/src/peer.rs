@@ -52,8 +52,8 @@ pub struct Append<'a> {
     pub previous_term: Term,
     /// The leader's commit index.
     pub commit: Index,
-    /// The number of the leader's heartbeat, which the follower's answer returns. 0 if no immediate answer is
-    /// needed.
+    /// The number of the leader's heartbeat. The follower repeats it in its answer. 0 if no immediate answer
+    /// is needed.
     pub round: u64,
     /// Complete entries, one after the other, in the format of [`crate::entry`].
     #[serde(with = "serde_bytes")]
@@ -139,11 +139,11 @@ pub struct RequestVote {
 pub struct TimeoutNow {
     /// The leader's term.
     pub term: Term,
-    /// 0 if the follower should campaign. It first asks for pre-votes, as in any election.
+    /// If this is 0, the follower campaigns, beginning with a pre-vote as in any election.
     ///
-    /// If this is not 0, the follower only asks for pre-votes. Once it has this many, its own included, it
-    /// offers to lead. A leader that reaches too few replicas to commit writes uses this to find a follower
-    /// that reaches enough (R10).
+    /// Any other value is the number of pre-votes that the follower must collect, its own included. If it
+    /// gets them, it only offers to lead, and does not start an election yet. A leader that reaches too few
+    /// replicas to commit writes uses this to find a follower that reaches enough (R10).
     pub needs: u8,
 }
 
@@ -153,11 +153,11 @@ pub struct Inquire {
     /// The receiver raises its own term to this one before it answers. From then on it refuses entries from
     /// leaders of earlier terms. So those leaders cannot extend its log after it has answered.
     pub term: Term,
-    /// Whether the receiver answers without raising its own term. A sender that hears no leader sets this at
-    /// first, to learn whether enough replicas would answer (R9). A sender that does hear its leader sets
-    /// this, too, and asks only the leader, with the current term.
+    /// Whether the receiver answers without raising its own term. A sender that has no contact with a leader
+    /// sets this in its first inquiry, to learn whether enough replicas would answer (R9). A sender that has
+    /// contact with its leader also sets it, but asks only that leader, in the current term.
     pub pre_vote: bool,
-    /// A random number, which the answer returns.
+    /// A random number that identifies this inquiry. The answer repeats it.
     pub question: u64,
 }
 
@@ -200,8 +200,8 @@ pub struct CheckpointChunk<'a> {
     pub total_bytes: u64,
     /// The position of the piece in the file.
     pub offset: u64,
-    /// If the message only asks how much of the file the follower has, this is the number of the question,
-    /// which the ack returns. Otherwise 0.
+    /// 0 if the message carries bytes of the file. A message without bytes asks how much of the file the
+    /// follower has. This number identifies that question, and the ack repeats it.
     pub round: u64,
     /// The bytes of the piece, at most [`crate::limits::CHECKPOINT_CHUNK_BYTES_MAX`].
     #[serde(with = "serde_bytes")]

@@ -125,8 +125,8 @@ struct Connection<'a> {
     /// bytes.
     output: Vec<u8>,
     written: usize,
-    /// The position up to which the socket has taken the bytes. Positions count all bytes that were ever
-    /// queued on the link, over all its connections.
+    /// How far the socket has taken the queued bytes. This is an offset into all bytes that were ever queued
+    /// for this server, including those for earlier connections.
     sent: u64,
     input: Vec<u8>,
     filled: usize,
@@ -352,8 +352,8 @@ impl Deadlines {
         self.armed.is_some_and(|armed| armed <= now)
     }
 
-    /// Must be called each time that the link's task is polled, before the task takes the queued frames. From
-    /// then on, a new frame wakes the task again, so no frame is overlooked.
+    /// Must be called each time that the connection's task is polled, before the task takes the queued
+    /// frames. A frame that is queued after this call wakes the task again, so no frame is overlooked.
     ///
     /// Ends the calls whose deadlines had passed at `now`. So the task must first receive all answers that
     /// have arrived.

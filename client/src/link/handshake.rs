@@ -61,9 +61,9 @@ type SearchResult = (io::Result<Vec<SocketAddr>>, Instant);
 
 type Search = Pin<Box<dyn Future<Output = SearchResult> + Send>>;
 
-/// A server's name, and the DNS lookup for its addresses. If an attempt to connect ends during the lookup,
-/// the lookup continues for the next attempt. When the first name server does not answer, a lookup takes
-/// seconds, which is longer than one attempt.
+/// A server's name, and the DNS lookup for its addresses. A lookup can take longer than an attempt to
+/// connect, for example if a name server does not answer. So an unfinished lookup keeps running, and the next
+/// attempt uses its result.
 pub(super) struct ServerName {
     /// `HOST:PORT`.
     server: Arc<str>,

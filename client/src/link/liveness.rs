@@ -15,9 +15,9 @@ use quorate_protocol::{frame, limits};
 /// The time between two checks whether the server is alive.
 pub(super) const LOOK: Duration = Duration::from_millis(500);
 
-/// How many checks in a row may find the server silent before the next such check declares it gone. Silent
-/// means that nothing was received since the previous check. The client sends a ping at the first silent
-/// check, so the server has until the third to answer.
+/// The number of checks in a row for which a server may be silent, which means that nothing was received
+/// since the previous check. The first silent check sends a ping. If the server is still silent at the third
+/// check, it counts as gone.
 const SILENT_LOOKS_MAX: u64 = 2;
 
 /// The bytes that reach the server between two checks over the slowest supported connection: 1 Mbit/s, packet

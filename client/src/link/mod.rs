@@ -90,15 +90,15 @@ struct State {
     queued_bytes: u64,
     /// How many times data was received from the server so far.
     heard: u64,
-    /// Whether the server owes an answer. This is the case if a request was queued since data was last
-    /// received, or if requests were still unanswered at that time.
+    /// Whether the server owes an answer. Queuing a request sets this. It is cleared when data arrives and no
+    /// call is left waiting for an answer.
     is_owed: bool,
     liveness: Liveness,
     /// When the connection's task must next check whether the server is alive. None while no answer is owed.
     look_at: Option<Instant>,
     /// The id of the last ping, and the position of its frame among all bytes ever queued on the link. The
-    /// answer to the ping shows that the server has received everything before that position. The last answer
-    /// to any request shows the same, but a client that only watches gets no such answers.
+    /// answer to the ping shows that the server has received everything before that position. The answer that
+    /// ends a call shows this, too. But a watch does not end, so a client that only watches depends on pings.
     ping: Option<(u64, u64)>,
     /// The most calls that may be open at once: the client's setting, or the server's limit if that is lower.
     in_flight_max: usize,
@@ -186,7 +186,7 @@ impl State {
         self.is_owed = self.slots.queued > 0;
     }
 
-    /// Writes a call's frame into the output.
+    /// Writes a call's frame into the output. `told_ms` is the deadline that the server is told.
     fn queue(&mut self, id: u64, request: &mut Request<'_>, told_ms: u32) -> Result<(), Error> {
         let before = self.output.len();
         request.id = id;
@@ -254,13 +254,13 @@ impl Link {
         if !state.has_free_slot() {
             return Err(BeginError::NoFreeSlot);
         }
-        // The deadline may have passed before the call's task was polled. A write that was sent now would end
-        // with an unknown outcome.
+        // The deadline may have passed before the call's task was polled. Do not send the call in that case,
+        // because a write would end with an unknown outcome.
         if deadline.is_over() {
             return Err(BeginError::Late);
         }
-        // While there is no connection, the call only waits for one. It waits for only a part of its time, so
-        // that it can still go to another server.
+        // Without a connection, the call has to wait for one. Let it wait for only a part of its remaining
+        // time, so that it can still try another server.
         let deadline = match state.is_open || !deadline.is_last {
             true => deadline,
             false => deadline.of_try(Duration::MAX),
@@ -334,7 +334,7 @@ impl Link {
                 // Every waiting call was already told of a free slot, although some have not taken theirs
                 // yet. So the remaining slots need no reservation.
                 lock(&self.state).release_slots(reserved - told);
-                self.freed.tell_one(); // A call may have begun to wait because these slots were reserved.
+                self.freed.tell_one(); // A new call may be waiting for the slots just released.
                 return;
             }
         }

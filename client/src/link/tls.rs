@@ -11,7 +11,7 @@ use quorate_tls::{Session, TlsError};
 
 use crate::credentials::TlsFiles;
 
-/// The most bytes that are encrypted before the socket has taken them.
+/// The most bytes that are encrypted at once. More are encrypted only after the socket has taken these.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// The size of the buffer for encrypted bytes from the server.
@@ -66,8 +66,8 @@ impl Channel {
 
     /// Encrypts a part of `plain`, and sends as much as the socket takes. Returns how many bytes of `plain`
     /// were encrypted. The socket may not have taken all of them yet, so call this again until it returns 0:
-    /// then nothing is left to send. After an error, the server gets nothing of `plain`, so requests that
-    /// begin in it can be sent again.
+    /// then nothing is left to send. An error means that no byte of `plain` was sent, so the requests that
+    /// begin in `plain` can safely be sent again.
     pub(super) fn write(&mut self, socket: &TcpStream, plain: &[u8]) -> io::Result<usize> {
         self.output.flush(socket)?;
         let piece = &plain[..plain.len().min(PIECE_BYTES)];
@@ -116,9 +116,9 @@ impl Output {
         Ok(())
     }
 
-    /// Begins to send new bytes after all earlier ones were sent, and keeps what the socket does not take. An
-    /// error means that the server gets none of them. If the socket fails after it has taken some of the
-    /// bytes, the server may already have a request. So only the next [`flush`](Self::flush) finds that error.
+    /// Writes `bytes` to the socket once, and keeps the rest for [`flush`](Self::flush). All earlier bytes
+    /// must have been sent. There is no second write, so that an error always means that none of `bytes` was
+    /// sent.
     fn start(&mut self, mut socket: impl Write, bytes: &[u8]) -> io::Result<()> {
         let taken = match socket.write(bytes) {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => 0,

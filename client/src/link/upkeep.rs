@@ -20,8 +20,8 @@ impl Link {
         (!state.is_open).then(|| state.down_reason.clone())
     }
 
-    /// Notes that the server has accepted the connection, but not answered yet. Calls that fail from now on
-    /// report this.
+    /// Notes that the server has accepted the connection, but not answered yet. Calls that fail for lack of a
+    /// connection now give the server's silence as the reason.
     pub(super) fn accepted(&self) {
         lock(&self.state).down_reason = format!("{}: {}", self.address, ConnectError::Silent).into();
     }
@@ -96,7 +96,8 @@ impl State {
         self.down_reason = reason;
     }
 
-    /// Notes that the connection has ended after the socket took `sent` of the queued bytes.
+    /// Notes that the connection has ended, and ends the calls that were queued on it. The socket took the
+    /// queued bytes up to the offset `sent`, so calls whose frames begin at or after it were not sent.
     pub(super) fn down(&mut self, sent: u64, reason: &Arc<str>, wakers: &mut Vec<Waker>) {
         self.is_open = false;
         self.is_owed = false;

@@ -23,8 +23,8 @@ impl Link {
         mut deadline: Deadline,
         in_parts: bool,
     ) -> Result<Result<PendingAnswer<'_>, Answer>, Error> {
-        // This marks the call as waiting for a slot. When the mark is dropped, a slot that is reserved for
-        // this call goes to the next waiting call.
+        // While `waited` is set, this call counts as waiting for a slot. When the value is dropped, a slot
+        // that is still reserved for this call goes to the next waiting call.
         let mut waited: Option<SlotWaiter<'_>> = None;
         loop {
             match error {
@@ -41,8 +41,8 @@ impl Link {
             }
             drop(waited.take());
             match self.wait_for_slot(deadline.at).await {
-                // Another server may have a free slot. This was the deadline of one try only, so the call has
-                // time to go there.
+                // Only the deadline of this try has passed. The call still has time to try another server,
+                // which may have a free slot.
                 Err(Error::InFlight) if !deadline.is_last => return Ok(Err(Answer::Full)),
                 Err(error) => return Err(error),
                 Ok(slot_waiter) => waited = Some(slot_waiter),

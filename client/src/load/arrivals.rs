@@ -86,8 +86,8 @@ struct State {
     next: Option<Instant>,
     /// Whether the load test was stopped. Tasks then get no further calls.
     closed: bool,
-    /// When the timer task last read the clock. If the next call was due by then, the first idle task was
-    /// woken.
+    /// When the timer task last read the clock. Idle tasks are woken only for calls that were due by that
+    /// time.
     seen: Instant,
     /// The numbers of the idle tasks. The task that has been idle longest comes first.
     idle: VecDeque<usize>,
@@ -197,8 +197,8 @@ impl State {
     /// idle.
     fn take_or_idle(&mut self, task: usize, now: Instant, start: Instant) -> Option<Arrival> {
         if self.is_due(now) {
-            // This task takes the call, although another one may be idle and not woken yet. In that case the
-            // call has not waited for a task to become free.
+            // This task takes the call even if another task is idle and has not been woken yet. The call
+            // counts as having waited for a free task only if no task is idle.
             let waited = self.idle.is_empty();
             return Some(self.take(waited, start));
         }

@@ -24,8 +24,9 @@ use super::workload::{Arrivals, Workload, WorkloadError};
 /// How long a task of a closed loop pauses after a failed call.
 const FAILURE_PAUSE: Duration = Duration::from_millis(10);
 
-/// How often the timekeeping task runs. If the thread slept longer, a helper thread of the async runtime
-/// would read the sockets instead. Every answer would then have to pass from thread to thread.
+/// How often the timekeeping task runs. This keeps the load test's thread from sleeping for long. During a
+/// long sleep, a helper thread of the async runtime would take over reading the sockets, and every answer
+/// would have to pass between the two threads.
 const TICK: Duration = Duration::from_millis(5);
 
 /// A key-value store that a load test can use.
@@ -59,8 +60,8 @@ pub trait Connection {
     /// Reads `key`. Reading an absent key succeeds, too.
     fn read(&self, key: &[u8]) -> impl Future<Output = Result<(), CallError>>;
 
-    /// Makes the calls of a load test. `QuorateConnection` repeats this default implementation, so that its
-    /// load test is compiled and optimised in this crate.
+    /// Makes the calls of a load test. `QuorateConnection` overrides this method with the same code, so that
+    /// its load test is compiled and optimised in this crate and not in the caller's.
     #[doc(hidden)]
     fn make_calls(test: LoadTest<'_, Self>) -> Report
     where
@@ -120,8 +121,8 @@ impl<C: Connection + 'static> LoadTest<'_, C> {
             pacer.clone().map(|pacer| spawn(&executor, Box::pin(async move { pacer.issue().await }))),
         );
         let whole = run.clone();
-        // This is a separate task, because the executor polls its main future each time any task wakes. Code
-        // in the main future would run too often.
+        // Wait for the end of the load test in a task of its own. As the executor's main future, this code
+        // would be polled each time that any task wakes.
         let over = async move {
             for task in tasks {
                 task.await;

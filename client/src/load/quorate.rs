@@ -59,8 +59,8 @@ pub struct QuorateConnection {
 }
 
 impl QuorateTarget {
-    /// Creates the connection with this number. It has a client for writes, and another one if followers
-    /// answer its reads. `builder` is called for each client.
+    /// Creates the connections of the load test's client `number`: one [`Client`] for writes, and a second
+    /// one for reads if followers answer them. `builder` is called once for each [`Client`].
     fn connection(
         &self,
         number: u32,
@@ -90,7 +90,8 @@ impl QuorateTarget {
             .cluster(self.cluster.as_deref().unwrap_or_default())
             .deadline(self.deadline)
             .exactly_once(self.exactly_once)
-            // This limit is never reached, because the workload allows no more calls in flight.
+            // This limit never delays a call, because no workload may have more than `OPEN_CALLS_MAX` calls
+            // in flight.
             .in_flight_max(OPEN_CALLS_MAX as usize);
         let (client, driver) = builder.build().map_err(|error| failed(&error, false))?;
         executor.spawn(driver).detach();

@@ -27,8 +27,8 @@ pub(super) enum CallEnd {
 #[derive(Debug)]
 pub(super) struct Series {
     start: Instant,
-    /// How much shorter the first second of the results is than the others. With a warm-up of 1.5 s, the
-    /// first second takes only 0.5 s, so that the measurement begins at the start of a second.
+    /// Results are counted in intervals of one second, but the first interval is shorter by this time. With a
+    /// warm-up of 1.5 s it lasts only 0.5 s, so that the measurement begins with a new interval.
     lead: Duration,
     /// The number of seconds in the warm-up, including a shortened first one.
     warmup: usize,

@@ -10,8 +10,8 @@ use super::record::Record;
 use super::report::{Calls, Generator, Report, record_time};
 use super::series::{CallEnd, Series};
 
-/// A call is late if it is sent more than this time after its intended start. If a task was free then, the
-/// load generator is too slow.
+/// A call is late if it is sent more than this time after its intended start. If a task was free to send it
+/// in time, the load generator itself is too slow.
 const LATE: Duration = Duration::from_millis(1);
 
 /// The planned start and end of the measurement.

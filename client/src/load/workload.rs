@@ -97,8 +97,8 @@ pub enum Distribution {
     /// Every key is equally likely.
     Uniform,
     /// Some keys are used much more often than others. The frequency of the `r`-th most frequent key is
-    /// proportional to `r ^ -exponent`. The most frequent keys have no neighbouring numbers, and are the same
-    /// for every seed.
+    /// proportional to `r ^ -exponent`. The most frequent keys are spread over the whole range of keys, and
+    /// are the same for every seed.
     Zipfian {
         /// The exponent, from 0 to [`EXPONENT_MAX`]. With 0, all keys are equally likely. Many benchmarks use
         /// 0.99, as YCSB does.

@@ -51,8 +51,9 @@ impl Route {
         }
     }
 
-    /// If a node is new, gives it the position of one that is no longer among the `nodes` of the cluster.
-    /// Without this, the list would grow with each node that is replaced.
+    /// If the node `new` is not in the list of servers yet, it replaces a server that has left the cluster.
+    /// `nodes` are the current nodes of the cluster. Without this, the list would grow with each node that is
+    /// replaced.
     fn replace_former(&mut self, new: &NodeAddress, nodes: &[NodeAddress]) {
         let is_other = |server: &Server| server.node != Some(new.node) && *server.address != *new.address;
         let has_left =
