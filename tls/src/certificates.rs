@@ -165,8 +165,8 @@ fn verify_now(
         _ => None,
     };
     let Some(valid_at) = valid_at.filter(|_| when_invalid == WhenInvalid::Warn) else { return Err(error) };
-    // Everything else must be right. To find that out, the check is repeated for a time at which this
-    // certificate is valid. Another certificate of the chain may not be valid then, which is allowed, too.
+    // The wrong date could hide other faults, so the check is repeated for a time at which this certificate
+    // is valid. Wrong dates of other certificates in the chain are tolerated in that check.
     match verify(chain, roots, usage, valid_at) {
         Ok(()) | Err(CertExpired { .. } | CertNotValidYet { .. }) => Ok(Some(error)),
         Err(other) => Err(other),
@@ -235,8 +235,8 @@ fn explain(error: &webpki::Error) -> String {
 
 /// When the first certificate of the chain expires, in seconds since 1970.
 pub(crate) fn expires_at(chain: &[CertificateDer<'static>]) -> Option<u64> {
-    // The library tells this time only in the error for an expired certificate. So the chain is checked for a
-    // time at which every certificate has expired. The time is checked first, so no authority is needed.
+    // `webpki` reports the expiry time only in its error for an expired certificate. So the chain is verified
+    // for a date in the far future. No authority is needed, because the date is checked first.
     let end = UnixTime::since_unix_epoch(Duration::MAX);
     match verify(chain, &RootCertStore::empty(), KeyUsage::client_auth(), end) {
         Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),

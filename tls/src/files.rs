@@ -74,7 +74,7 @@ fn may_all_read(path: &Path) -> bool {
     path.metadata().is_ok_and(|file| file.permissions().mode() & 0o004 != 0)
 }
 
-/// Other systems have other permissions, which are not checked.
+/// Always false: file permissions are checked only on Unix.
 #[cfg(not(unix))]
 fn may_all_read(_: &Path) -> bool {
     false
@@ -131,15 +131,16 @@ pub(crate) fn key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, T
     }
 }
 
-/// The ASCII letters of a file; PEM needs no others. Some editors put a byte-order mark before the text, or
-/// save it as UTF-16, where each letter has a zero byte beside it. The parser would overlook a certificate or
-/// key that follows such a mark, and report no error.
+/// Removes all zero bytes and non-ASCII bytes, which PEM never needs. Some editors put a byte-order mark
+/// before the text, or save it as UTF-16, where each character has a zero byte beside it. The parser would
+/// overlook a certificate or key that follows such a mark, and report no error.
 fn letters(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().copied().filter(|byte| byte.is_ascii() && *byte != 0).collect()
 }
 
-/// Whether a file begins like a certificate or a key in DER: with a sequence that is longer than 127 bytes.
-/// The sequence of a short key may be shorter, but it begins with the version of the key's format.
+/// Whether a file looks like a certificate or a key in the binary format DER. Such a file begins with an
+/// ASN.1 sequence (0x30). Either the sequence is longer than 127 bytes, or it is a short key, whose first
+/// item is a one-byte version number.
 fn is_der(bytes: &[u8]) -> bool {
     matches!(bytes, [0x30, 0x81 | 0x82, ..] | [0x30, _, 2, 1, ..])
 }

@@ -18,11 +18,12 @@ const CLIENT_LETTERS_MAX: usize = 64;
 /// The longest part between two dots of a DNS name, in letters.
 const LABEL_LETTERS_MAX: usize = 63;
 
-/// An encoded name gets a dot after each group of this number of letters.
+/// A cluster name that is not valid in DNS is encoded in base32, with a dot after each group of this many
+/// characters.
 const ENCODED_LABEL_LETTERS: usize = 60;
 
-/// The last part of every encoded name. The other parts may be numbers, but the last part of a DNS name must
-/// not be one.
+/// The last part of every cluster name that is encoded in base32. The base32 parts could consist of digits
+/// only, which DNS does not allow for the last part.
 const ENCODED: &str = "encoded";
 
 /// What the URI of a client begins with.

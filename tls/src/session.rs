@@ -1,13 +1,13 @@
 //! The encryption of one connection, without its socket.
 //!
 //! A session uses the unbuffered interface of rustls, and decrypts records in the buffer in which they have
-//! arrived. Messages are short and connections are many, so each buffer that a connection has for itself
-//! costs more in misses of the processor's cache than the encryption does.
+//! arrived. This avoids extra buffers for each connection. With many connections and short messages, their
+//! cache misses would cost more than the encryption.
 //!
 //! # Bounds
 //!
-//! A session keeps at most a part of a TLS record, which has up to 16 KiB. During the handshake, it also
-//! keeps a message of up to 64 KiB. All other bytes go to its owner as soon as they are decrypted or
+//! A session buffers at most one incomplete TLS record, of up to 16 KiB. During the handshake, it also
+//! buffers a message of up to 64 KiB. All other bytes go to the caller as soon as they are decrypted or
 //! encrypted.
 
 mod step;
@@ -29,9 +29,10 @@ pub struct Session {
     connection: Connection,
     /// Received bytes that rustls must see again, together with those that follow.
     unfinished: Vec<u8>,
-    /// What the owner has sent before the handshake was complete. It is not encrypted yet.
+    /// Bytes that were passed to `send` before the handshake was complete. They are not encrypted yet.
     early: Vec<u8>,
-    /// Records that came into being while bytes were received. They precede all later ones.
+    /// TLS records that `receive` has produced for the other side, such as handshake messages. They must be
+    /// sent before any later record.
     output: Vec<u8>,
     state: State,
     domain: String,
@@ -89,7 +90,7 @@ impl Session {
             let mut records = mem::take(&mut self.unfinished);
             records.extend_from_slice(received);
             let used = self.decrypt(&mut records, plain)?;
-            // A new buffer, because the old one is as large as the most that ever arrived at once.
+            // The remaining bytes move to a new, small buffer, so that the large one is freed.
             self.unfinished = if used == 0 { records } else { records[used..].to_vec() };
         }
         if self.unfinished.len() > UNFINISHED_BYTES_MAX { Err(out_of_place()) } else { Ok(()) }
@@ -107,7 +108,7 @@ impl Session {
                 Ok(Step::Decrypted | Step::Answered) => {}
                 Ok(Step::Idle) => break,
                 Err(error) => {
-                    // The next steps put out the alert that tells the other side the reason.
+                    // Lets rustls write its TLS alert, which tells the other side the reason for the error.
                     while self.connection.common().wants_write() {
                         if self.connection.step(&mut [], &mut buffers).1.is_err() {
                             break;
@@ -136,7 +137,8 @@ impl Session {
     pub fn send(&mut self, plain: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
         output.append(&mut self.output);
         match self.state {
-            // A new session goes on, because the first message of the handshake may still be due.
+            // With nothing to encrypt, the call is done. Only a `New` session continues below, because it may
+            // still have to send the first message of the handshake.
             State::Open | State::Ended if plain.is_empty() => return Ok(()),
             State::Ended => return Err(TlsError::Closed.into()),
             State::New | State::Open => {}
@@ -188,7 +190,7 @@ impl fmt::Debug for Session {
     }
 }
 
-/// Whether the first received bytes are of TLS.
+/// Whether the first received bytes look like the start of a TLS record.
 fn begins_record(bytes: &[u8]) -> bool {
     matches!(bytes, [0x14..=0x17] | [0x14..=0x17, 3, ..])
 }

@@ -176,7 +176,8 @@ pub fn authority_domain(path: &Path, authority: &[u8]) -> Result<String, TlsErro
     domain_of(path, &files::certificates(path, authority)?)
 }
 
-/// The files were checked when they were loaded, so only a defect of this machine or program is left.
+/// The error for a TLS session that cannot be created. The certificates were checked when they were loaded,
+/// so the cause must be a defect of this machine or program.
 fn cannot_begin(error: &rustls::Error) -> TlsError {
     TlsError::Wrong(format!("a connection with TLS cannot begin: please report this bug ({error})"))
 }

@@ -152,8 +152,8 @@ impl Membership {
         matches!(self.base, Roster::Configured(_)) || self.changes.iter().any(is_configured)
     }
 
-    /// Records how the log entry at `index` changes the members; `None` if it does not. Returns whether this
-    /// membership is different now.
+    /// Records the `change` of the members that the log entry at `index` makes; `change` is `None` if the
+    /// entry makes none. Returns whether the call has modified this membership.
     ///
     /// A change that is known to be committed is kept, even if the log now has another entry at its index:
     /// that entry is outdated, and is about to be truncated. The committed change may be overwritten only if
@@ -189,9 +189,9 @@ impl Membership {
         true
     }
 
-    /// Whether a committed configuration after `index` has replaced all members. If so, [`set`](Self::set)
-    /// may still replace a change at `index`: after a crash, the log may have an outdated entry there, until
-    /// the leader sends the right one.
+    /// Whether a committed configuration after `index` has replaced all members. If so, [`set`](Self::set) is
+    /// allowed to replace the change at `index`, although that index is committed. This is needed after a
+    /// crash: the log can have an outdated entry at `index` until the leader sends the right one.
     fn is_replaced_later(&self, index: Index) -> bool {
         let replaces = |(at, change): &(Index, Change)| {
             (index + 1..=self.committed).contains(at) && matches!(change, Change::Configure(_))
@@ -199,8 +199,9 @@ impl Membership {
         self.changes.iter().any(replaces)
     }
 
-    /// Records that the entry at `index` says that the last configuration before it is committed. The entry
-    /// says nothing about admissions after that configuration. Returns whether this is new to this node.
+    /// Handles the [`MembershipChange::Settle`] entry at `index`: marks the last configuration before that
+    /// entry as committed, but not the admissions after that configuration. Returns `true` if the
+    /// configuration was not known to be committed before.
     fn settle(&mut self, index: Index) -> bool {
         // A later leader may append a second entry that says the same. Only the first one counts, because the
         // second one may be truncated.
@@ -219,10 +220,10 @@ impl Membership {
         }
     }
 
-    /// A shorter copy of this membership, which keeps the result of the oldest change, but not its index.
-    /// `None` if this node may still need the index, because it may have to start from a checkpoint before
-    /// that change. It no longer needs the index when a later configuration is known to be committed, because
-    /// that configuration has replaced all members.
+    /// Returns a clone in which the oldest change is merged into the initial members, so that its index is
+    /// forgotten. Returns `None` unless a later configuration, which replaces all members, is known to be
+    /// committed. Until then, the node needs the index in case it must start from a checkpoint that is older
+    /// than the change.
     pub(crate) fn without_oldest_change(&self) -> Option<Self> {
         let mut later = self.changes.iter().skip(1).take_while(|(at, _)| *at <= self.committed);
         later.find(|(_, change)| matches!(change, Change::Configure(_)))?;
@@ -277,9 +278,9 @@ impl Membership {
         members
     }
 
-    /// Adds the changes after the index `after` whose entries were lost when the log was damaged. `noted` has
-    /// them: these are the members that this node knew before. The changes may be committed, so the node must
-    /// go by them even before it has received their entries again.
+    /// Restores the changes after the index `after`, whose entries were lost when the log was damaged. They
+    /// are taken from `noted`, the membership that this node knew before the damage. The changes may be
+    /// committed, so the node must use them even before it has received their entries again.
     pub fn add_lost(&mut self, noted: &Self, after: Index) {
         let lost = noted.changes.iter().filter(|(at, _)| *at > after && *at > self.committed);
         self.changes.extend(lost.cloned());
@@ -419,8 +420,8 @@ impl Membership {
             .map(|(_, (at, _))| *at)
     }
 
-    /// This node still connects to some former members. Returns the log indexes at which to look them up.
-    /// Each index is just before a change of the members. `commit` is the commit index.
+    /// Returns the log indexes at which to look up the former members to which this node still connects. Each
+    /// index is just before a change of the members. `commit` is the commit index.
     ///
     /// If a change may be uncommitted, the members before it still count in quorums. Members that the last
     /// configuration has removed may not know it yet. So this node stays connected to them until all nodes

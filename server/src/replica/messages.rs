@@ -229,9 +229,9 @@ pub enum Output {
     Restore {
         /// The index of the loaded checkpoint.
         index: Index,
-        /// `None` if the current log continues after the checkpoint. Otherwise an empty log must replace the
-        /// current one. Appends to the new log have this number, so that late syncs of the old log do not
-        /// count.
+        /// `None` if the current log continues after the checkpoint. `Some` means that an empty log must
+        /// replace the current one. The number is the `generation` of later [`Output::Append`]s, so that late
+        /// syncs of the old log do not count.
         generation: Option<u64>,
     },
     /// Apply committed entries. The first one follows the last applied entry.

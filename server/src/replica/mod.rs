@@ -126,7 +126,7 @@ pub struct Replica {
     /// in that term again.
     silenced: Option<Silenced>,
     /// Whether this node led before it restarted, and has not voted for another node or followed one since.
-    /// If so, a group of members that needs all its votes for an election cannot have elected another node.
+    /// If so, and an election needs the vote of every member, no other node can have been elected.
     led_last: bool,
     /// Whether this node, while it led, has asked a follower to campaign. This is reset when this node
     /// follows another leader.
@@ -560,7 +560,8 @@ impl Replica {
         self.last
     }
 
-    /// Records how the entry at `index` changes the members; `None` if it does not change them.
+    /// Records the `change` of the members that the entry at `index` makes; `change` is `None` if the entry
+    /// makes none.
     fn note_change(&mut self, index: Index, change: Option<MembershipChange>) {
         if self.members.set(index, change) {
             self.note_members();

@@ -222,8 +222,9 @@ impl Progress {
     }
 
     /// Makes the leader ask whether the follower still has the entries that it acknowledged. This is needed
-    /// if a late report that the logs differ has set `next` back to such entries. The leader does not send
-    /// them again, because its log may no longer hold them.
+    /// if a delayed report of a log mismatch has moved `next`, the next entry to send, back to an
+    /// acknowledged entry. The leader does not send such entries again, because its log may no longer hold
+    /// them.
     pub(super) fn probe_after_held(&mut self) {
         self.next = self.durable + 1;
         self.probe();

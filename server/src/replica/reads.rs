@@ -116,8 +116,9 @@ impl Replica {
         Ok(ReadTicket { index, ..self.confirm_leadership(now) })
     }
 
-    /// Like [`request_read`](Self::request_read), for an answer from the leader's log instead of its store.
-    /// The log has every committed entry, so the answer need not wait until entries are applied.
+    /// Accepts a linearizable read that is answered from the leader's log, not from the keys in memory.
+    /// Unlike with [`request_read`](Self::request_read), the answer need not wait until entries are applied,
+    /// because the log has every committed entry.
     pub(crate) fn confirm_leadership(&mut self, now: Time) -> ReadTicket {
         let own = self.settings.node;
         let needs_others =

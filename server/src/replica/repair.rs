@@ -137,9 +137,9 @@ impl Replica {
     /// one replica of any group of this size.
     ///
     /// If a write needs only one copy (n = 1), such a group would be all replicas, this node included. But
-    /// the answers of all others are enough. At n = 1, this node repairs its log only if it does not know
-    /// whether the change to n = 1 is committed. If the change is committed, another node led at that time,
-    /// and that node has every committed entry.
+    /// the answers of all other replicas are enough. A log is repaired at n = 1 only while this node does not
+    /// know whether the change to n = 1 is committed. If that change is committed, another node was the
+    /// leader, and that node has every committed entry.
     fn positions_needed(quorums: Quorums) -> u8 {
         (quorums.replicas() - quorums.quorum() + 1).min(quorums.replicas() - 1)
     }

@@ -26,8 +26,8 @@ pub const CHECKPOINT_WINDOW_BYTES: u64 = 2 << 20;
 /// How many bytes of a checkpoint are read at once. They are sent in smaller pieces.
 const READ_BYTES: u64 = 1 << 20;
 
-/// The longest delay that a rate-limited checkpoint transfer makes up for by reading sooner afterwards. Reads
-/// are often a little late, because time advances in ticks.
+/// If a read for a rate-limited checkpoint transfer is late, the next reads come sooner, to make up for at
+/// most this much lost time. Reads are often a little late, because time advances in ticks.
 const BURST: Time = Time::from_millis(20);
 
 /// The transfer of a checkpoint to a follower.
@@ -131,8 +131,9 @@ impl Sender {
         let Some(transfer) = &mut progress.transfer else { return };
         let Some(Checkpoint { index, bytes }) = transfer.checkpoint else { return };
         let is_silent = is_new_round && !std::mem::take(&mut transfer.is_heard);
-        // Bytes that the leader has read are dropped if it is waiting for the follower's answer. So it asks
-        // only if no read is under way. Otherwise it might drop the bytes of every slow read.
+        // The leader asks the follower for its progress only if no read of the checkpoint is under way. Bytes
+        // that are read while a question is unanswered are dropped, so a slow read could be wasted every
+        // time.
         if is_silent && !transfer.is_reading && transfer.asking.is_none() {
             transfer.ask();
         }

@@ -195,9 +195,9 @@ impl Replica {
     /// Whether no other node can be elected before this node knows that a change of the members is committed.
     /// `led` are the last consecutive terms that this node has led.
     ///
-    /// This needs two conditions. This node has proposed all uncommitted changes itself, so it is the first
-    /// to know when one is committed. And until then, every election needs the votes of all members before
-    /// the changes, this node included.
+    /// Two conditions must hold. First, this node has proposed all uncommitted changes itself, so it is the
+    /// first to know when one is committed. Second, the members before these changes can elect a leader only
+    /// unanimously, and this node is one of them.
     pub(super) fn is_needed_until_own_change(&self, led: &RangeInclusive<Term>) -> bool {
         let own = self.settings.node;
         let is_own =
@@ -217,8 +217,9 @@ impl Replica {
         self.voting.pending.len()
     }
 
-    /// Whether some elections need the vote of every voting member. After a restart, this node may then lead
-    /// again without an election, so no entry may be committed without its own copy.
+    /// Whether an election needs the vote of every member, before or after an uncommitted change of the
+    /// members. In such a cluster, a restarted leader can lead again without an election. So no entry is
+    /// allowed to commit without the leader's own copy.
     pub(super) fn may_need_every_vote(&self) -> bool {
         self.voters().any(|voters| voters.need_every_vote())
     }
@@ -245,10 +246,10 @@ impl Replica {
     /// Whether a candidate has every entry that may have been committed with the help of this node's copy
     /// (R8).
     ///
-    /// If this node is a learner or was removed, later entries need copies on the voting members only. A
-    /// candidate may still need this node's vote: the candidate may not know yet that the removal is
-    /// committed, or its log may make this node a voting member. Such a candidate is allowed to lack the
-    /// later entries. It needs only the changes of the members that this node knows to be committed.
+    /// If this node is a learner or was removed, its copies do not help to commit entries. A candidate can
+    /// still need this node's vote, if the candidate does not know that the removal is committed, or if the
+    /// candidate's log makes this node a voting member. Such a candidate need not have all entries of this
+    /// node, but only the changes of the members that this node knows to be committed.
     pub(super) fn has_all_that_counts(&self, candidate: &RequestVote) -> bool {
         let RequestVote { last_term, last_index, .. } = *candidate;
         // All entries of one term come from one leader. So the two logs are equal up to this index.

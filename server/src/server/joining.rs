@@ -161,8 +161,8 @@ fn load(disk: &dyn Disk, data: &Path) -> Result<Stored, DirectoryError> {
     Ok(Stored { identity, addresses, joined })
 }
 
-/// Replaces the settings by those in the data directory, except the node number: it must stay, so that the
-/// directory of another node is refused.
+/// Replaces the settings by those in the data directory. Only the node number is kept, so that a later check
+/// can refuse a directory that belongs to another node.
 fn take(settings: &mut ServerSettings, stored: Stored) {
     let Stored { identity, addresses, joined } = stored;
     if !identity.formed || identity.members.contains(&(identity.node, identity.incarnation)) {
@@ -185,9 +185,9 @@ fn take(settings: &mut ServerSettings, stored: Stored) {
     }
 }
 
-/// Uses the lease that the cluster had when this replica joined it, unless an operator has set one for this
-/// replica. The cluster may have changed its lease since then. Replicas with different leases refuse each
-/// other.
+/// Sets the length of the leader's read lease to `joined`, the cluster's value when this replica joined. A
+/// value that the operator has set takes precedence, because the cluster's value may have changed since, and
+/// replicas with different values refuse each other.
 fn take_lease(settings: &mut ServerSettings, joined: Duration) {
     let lease = *settings.node.lease.get_or_insert(joined);
     if lease != joined {
@@ -219,8 +219,8 @@ async fn ask_until_answered(settings: &ServerSettings, address: &str, reactor: &
     }
 }
 
-/// Asks for the settings at each address of a name, until there is an answer. The error says what is wrong at
-/// each address.
+/// Resolves `address`, a `HOST:PORT`, and asks for the cluster's settings at each resulting IP address until
+/// one answers. The error says what is wrong at each of them.
 async fn ask(settings: &ServerSettings, address: &str, reactor: &Reactor) -> Result<Answer, String> {
     let (resolver, name) = (settings.resolver.clone(), address.to_owned());
     let looking_up = smol::unblock(move || resolver.resolve(&name));
@@ -323,7 +323,7 @@ impl Connection {
     }
 }
 
-/// The name of the cluster that has answered a hello with this message.
+/// Reads the cluster's name from `reply`, a member's answer to the first message on a connection.
 fn cluster_of(reply: &[u8]) -> Result<String, AskError> {
     match parse(reply) {
         Ok(Reply::Welcome(welcome)) => Ok(welcome.cluster),

@@ -289,8 +289,9 @@ async fn serve(
     end(&event_loop, tasks, reason).await
 }
 
-/// Starts the tasks that run beside the event loop's turns. Returns them and `keeping_current`, in the order
-/// in which they are to be cancelled.
+/// Starts the background tasks, such as those that accept connections. Returns them in the order in which
+/// they must be cancelled. The list includes `keeping_current`, the running task that reloads the
+/// certificates.
 fn start_tasks(
     executor: &Rc<LocalExecutor<'static>>,
     settings: &ServerSettings,
@@ -317,7 +318,8 @@ fn start_tasks(
     tasks
 }
 
-/// Waits until the replica is killed, fails, or is told to stop. In the last case, it drains the event loop.
+/// Waits until the replica is killed, fails, or is told to stop. If it is told to stop, this also lets the
+/// event loop finish its pending work.
 async fn wait_for_end(
     event_loop: &Rc<EventLoop>,
     stop_request: &StopRequest,
@@ -429,9 +431,9 @@ async fn directory_gone(reactor: &Reactor, settings: &ServerSettings, lock: Lock
     lock.error().into()
 }
 
-/// How long a replica that is told to stop waits for the end of its recovery. With durability `os`, the
-/// recovery records that the replica runs, and only a complete stop removes that record. If the record
-/// remained, the replica's data would be refused after the machine's next boot.
+/// How long a replica that is told to stop waits for the end of its recovery. With durability `os`, it waits
+/// longer: the recovery marks the data directory as in use, and only a clean stop removes that mark. If the
+/// mark remained, the directory would be refused after the machine's next boot.
 fn recovery_deadline(settings: &ServerSettings) -> Duration {
     let deadline = event_loop::stop_deadline(&settings.node);
     match settings.identity.durability {

@@ -12,8 +12,8 @@ use std::mem::size_of;
 
 use super::{KEY_BYTES_INLINE, Key, Stored};
 
-/// The assumed number of keys in a B-tree for each of its leaves. A leaf has 6 keys if they were inserted in
-/// order, and about 8 otherwise. For each leaf, an inner node has one more key. So the number is 7 to 9.
+/// The assumed number of keys in a B-tree, divided by its number of leaves. A leaf holds 6 keys if they were
+/// inserted in order, and about 8 otherwise. The inner nodes hold one more key per leaf, which gives 7 to 9.
 const TREE_KEYS_PER_LEAF: u64 = 8;
 
 /// The memory that a key uses in a snapshot's tree of old states.

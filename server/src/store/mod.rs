@@ -67,7 +67,8 @@ pub enum Applied {
     Nothing,
     /// The entry admitted this voting member.
     Admitted(Member),
-    /// The result of a write. If the entry ended sessions, the result contains their number.
+    /// The result of a write, or of an entry that opens or ends sessions. For an entry that ends sessions,
+    /// the result says how many have ended.
     Written(WriteResult),
     /// No effect: the session has executed the same write before.
     Repeated(Done),
@@ -109,8 +110,8 @@ pub struct Store {
     bytes: u64,
     /// The last applied entry.
     applied: Index,
-    /// The last entry that wrote a key of the cluster itself, such as the key of a user; 0 if there was none
-    /// since the store was created or loaded.
+    /// The last entry that wrote a reserved key, in which Quorate stores its own data, such as users and
+    /// their rights. 0 if there was no such entry since the store was created or loaded.
     reserved: Index,
     /// The estimated memory of keys and values in bytes.
     allocated: u64,
@@ -167,9 +168,9 @@ impl Store {
         write.mutations().iter().map(|mutation| self.map.hash(mutation.key())).collect()
     }
 
-    /// Prefetches into the processor's caches the memory that these entries will change. For [`AHEAD`]
-    /// entries together, this takes little longer than for one. Without it, the processor would wait for
-    /// memory at every entry.
+    /// Prefetches into the processor's caches the memory that these entries will change. Fetching it for a
+    /// batch of up to [`AHEAD`] entries takes little longer than for one entry. Without prefetching, the
+    /// processor would wait for memory at every entry.
     pub fn look_ahead<'a>(&self, entries: impl Iterator<Item = &'a Decoded<'a>> + Clone) {
         let writes = entries.filter_map(|entry| match &entry.effect {
             Effect::Write { write, hashes, .. } => Some((write, hashes)),

@@ -50,7 +50,7 @@ use crate::mutant::{Mutant, is_on};
 const EMPTY_BYTES: u64 = tree_bytes(size_of::<(SessionId, Session)>())
     + allocation(size_of::<VecDeque<Done>>() + 2 * size_of::<usize>());
 
-/// The memory of a session once it has had its first results.
+/// The memory of a session whose queue of results has its initial capacity, in bytes.
 pub(super) const SESSION_BYTES: u64 = EMPTY_BYTES + allocation(RESULTS_MIN * size_of::<Done>());
 
 /// The most memory that each further result needs: the queue may just have doubled.
@@ -59,8 +59,8 @@ pub(super) const RESULT_BYTES_MAX: u64 = 2 * size_of::<Done>() as u64;
 /// The initial capacity of a queue of results, which is also the smallest capacity after shrinking.
 const RESULTS_MIN: usize = 4;
 
-/// When there are too many sessions, the least recently used one ends. The search for it is slow. So each
-/// search finds this number of sessions, and those that must end next are then known already.
+/// How many of the least recently used sessions one search finds. When there are too many sessions, the least
+/// recently used one ends. Searching for it is slow, so each search also finds the next ones to end.
 const OLDEST_FOUND: usize = 1024;
 
 /// An executed write.

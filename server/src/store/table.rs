@@ -44,12 +44,12 @@ const PART_KEYS: usize = 896;
 /// occupy slots, and the part is rebuilt without them.
 const DIVIDED_KEYS: usize = PART_KEYS / 8 * 7;
 
-/// A part of the table: a small hash table. [`end_of`] takes some bits from the hash of each key. The last of
-/// these bits are the same for all keys of a part.
+/// A part of the table: a small hash table. [`end_of`] extracts from a key's hash the number that selects the
+/// key's part. The lowest bits of this number are the same for all keys of a part.
 #[derive(Debug, Default)]
 struct Part {
     keys: HashTable<(Key, Stored)>,
-    /// The number of bits that are the same for all keys of this part.
+    /// How many of the lowest bits of [`end_of`]'s result are the same for all keys of this part.
     bits: u32,
 }
 
@@ -57,8 +57,8 @@ struct Part {
 #[derive(Debug)]
 pub(super) struct Table {
     parts: Vec<Part>,
-    /// The directory, which maps a key's hash to an index into `parts`. The lowest bits of the result of
-    /// [`end_of`] select the item. The directory's length is a power of two.
+    /// Maps a key's hash to an index into `parts`. The lowest bits of [`end_of`]'s result are the position in
+    /// this list, whose length is a power of two.
     places: Vec<u32>,
     len: usize,
     /// The number of times that a key moved because its part was full.
@@ -162,8 +162,9 @@ impl Table {
         }
     }
 
-    /// Splits a part. The keys whose next hash bit is set now belong to a new part; the caller moves them
-    /// there. `end` is the result of [`end_of`] for any key of the old part.
+    /// Splits a part in two, by one more bit of the hash. The keys in whose hash that bit is set belong to
+    /// the new part, and the caller must move them there. `end` is the result of [`end_of`] for the hash of
+    /// any key in the old part.
     fn divide(&mut self, part: usize, end: usize) {
         let bit = 1 << self.parts[part].bits;
         if bit == self.places.len() {
@@ -185,9 +186,9 @@ impl Table {
 
     /// Loads the data of the first [`AHEAD`] keys with these hashes into the processor's caches.
     ///
-    /// Finding a key needs its control byte, then its slot, then its value. Each loop below loads one of
-    /// these for all keys. The processor only runs ahead by some hundred instructions, so it waits for many
-    /// keys at once only if the instructions between their loads are few.
+    /// A look-up reads three places in turn: the hash table's control byte, the key's slot, and the value.
+    /// Each loop below loads one of these for all keys. The loops are short, because the processor overlaps
+    /// only loads that are at most a few hundred instructions apart.
     pub(super) fn look_ahead(&self, hashes: impl Iterator<Item = u64>) {
         let mut found = [None; AHEAD];
         for (found, hash) in found.iter_mut().zip(hashes) {

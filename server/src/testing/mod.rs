@@ -198,8 +198,9 @@ impl TestClusterBuilder {
     }
 
     /// Changes the settings of all nodes, such as timeouts, leases and limits. The cluster itself sets
-    /// `nodes`, `replica_addresses`, `advertise` and `election_seed`. The rules of the command line apply but
-    /// are not checked here. The most important one: an election timeout must be at least three heartbeats.
+    /// `nodes`, `replica_addresses`, `advertise` and `election_seed`. The values must keep the same limits as
+    /// the options of `quorate-server`, but are not checked here. Above all, the election timeout must be at
+    /// least three heartbeat intervals.
     pub fn settings(mut self, change: impl FnOnce(&mut NodeSettings)) -> Self {
         change(&mut self.node);
         self
@@ -486,8 +487,8 @@ impl TestCluster {
         Instant::now() + self.patience
     }
 
-    /// Finds the leader: the node that answers a linearizable read. Also returns the token of that answer.
-    /// The error says why no node has answered.
+    /// Finds the leader: the node that answers a linearizable read. Also returns the log position (`Token`)
+    /// at which the read was answered. The error says why no node has answered.
     fn find_leader(&self) -> Result<(NodeId, Token), String> {
         let mut reasons = Vec::new();
         for node in self.going() {

@@ -18,10 +18,12 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// The key to read. It never exists, and every client may read it, also in a cluster with users.
 const KEY: &[u8] = user::RESERVED;
 
-/// Reads from a node. Returns the token of the answer, or the reason for a failure in one line.
+/// Reads from a node. Returns the log position (`Token`) at which the node has answered, or the reason for a
+/// failure in one line.
 ///
 /// A linearizable read is only answered by a leader that has committed an entry in its term and is confirmed
-/// by the others. A read with a token is answered by every node that has applied the token's entry.
+/// by the others. A read that names a log position is answered by every node that has applied the entry at
+/// that position.
 pub(super) fn read(
     address: SocketAddr,
     tls: Option<&TlsSettings>,

@@ -1,4 +1,5 @@
-//! One step of the unbuffered interface of rustls, which says what it needs, and leaves the buffers to us.
+//! Drives the unbuffered interface of rustls. In each step, rustls says what must be done next, and this
+//! module does it with the caller's buffers.
 
 use std::mem;
 
@@ -21,7 +22,7 @@ pub(crate) enum Connection {
     Server(UnbufferedServerConnection),
 }
 
-/// The bytes that a step takes and makes, besides the received records.
+/// The input and output buffers of one call into rustls, except for the received records.
 pub(super) struct Buffers<'a> {
     /// What is to be encrypted. A step that encrypts it leaves this empty.
     pub(super) to_send: &'a [u8],
@@ -29,7 +30,8 @@ pub(super) struct Buffers<'a> {
     pub(super) output: &'a mut Vec<u8>,
     /// Gets what was decrypted.
     pub(super) plain: &'a mut Vec<u8>,
-    /// Whether the other side has ended the session. It may wait until this side ends it, too.
+    /// Whether the other side has ended the session. That side may be waiting for this side to close the
+    /// session as well.
     pub(super) is_closed: bool,
 }
 
@@ -51,8 +53,8 @@ impl Connection {
         }
     }
 
-    /// Lets rustls do the next thing. Also returns how many bytes of `records` it has finished with. The next
-    /// step must get all others again.
+    /// Lets rustls take one step. Returns how many bytes of `records` were consumed, and what the step has
+    /// done. The remaining bytes must be passed again in the next call.
     pub(super) fn step(
         &mut self,
         records: &mut [u8],
@@ -107,8 +109,9 @@ impl Buffers<'_> {
         };
         let room = plain.len() + plain.len().div_ceil(RECORD_BYTES_MAX) * RECORD_OVERHEAD_BYTES;
         let written = match encrypt_into(room) {
-            // rustls has changed its keys, and adds a record that says so. There is no third try: if the other
-            // side prevents the change, each try adds an alert, and no room is ever enough.
+            // More room is needed if rustls has renewed its encryption keys, because it adds a record that
+            // announces this. There is only one retry: if the other side prevents the renewal, each try adds
+            // a TLS alert, so the room would never be enough.
             Err(EncryptError::InsufficientSize(needed)) => encrypt_into(needed.required_size),
             written => written,
         };
