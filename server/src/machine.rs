@@ -21,9 +21,9 @@ pub fn memory_bytes() -> Option<u64> {
     memory_bytes_by(&read)
 }
 
-/// Whether this process's control group, or one above it, may use less than two processors. Busy polling does
-/// harm there: a thread that is always busy takes more than half of the group's time, and when that time is
-/// used up, all threads of the process stop.
+/// Whether this process's control group, or one above it, is limited to less than two processors. Busy
+/// polling does harm under such a limit: the polling thread takes more than half of the group's processor
+/// time, and when that time is used up, the kernel pauses all threads of the process.
 pub(crate) fn is_processor_limited() -> bool {
     is_processor_limited_by(&read)
 }

@@ -25,7 +25,8 @@ pub(crate) enum Mutant {
     VoteClearedOnLeaderChange,
     /// A leader commits an entry of an earlier term by counting replicas, which Raft forbids.
     OldTermCommitted,
-    /// A candidate wins with m − n + 1 of m votes, although that may be less than a majority.
+    /// A candidate wins with m − n + 1 votes, where n of m replicas must hold a write. That may be less than
+    /// a majority.
     ElectionWithoutMajority,
     /// A read is confirmed by one replica too few.
     ReadConfirmedByTooFew,
@@ -88,8 +89,8 @@ pub(crate) enum Mutant {
     /// Committed entries do not count towards the limit for pending entries, although the leader's own disk
     /// may not have them yet.
     OwnDiskWithoutBound,
-    /// A leader has stepped down because it heard too few replicas. It never resumes its leadership, although
-    /// it hears enough again.
+    /// A leader that has stepped down because too few replicas answered it never resumes its leadership, even
+    /// when enough of them answer again.
     SilenceIsForGood,
     /// A follower believes that its leader has failed, although a large message from the leader is still
     /// arriving.
@@ -103,16 +104,17 @@ pub(crate) enum Mutant {
     /// A node of a new cluster continues to wait for the other nodes, although one of them has reported that
     /// the cluster has formed.
     FormedPeerIgnored,
-    /// A write is accepted in a session that may end before the write is applied, because an earlier entry
-    /// opens one session too many. By then, the client may have been told that the write is stored.
+    /// A leader accepts a write although an earlier, unapplied entry may end the write's session: that entry
+    /// opens a session beyond the limit, which ends an older one. So the client may be told that its write is
+    /// stored, although the write never takes effect.
     OpenedSessionForgotten,
     /// A leader refuses a write because an earlier entry ends the write's session, although that entry has
     /// been truncated.
     EndOfSessionsKept,
     /// A node answers a read although its client has left too many earlier answers unread.
     ReadsWithoutBound,
-    /// A read with session consistency ignores its token, so it may return older data than the client has
-    /// already seen.
+    /// A read with session consistency ignores the log position that its client has already seen, so it may
+    /// return older data.
     TokenIgnored,
     /// A repeated write of a session is executed a second time, instead of returning the first result.
     DoneAgain,
@@ -129,8 +131,8 @@ pub(crate) enum Mutant {
     ReadConfirmedByNewMembersOnly,
     /// A change of the members is committed, although too few of the old members have it.
     ChangeCommittedByNewMembersOnly,
-    /// A leader begins a second change of the members before the first one is committed. From then on,
-    /// elections and commits need no quorum of the members before the first change.
+    /// A leader begins a second change of the members before the first one is committed. So elections and
+    /// commits stop requiring a quorum of the original members too early.
     SecondChangeTooEarly,
 }
 

@@ -26,7 +26,8 @@ pub(crate) struct ClientFigures {
     pub(crate) connections: usize,
     /// The limit for `connections`. When it is reached, further clients are refused.
     pub(crate) connections_max: usize,
-    /// When the first client certificate expires, in seconds since 1970; `None` if no client has one.
+    /// The earliest time at which the certificate of a connected client expires, in seconds since 1970;
+    /// `None` if no client has a certificate.
     pub(crate) certificate_expiry: Option<u64>,
 }
 

@@ -1,10 +1,10 @@
-//! Keeps this node connected to the members of the cluster, and refuses releases that are too old for it.
+//! Keeps this node connected to the members of the cluster, and refuses replicas whose release is too old.
 //!
-//! The node says which members there are, and their addresses. Log entries can change both. Each member has a
-//! link, which connects again by itself whenever its connection ends. A change ends the links to nodes that
-//! are no members any more or have another address, and begins those that are missing. All other links stay
-//! up. The connection that a former member has opened ends, too. When that node connects again, it is
-//! refused, and so learns that it was removed.
+//! Log entries can change the members and their addresses. This node has a link to each other member, which
+//! reconnects whenever its connection ends. After a change, this node ends the links to removed members and
+//! to old addresses, and begins the missing links. All other links stay up. This node also closes the
+//! connection that a removed member has opened. When that member connects again, it is refused, and so learns
+//! that it was removed.
 //!
 //! An older release does not know the log entries that change the members. So while a replica of an older
 //! release is connected, the node refuses changes of the members. Once the log has such an entry, the node
@@ -96,7 +96,7 @@ impl EventLoop {
     }
 
     /// The `HOST:PORT` that a replica has given as its own address. `None` if the replica is not connected to
-    /// this node now, or if this node knows the addresses of all members.
+    /// this node now, or if this node is sure that its own addresses of the members are up to date.
     pub(super) fn stated_address(&self, node: NodeId) -> Option<String> {
         let is_here = self.effects.borrow().accepted.contains_key(&node);
         let may_have_moved = is_here && self.node.borrow().may_lack_addresses();

@@ -349,9 +349,9 @@ impl EventLoop {
         if let Some(old) = self.effects.borrow_mut().accepted.insert(member.node, stream.clone()) {
             old.close();
         }
-        // There may be two replicas with this node number, each with its own data directory. `member` is the
-        // one that may vote, because the other one would have been refused. If this node's own connection
-        // leads to the other one, the node closes that connection and connects again.
+        // Two replicas may claim this node number, each with its own data directory. `member` is the right
+        // one, because its handshake was accepted. If this node's outgoing connection leads to the wrong one,
+        // this node closes it and connects again.
         if self.node.borrow().is_linked_to_another(member) {
             self.remove_peer(member.node);
         }
@@ -369,9 +369,8 @@ impl EventLoop {
         }
     }
 
-    /// Passes the reports of other threads to the node. `reports` is an empty buffer for them. A report about
-    /// a checkpoint always means that the checkpoint has ended, because its earlier events do not go through
-    /// the inbox.
+    /// Passes the reports of other threads to the node. `reports` is an empty buffer for them. The thread
+    /// that writes a checkpoint reports only once, when the checkpoint is written or has failed.
     fn handle_reports(&self, reports: &mut Vec<Event<'static>>) {
         self.inbox.take(reports);
         for report in reports.drain(..) {

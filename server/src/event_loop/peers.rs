@@ -62,8 +62,9 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                         "cannot connect to a replica, trying again: {error}"
                     );
                 }
-                // A replica that has started again connects to this node at once, and writes may wait for it.
-                // The shortest pause remains, or nodes with wrong addresses could wake each other without end.
+                // The pause ends early if a replica connects to this node: it may have restarted, and writes
+                // may be waiting for it. But this node always waits for the shortest pause. Otherwise nodes
+                // with wrong addresses could make each other reconnect in a tight loop.
                 event_loop.reactor.sleep(REDIAL.0).await;
                 future::or(replica_connected, event_loop.reactor.sleep(pause - REDIAL.0)).await;
             }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 /// When the event loop was last seen to run.
 #[derive(Debug)]
 pub(crate) struct Pulse {
-    /// This clock stands still while the machine is suspended, so that the loop does not look dead
-    /// afterwards.
+    /// The time from which `last_ms` counts. An `Instant` does not count the time in which the machine is
+    /// suspended, so the loop does not look dead after a suspension.
     origin: Instant,
     /// Milliseconds since `origin`.
     last_ms: AtomicU64,

@@ -59,8 +59,8 @@ impl StopRequest {
     /// Whether the request has come.
     pub(crate) fn has_come(&self) -> bool {
         if self.came.get().is_none() {
-            // This function may run outside the task that waits for the request. The poll registers that
-            // task's waker, so that the request still wakes the task.
+            // One task waits for the request, but other code calls this function, too. So the future is
+            // always polled with the waiting task's waker, and the request still wakes that task.
             let waker = self.waker.borrow().clone();
             if self.request.borrow_mut().as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
                 self.came.set(Some(Instant::now()));

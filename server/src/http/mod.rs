@@ -1,7 +1,7 @@
 //! Metrics and health checks over HTTP, for Prometheus, load balancers and supervisors.
 //!
-//! Requests are answered by a thread of their own, which still works if the event loop hangs. The [`Pulse`]
-//! shows this thread whether the loop runs. It [asks](inquiry) the loop for everything else.
+//! A separate thread answers the requests, so they are answered even if the event loop hangs. The [`Pulse`]
+//! shows this thread whether the loop runs. The thread [asks](inquiry) the loop for the state of the node.
 //!
 //! - `listener`: the connections, with their limits and deadlines.
 //! - `request`, `response`: the heads of HTTP messages, as functions over bytes.

@@ -4,12 +4,12 @@ use std::io;
 
 use crate::disk::{DiskFile, is_unreadable, read_readable_at};
 
-/// The maximum number of bytes that are read from a segment file. New segments have at most half of this: see
-/// [`SEGMENT_BYTES_MAX`](super::SEGMENT_BYTES_MAX).
+/// The maximum number of bytes that are read from a segment file. It is twice the maximum size of a new
+/// segment, [`SEGMENT_BYTES_MAX`](super::SEGMENT_BYTES_MAX).
 pub(super) const FILE_BYTES_MAX: usize = 2 << 30;
 
-/// The number of bytes to skip at a bad sector. Each further attempt skips more: the system reads many blocks
-/// at once, so the blocks around a bad sector often cannot be read either.
+/// How many bytes to skip in each attempt to read what follows a bad sector. The numbers grow because the
+/// system reads many blocks at once, so the blocks around a bad sector often cannot be read either.
 const SKIPPED_BYTES: [u64; 4] = [4 << 10, 32 << 10, 256 << 10, 2 << 20];
 
 /// The offset of the first sector that the disk cannot read, and the disk's error.

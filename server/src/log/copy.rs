@@ -1,6 +1,6 @@
 //! Copies the log of a node that may be running.
 //!
-//! The copy does not disturb the node. It opens all needed files before it reads the first one. So they
+//! Copying does not disturb the node. All needed files are opened before the first one is read, so they
 //! remain readable if the node removes them. The node may write meanwhile, so three cases can look like
 //! damage:
 //!
@@ -28,18 +28,18 @@ use super::scan::{Scan, damaged, read_header, segment_first};
 use super::{LogError, segment_name};
 use crate::disk::{Disk, DiskFile};
 
-/// The maximum number of times that one copy reads the end of the newest segment. A running node may be
-/// writing there, so that the last batch looks damaged at first.
+/// How often the end of the newest segment is read at most, in one attempt to copy the log. A running node
+/// may be writing there, so the last batch can look damaged at first.
 const READS_MAX: usize = 8;
 
-/// A summary of the copy.
+/// A summary of the log that [`copy`] has copied.
 #[derive(Debug)]
 pub(crate) struct Copied {
     /// The index of the first entry. If the log is empty, this is the index that the next entry will have.
     pub(crate) first: Index,
     pub(crate) last: Index,
-    /// The term of the first entry that the caller of [`copy`] has asked for; 0 if the log does not have this
-    /// entry.
+    /// The term of the entry `after + 1`, where `after` is the argument of [`copy`]; 0 if the log does not
+    /// have this entry.
     pub(crate) next_term: Term,
     /// The term of the last entry; 0 if there is none.
     pub(crate) last_term: Term,
@@ -172,8 +172,8 @@ fn write(disk: &dyn Disk, path: &Path, bytes: &[u8], size: u64) -> Result<(), Lo
     file.sync_data().map_err(LogError::io("sync", path))
 }
 
-/// Whether a copy still has all its files: `segments` of them, none shorter than its header says. This reads
-/// only the headers.
+/// Whether the copied log in the directory `copied` still has all its segment files. `segments` is their
+/// expected number. No file may be shorter than its header says. This reads only the headers.
 pub(crate) fn is_complete(disk: &dyn Disk, copied: &Path, segments: u64) -> bool {
     let is_whole = |name: &String| {
         let path = copied.join(name);

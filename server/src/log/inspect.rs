@@ -69,15 +69,16 @@ pub(crate) struct Inspected {
     /// Files that were prepared as segments, but never used. The next start of the node removes them.
     pub(crate) temporary: Vec<PathBuf>,
     /// Intact segments that are older than a damaged one. The log begins after the damage, and checkpoints
-    /// contain all earlier entries. A node removes these segments only after its next checkpoints.
+    /// contain all earlier entries. A node keeps these segments until it has written newer checkpoints.
     pub(crate) cut_off: Vec<PathBuf>,
     /// Intact old segments that the node had removed, but that reappeared after a crash. The next start of
     /// the node removes them.
     pub(crate) obsolete: Vec<PathBuf>,
 }
 
-/// Whether the log is intact from entry 1 on, and records `index` as committed. Its length proves nothing: a
-/// checkpoint from the leader may have replaced uncommitted entries.
+/// Whether the log is intact from entry 1 on, and records `index` as committed. It is not enough that the log
+/// has an entry at `index`: that entry may be uncommitted, and a checkpoint from the leader may have replaced
+/// it.
 pub(crate) fn has_committed_from_first(disk: &dyn Disk, directory: &Path, index: Index) -> bool {
     let mut is_intact = true;
     let found = inspect(disk, directory, 0, false, |item| is_intact &= !matches!(item, LogItem::Problem(_)));

@@ -160,8 +160,8 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// The minimum size of a segment in bytes; smaller settings are raised to it.
 pub const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 
-/// The maximum size of a segment in bytes; larger settings are lowered to it. A start reads each segment as a
-/// whole, and refuses files that are too long for that.
+/// The maximum size of a segment in bytes; larger settings are lowered to it. The limit exists because a
+/// starting node reads each segment into memory as a whole.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 const _: () = assert!(SEGMENT_BYTES_MAX <= bad_sector::FILE_BYTES_MAX as u64);
@@ -293,10 +293,10 @@ impl Log {
         Self::open_reaching(disk, directory, settings, base, base)
     }
 
-    /// Like [`open`](Self::open), for a node with two checkpoints. `base` is the last entry of the older one,
-    /// and `newest` that of the newer one. The log must reach `newest`, unless it [may
-    /// lag](LogSettings::may_lag_base). Otherwise this returns an error and changes nothing, because the
-    /// missing entries may be readable again at the next start.
+    /// Opens the log as [`open`](Self::open) does, for a node with two checkpoints. `base` is the last entry
+    /// of the older checkpoint, and `newest` that of the newer one. A log that ends before `newest` is an
+    /// error, unless [`LogSettings::may_lag_base`] allows it. After this error the files are unchanged,
+    /// because the missing entries may be readable again at the next start.
     pub(crate) fn open_reaching(
         disk: Arc<dyn Disk>,
         directory: PathBuf,

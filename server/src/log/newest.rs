@@ -119,9 +119,9 @@ pub(crate) fn absent(directory: &Path) -> LogError {
     LogError::Missing { file: directory.to_owned(), what }
 }
 
-/// Returns an error if the newest segments of the log are missing. `noted` is the index in the file `newest`.
-/// `newest` is the first index of the newest segment that was found, if any. If `may_be_absent` is true, a
-/// log that does not exist yet is no error.
+/// Returns an error if the newest segments of the log are missing. Both `noted` and `newest` are the first
+/// index of a segment: `noted` of the one that should be the newest, and `newest` of the newest one that was
+/// found. If `may_be_absent` is true, a log that does not exist yet is no error.
 pub(super) fn check(
     directory: &Path,
     noted: Option<Index>,

@@ -61,10 +61,9 @@ pub(super) struct Pace {
     at: u64,
     /// The number of batches that the log has written after the offset `from`.
     batches: u64,
-    /// The size in bytes that the next segment should have: about twice the space that was left in the
-    /// current segment. The next segment's file must be full of zeros before the log has used up this space.
-    /// In a much larger file, the zeros would have to be written too fast. A log with large batches gets
-    /// `bytes_max`.
+    /// The size in bytes that the next segment should have. It is about twice the space that was left in the
+    /// current segment when the measurement began. A much larger file could not be filled with zeros in time
+    /// without slowing the log down. But a log with large batches gets the full size, `bytes_max`.
     pub(super) bytes: u64,
     /// The configured size of segments in bytes.
     bytes_max: u64,

@@ -85,8 +85,8 @@ pub(super) fn recover(
     }
     recovery.segments_removed = obsolete.len();
     if scan.segments.is_empty() {
-        // A segment without the file `newest` counts as damage. So if the node is killed after it has created
-        // the segment, the next start must find this file.
+        // The file `newest` is created before the first segment. Otherwise a crash could leave a segment
+        // without this file, and the next start would report that as damage.
         if noted.is_none() {
             newest::store(&*disk, &directory, 0)?;
             noted = Some(0);
@@ -198,9 +198,9 @@ fn check_reaches_checkpoint(
     Ok(())
 }
 
-/// Removes all segments of the log. The file `newest` still names the newest segment, so that segment is
-/// removed last. The older ones are removed before `newest` is replaced, because the new version of this file
-/// may need their space.
+/// Removes all segments of the log, in three steps. First the older segments are removed, which frees space
+/// for the second step. Then the file `newest` is rewritten to name no segment. Only then can the newest
+/// segment be removed.
 fn remove_all(
     disk: &dyn Disk,
     directory: &Path,
@@ -324,9 +324,9 @@ impl Scan {
         let header_end = torn.offset + BATCH_HEADER_BYTES as u64;
         file.write_all_at(&[0], header_end - 1).map_err(LogError::io("write", path))?;
         file.sync_data().map_err(LogError::io("sync", path))?;
-        // The last written byte of the torn batch is cleared only after the other zeros are durable. If their
-        // sync fails, the next start still finds this byte, and writes all zeros before it again. Without
-        // this byte, it could take zeros that are only in the page cache for durable ones.
+        // The last written byte of the torn batch is cleared only after the zeros before it are durable. If
+        // the sync of these zeros fails, that byte makes the next start write them again. Otherwise the next
+        // start could read the zeros from the page cache and believe that they are durable.
         let last = torn.offset + torn.bytes - 1;
         let zeros = vec![0; torn.bytes.min(REWRITE_BYTES) as usize];
         for offset in (torn.offset..last).step_by(REWRITE_BYTES as usize) {

@@ -44,10 +44,11 @@ pub(super) fn remove(
 }
 
 impl Log {
-    /// Removes the segments that contain only entries before `index`, but never the newest segment. If the
-    /// log had a damaged segment when it was opened, that one and all older ones stay until there are newer
-    /// checkpoints, because the disk may be able to read them again. If their removal fails, the next call
-    /// tries again.
+    /// Removes the segments that contain only entries before `index`, but never the newest segment.
+    ///
+    /// The log may have had a damaged segment when it was opened. That segment and all older ones stay until
+    /// there are newer checkpoints, because the damage may be a temporary read error. If they cannot be
+    /// removed then, the next call tries again.
     pub fn drop_before(&mut self, index: Index) -> Result<(), LogError> {
         self.check_usable()?;
         let has_newer_checkpoint = index > self.base + 1;
@@ -101,16 +102,16 @@ impl Log {
         self.or_stop(removed)?;
         if !is_on(Mutant::NewestNotLowered) {
             let noted = self.note(0);
-            // If there is no space for the new version of `newest`, the oldest segment is removed. Until
-            // `newest` is replaced, recovery needs the entry `after`, which shows that the log differs from
-            // the checkpoint. So the segment with this entry stays.
+            // If the disk has no space to rewrite the file `newest`, the oldest segment is removed to free
+            // some. But the segment with the entry `after` must stay until `newest` is rewritten: after a
+            // crash, that entry shows that the log differs from the checkpoint.
             if noted.as_ref().is_err_and(LogError::is_no_room) && self.shared.lock().below(after) > 0 {
                 self.remove_segment(0)?;
             }
             noted?;
         }
-        // The first `older` segments can be removed later. All others must be removed before the new log
-        // begins, because recovery could take them for a part of it.
+        // `older` counts the oldest segments, whose removal can wait. The remaining segments must be removed
+        // before the new log begins, because recovery could take them for a part of the new log.
         let (older, count) = {
             let list = &self.shared.lock().list;
             let below = list.iter().filter(|segment| segment.first <= after).count();
@@ -127,9 +128,9 @@ impl Log {
         Ok(())
     }
 
-    /// Removes a damaged segment and all older ones, which the log no longer uses. This is called after newer
-    /// checkpoints, or earlier if the disk is full, because there may be no room for checkpoints. A failed
-    /// sync stops the log. After any other error, the log continues, and some of the files stay.
+    /// Removes a damaged segment and all older ones, which the log no longer uses. Normally this is called
+    /// once there are newer checkpoints. On a full disk it is called earlier, because those checkpoints may
+    /// not fit. A failed sync stops the log. After any other error, the log continues, and some files stay.
     pub(super) fn drop_cut_off(&mut self) -> Result<(), LogError> {
         match self.remove_cut_off() {
             Err(error) if !self.stopped => {
@@ -148,9 +149,9 @@ impl Log {
     /// before this has succeeded: a crash could leave the damaged segment as the newest one, and the next
     /// start would refuse the log.
     ///
-    /// Only the names are removed at once. Another thread closes the files, because this takes long. If a
-    /// segment cannot be removed, the files before it are closed all the same, because the disk frees their
-    /// space only then. The other segments stay in the list, and the next call continues there.
+    /// This thread removes only the names of the files. Another thread closes the files, which takes long and
+    /// frees their space. If a segment cannot be removed, those that were removed before it are still closed.
+    /// The rest stay in `cut_off` for the next call.
     fn remove_cut_off(&mut self) -> Result<(), LogError> {
         let mut done = Ok(());
         let mut count = 0;

@@ -45,9 +45,9 @@ pub(super) struct Extent {
 pub(super) struct Tail {
     /// The size in bytes at which the segment is full.
     pub(super) size: u64,
-    /// Whether `size` was reduced, because the disk cannot read a later block of the file. Then no batch may
-    /// end after `size`, not even a small one. It could fill the last sector before that block, and the next
-    /// start could not see where the log ends.
+    /// Whether `size` was reduced, because the disk cannot read a later block of the file. If so, the file
+    /// must not grow beyond `size`, not even by a small batch. Recovery needs an empty sector before the
+    /// unreadable block to see where the log ends.
     pub(super) is_shortened: bool,
     /// The offset of the next batch.
     pub(super) offset: u64,
@@ -173,9 +173,9 @@ impl Shared {
     }
 }
 
-/// Checks that `bytes` contains exactly the entries `first` to `last`, beginning at `start`. Collects the
-/// positions of the first entry and of one more per [`POINT_SPACING_BYTES`]. An error contains the offset of
-/// the first problem. This does not verify the entries' checksums.
+/// Checks that `bytes[start..]` contains exactly the entries `first` to `last`, but does not verify their
+/// checksums. Adds to `points` the position of the first entry, and of later entries that are at least
+/// [`POINT_SPACING_BYTES`] apart. An error contains the offset of the first problem.
 pub(super) fn collect_points(
     bytes: &[u8],
     start: usize,

@@ -22,8 +22,8 @@ use quorate_protocol::Index;
 use super::{Log, LogError, LogReader};
 
 /// A command for the log. Commands are executed in order, except that [`DropBefore`](Self::DropBefore) comes
-/// first, because it frees space. It keeps all entries that a truncation in the queue will remove: the log
-/// refuses a truncation that reaches back beyond its first segment.
+/// first, because it frees space. But `DropBefore` leaves the entries that a queued `Truncate` will remove,
+/// because the log cannot be truncated at a point before its first segment.
 #[derive(Debug)]
 pub enum LogCommand {
     /// Append entries.
@@ -239,9 +239,9 @@ impl LogWorker {
         done
     }
 
-    /// The index before which entries can be removed now; `None` if nothing is to be removed. This removal
-    /// comes before all other tasks, because it frees space. It keeps all entries that a truncation in the
-    /// queue will remove: the log refuses a truncation that reaches back beyond its first segment.
+    /// The index before which old entries can be removed now; `None` if nothing is to be removed. If a
+    /// truncation is queued, the index is at most that of the first entry to be truncated, because the log
+    /// cannot be truncated at a point before its first segment.
     fn due_to_drop(&mut self) -> Option<Index> {
         let wanted = self.drop_before?;
         let cut = self.queue.iter().filter_map(|(_, command)| match command {

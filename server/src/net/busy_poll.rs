@@ -51,8 +51,9 @@ impl BusyPoll {
         if is_worth_it && !is_crowded { self.at_most } else { Duration::ZERO }
     }
 
-    /// Returns whether another program wants the core. A long yield shows this, because the other program ran
-    /// meanwhile. The core then counts as crowded for the time [`CROWDED`].
+    /// Returns whether another program wants the core. `yielded` is how long the loop's last yield took: a
+    /// long time means that another program ran meanwhile. In that case the loop does not poll for the
+    /// duration [`CROWDED`].
     pub(super) fn is_crowded(&self, now: Instant, yielded: Duration) -> bool {
         if yielded < YIELDED_MAX {
             return false;

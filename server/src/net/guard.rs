@@ -18,19 +18,19 @@ use crate::replica::Time;
 /// Interval between two log messages about the same address.
 const COMPLAINT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Limit of addresses whose last log message is remembered. At the limit, no message about another address is
-/// logged.
+/// The node remembers when it last logged a message about an address, for at most this many addresses. At
+/// this limit, it logs nothing about further addresses.
 const COMPLAINTS_MAX: usize = 1024;
 
 /// The port at which a connection was accepted. Each port has its own limits, so that clients cannot keep a
 /// replica from connecting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Port {
-    /// There is a limit for all client connections, and a lower one for those whose handshake is not
-    /// complete.
+    /// The port for clients. It has a limit for all connections, and another one for those whose handshake is
+    /// not complete.
     Clients,
-    /// There is a limit only for connections whose handshake is not complete. After the handshake, each
-    /// replica keeps one connection at most.
+    /// The port for replicas. It has a limit only for connections whose handshake is not complete. After the
+    /// handshake, each replica keeps one connection at most.
     Replicas,
     /// The port for clients, while too many of them are connected. Each further client stays connected only
     /// until it has been refused. There is a limit for such connections.

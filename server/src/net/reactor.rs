@@ -50,7 +50,7 @@ const EVENTS_MAX: usize = 1024;
 /// could wait for seconds.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
-/// Events with this token are wake-ups by other threads.
+/// The `mio` token of the events with which other threads wake the loop.
 const WAKE: Token = Token(usize::MAX);
 
 /// The reactor of one event loop.
@@ -58,8 +58,8 @@ pub(crate) struct Reactor {
     poll: RefCell<mio::Poll>,
     registry: Registry,
     alarm: Arc<Alarm>,
-    /// The state of each socket, by its token. A token is never used again, because an event for a closed
-    /// socket may still arrive.
+    /// The state of each socket, by the number with which `mio` identifies it in events. No number is used
+    /// twice, because an event for a closed socket may still arrive.
     sources: RefCell<BTreeMap<usize, Rc<Readiness>>>,
     next_token: Cell<usize>,
     /// The sleeping tasks, by the time at which to wake them.

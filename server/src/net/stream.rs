@@ -130,8 +130,8 @@ impl Stream {
         })
     }
 
-    /// Makes the connection use TLS, if there is a channel for that. Must be called before anything is sent
-    /// or received.
+    /// Makes the connection use TLS if `channel`, which encrypts and decrypts, is `Some`. Must be called
+    /// before anything is sent or received.
     pub(crate) fn secured(self, channel: Option<Channel>) -> Self {
         Self { tls: channel.map(|channel| Box::new(RefCell::new(channel))), ..self }
     }
@@ -168,9 +168,9 @@ impl Stream {
         output.bytes.len() - output.sent + output.plain.len()
     }
 
-    /// Encrypts the queued messages, if the connection uses TLS. [`flush`](Self::flush) does that, too. But
-    /// many connections take less time if all encrypt before the first one sends, because a send displaces the
-    /// cipher from the processor's caches.
+    /// Encrypts the queued messages, if the connection uses TLS. [`flush`](Self::flush) would also encrypt
+    /// them. But with many connections, it is faster to encrypt for all of them first and to send afterwards,
+    /// because each send displaces the cipher from the processor's caches.
     pub(crate) fn encrypt(&self) {
         if let Some(tls) = &self.tls
             && self.output.borrow_mut().encrypt(&mut tls.borrow_mut()).is_err()

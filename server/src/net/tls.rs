@@ -26,8 +26,8 @@ use super::reactor::Reactor;
 /// How often a node checks whether its certificates were replaced.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// What a program without TLS is told at a port with TLS, after the words "this port is for". The node also
-/// logs this text, so it says which side needs the certificates.
+/// The error text for a program that connects without TLS to a port with TLS. It follows the words "this port
+/// is for". It names the side that needs certificates, because it also appears in this node's log.
 pub(crate) const WITH_TLS: &str =
     "connections with TLS: the client or node that connects needs --tls DIR, a directory with certificates";
 
@@ -39,10 +39,10 @@ pub(crate) const WITHOUT_TLS: &str =
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
     files: Tls,
-    /// What is wrong with the files, as it was last logged. All clones share it.
+    /// The last logged problem with the certificate files. All clones of these settings share it.
     problem: Arc<Mutex<Option<String>>>,
-    /// Whether connections without TLS are possible, too. Use this only while a running cluster moves to TLS,
-    /// because TLS protects nothing as long as every program can do without it.
+    /// Whether the node also allows connections without TLS. Use this only while a running cluster moves to
+    /// TLS, because TLS protects nothing as long as any program can connect without it.
     pub is_optional: bool,
     /// Interval at which the replica checks whether the files have changed. New connections then use the new
     /// files.

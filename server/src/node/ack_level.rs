@@ -7,9 +7,9 @@ use quorate_protocol::response::Refusal;
 /// The condition on which a write is acknowledged to its client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AckLevel {
-    /// The write is committed and applied. `copies` is the number of copies that the client asked for; 0 if
-    /// it named none. The write needs these copies even if the quorum is lowered meanwhile. The number is
-    /// never above the quorum at the time of the request.
+    /// The write is committed and applied. `copies` is the number of replicas that must hold the write, as
+    /// the client asked; 0 if it named no number. `copies` is at most the quorum at the time of the request,
+    /// so it matters only if the quorum is lowered before the commit.
     Commit { copies: u8 },
     /// At least `copies` replicas hold the write. With `progress`, the client also gets a message whenever
     /// further replicas hold the write.

@@ -123,9 +123,9 @@ pub(super) struct Acknowledgements {
     /// The writes whose clients wait for copies, by the index of the write's entry. The log holds this entry
     /// at least until the write has a result.
     tracked: BTreeMap<Index, Tracked>,
-    /// The session writes that this leader has appended but not applied. Only writes that name a number of
-    /// copies or ask for progress are included. The leader uses this set to recognise a repeated write, so a
-    /// write stays here even after its client is answered or disconnects.
+    /// The session and sequence number of each write that this leader has appended but not applied. Only
+    /// writes that name a number of copies or ask for progress are included. The leader uses this set to
+    /// recognise a repeated write, so a write stays here even after its client is answered or disconnects.
     unapplied: BTreeSet<(SessionId, SequenceNumber)>,
     /// How far the replicas had stored their logs when this node last checked the writes in `tracked`.
     positions: DurablePositions,
@@ -159,9 +159,9 @@ impl Acknowledgements {
         self.unapplied.contains(&(at.session, at.sequence))
     }
 
-    /// Forgets the writes that this node appended when it last led. A new leader does not need them: until it
-    /// has applied all earlier entries, it refuses each write in a session that could be answered before its
-    /// commit.
+    /// Forgets the writes that this node appended when it last led. They served to recognise a repeated
+    /// write, which must not be answered before its commit. A new leader does not need them: until it has
+    /// applied all earlier entries, it refuses writes in a session that ask for such an early answer.
     pub(super) fn begin_to_lead(&mut self) {
         self.unapplied.clear();
     }
@@ -290,8 +290,8 @@ impl Node {
             Applied::Refused(error) => return Outcome::Refused(error.into()),
         };
         let replica = self.replica.as_ref().expect("only a replica applies entries");
-        // The answer has the term of the entry, which may be older than the node's term. The client uses term
-        // and index as the token of its session reads (R23).
+        // The answer has the term of the entry, which may be older than the node's term. The client sends
+        // this term and index with its session reads, so that these reads see the write (R23).
         let term = replica.terms().term(index).expect("what was done is in the log");
         Outcome::Written { receipt: self.receipt(term, index, replica.holders(index), true), result }
     }

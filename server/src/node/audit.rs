@@ -9,13 +9,14 @@ use crate::replica::Time;
 /// The greatest number of refused requests that are logged in each [`PERIOD`].
 const LINES_MAX: u32 = 10;
 
-/// After this time, the refusals that were only counted are logged in one line.
+/// The length of a period in which only a few refused requests are logged. Further ones are counted, and
+/// their number is logged when the period ends.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a request was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Cause {
-    /// The client belongs to no user, whatever name it has claimed.
+    /// The client has no valid token or certificate of the user that it claims to be.
     NoUser,
     /// The client's user lacks a right.
     NoRight,
@@ -30,7 +31,8 @@ pub(super) struct RefusalLog {
 }
 
 impl RefusalLog {
-    /// Logs that a request was refused, or only counts it. The line has neither the key nor the token.
+    /// Logs that a request was refused, or only counts it if too many were logged lately. The log line
+    /// contains neither the requested key nor the client's token.
     pub(super) fn refused(
         &mut self,
         cause: Cause,

@@ -104,8 +104,8 @@ impl Calls {
         self.now = now;
     }
 
-    /// Called in each turn of the event loop, before this node answers requests. `durable` and `committed`
-    /// are the last entries of its log that have reached these states.
+    /// Called in each turn of the event loop, before this node answers requests. `durable` is the last
+    /// durable entry of this node's log, and `committed` is the last committed one.
     pub(super) fn begin_answers(&mut self, now: Time, durable: Index, committed: Index) {
         self.now = now;
         if let Some(slow) = &mut self.slow {

@@ -23,8 +23,8 @@ pub(super) struct Checkpoints {
     /// checkpoint was removed to make room.
     newest: Index,
     previous: Index,
-    /// The index of the newest checkpoint when this node last asked for the removal of all older ones. It
-    /// asks again only for a newer one, or after a failure.
+    /// The index of the newest checkpoint when this node last asked for the removal of all older ones. The
+    /// node asks again only when there is a newer checkpoint, or if the removal has failed.
     made_room_at: Index,
     /// The last applied entry when this node last asked for the removal of partly received checkpoints. It
     /// asks again only when it has applied more, or after a failure.
@@ -92,8 +92,8 @@ impl Checkpoints {
     /// Records that the checkpoint under way is on disk.
     pub(super) fn written(&mut self, index: Index) {
         self.taking = None;
-        // The new checkpoint can have the same index as a damaged one, which it replaces. Then the older
-        // checkpoint does not change.
+        // The new checkpoint may replace a damaged one with the same index. In that case, the second newest
+        // checkpoint stays the same.
         if index != self.newest {
             self.previous = self.newest;
         }

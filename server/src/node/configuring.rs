@@ -67,10 +67,10 @@ impl Node {
         self.replica.as_ref().is_some_and(|replica| replica.members().is_configured())
     }
 
-    /// Accepts connections from a replica that is not a known member. This node does so only if it may lack
-    /// the log entry that added the replica. Otherwise a node that was down could never follow a leader that
-    /// was added meanwhile. If the replica is no member after all, it is [refused](Self::refuse_unknown) once
-    /// this node follows a member.
+    /// Accepts connections from a replica that is not a known member, but only if this node may lack the log
+    /// entry that added the replica. Without this exception, a node that was down could never follow a leader
+    /// that was added meanwhile. If the replica turns out not to be a member, it is
+    /// [refused](Self::refuse_unknown) once this node follows a leader that is one.
     pub(super) fn accept_unknown(&mut self, peer: &ReplicaIdentity) {
         let identity = self.formation.identity();
         let is_of_this = peer.formed && peer.stored == identity.cluster_id() && peer.node != identity.node;
@@ -106,10 +106,10 @@ impl Node {
     pub(super) fn members(&self) -> Result<Members, Refusal> {
         let Some(replica) = &self.replica else { return Err(self.not_formed()) };
         let settled = replica.members().is_settled(replica.commit());
-        // A node that joins the cluster asks for its members. If the answer says `settled`, the new node
-        // relies on all these members. But only changes of the configuration settle. The log may also have an
-        // uncommitted admission, which replaces the data directory of a member. The answer must leave it out:
-        // the next leader may truncate it, and the new node would then count the votes of the wrong replica
+        // `settled` says that the last change of the configuration is complete. A node that joins the cluster
+        // then relies on the members in this answer. But the log may still have an uncommitted admission: an
+        // entry that gives a member's vote to a new data directory. The answer must leave that entry out. The
+        // next leader may truncate it, and the joining node would then count the votes of the wrong replica
         // (R26).
         let last = if settled { replica.members().last_committed(replica.commit()) } else { Index::MAX };
         Ok(Members {
@@ -176,9 +176,10 @@ impl Node {
         if changed == current {
             let is_removed = self.is_removed_by(change);
             let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
-            // The client may have repeated its request, so it waits until the earlier change is complete. A
-            // change that removes this node is complete only when this node no longer leads, so the
-            // leadership is not confirmed in that case.
+            // The log already has this configuration, perhaps because the client has repeated its request.
+            // The client waits until that change is complete, and until other replicas confirm that this node
+            // still leads. A change that removes this node needs no confirmation, because it is complete only
+            // when this node no longer leads.
             let confirmation = (!is_removed).then(|| replica.confirm_leadership(now));
             return Ok((replica.members().configured_at(), confirmation));
         }

@@ -30,8 +30,8 @@ pub(super) struct DiskWatch {
     is_full: bool,
     is_stalled: bool,
     awaited: Option<AwaitedCommand>,
-    /// How long the log has owed an answer. The time begins with its last answer, or with the first command
-    /// after the log was idle.
+    /// How long the node has waited for an answer of the log. The wait begins with the log's last answer, or
+    /// with the first command after the log was idle.
     silent: Time,
     /// How long the disk has been full since the log last removed segments.
     full: Time,
@@ -77,9 +77,9 @@ impl DiskWatch {
         }
     }
 
-    /// Adds the time since the last tick, but at most `tick_max`, to the time for which the log has owed an
-    /// answer. Returns the sum. While the log waits for disk space, it tries to write several times a second.
-    /// Then only the time within a single attempt counts: `is_at_work` says that an attempt is under way.
+    /// Returns how long the node has waited for an answer of the log. Each call adds the time since the last
+    /// tick, but at most `tick_max`. On a full disk, the log tries to write several times a second, and only
+    /// the wait for the current attempt counts. `is_at_work` says whether such an attempt is under way.
     pub(super) fn tick(&mut self, now: Time, tick_max: Time, is_at_work: bool) -> Time {
         let passed = now.saturating_sub(std::mem::replace(&mut self.ticked, now)).min(tick_max);
         self.silent = match self.awaited {

@@ -68,8 +68,8 @@ pub trait Effects {
     /// Stores the term and the vote that this node has promised. Returns when they are durable (R5).
     fn store_promise(&mut self, promise: Promise) -> Result<(), DirectoryError>;
 
-    /// Stores that this node leads in the term that it has promised. Returns when this is durable
-    /// (docs/rules.md, "Edges").
+    /// Stores that this node leads in the term of `promise`, and returns when this is durable. At n = 1, this
+    /// record lets the node lead again after a restart without votes (docs/rules.md, "Edges").
     fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError>;
 
     /// Stores the term and the index of the last entry that the log held before it was damaged; `None` once
