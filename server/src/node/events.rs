@@ -25,8 +25,8 @@ pub enum Event<'a> {
         /// The request.
         request: Request<'a>,
     },
-    /// This node has connected to another replica, and can now send to it. The replica introduced itself as
-    /// this member.
+    /// This node has connected to another replica, and can now send to it. The value is the member that the
+    /// replica claims to be.
     Connected(Member),
     /// The connection on which this node sends to another replica has ended.
     Disconnected(NodeId),

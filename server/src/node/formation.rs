@@ -6,8 +6,9 @@
 //! also believes a single replica that says that the cluster has formed.
 //!
 //! Until the cluster has formed, a node that has stored the incarnations refuses a replica whose incarnation
-//! differs. Afterwards, such a replica can **join**. It learns the members from the others, and does not vote
-//! until an entry in the log admits it (R27). So a node whose disk was emptied cannot vote twice in a term.
+//! differs. Once the cluster has formed, a replica with a new incarnation can **join**. It learns the members
+//! from the others, and does not vote until an entry in the log admits it (R27). So a node whose disk was
+//! emptied cannot vote twice in a term.
 //!
 //! While one incarnation of a node is connected, another one is refused unless it is the voting member. So a
 //! process that is started by mistake with the number of a running node does not disturb that node.
@@ -62,7 +63,8 @@ impl Formation {
         self.nodes.insert(node);
     }
 
-    /// The members of the cluster, and nodes that may be members although the log does not name them.
+    /// The nodes that are allowed to connect: the members of the cluster, and nodes that might be members
+    /// although this node's log does not name them.
     pub(super) fn nodes(&self) -> NodeSet {
         self.nodes
     }
@@ -118,9 +120,9 @@ impl Formation {
         }
     }
 
-    /// Checks another replica's introduction, and learns from it. `has_place` says whether this incarnation
-    /// of the replica may be connected now. Returns whether this node's identity has changed and must be
-    /// stored.
+    /// Checks another replica's introduction, and learns from it. `has_place` is false if the replica must be
+    /// refused because another one with the same node number is connected. Returns whether this node's
+    /// identity has changed and must be stored.
     pub(super) fn meet(&mut self, peer: &ReplicaIdentity, has_place: bool) -> Result<bool, HelloRefusal> {
         self.check(peer)?;
         if !has_place {
@@ -191,9 +193,9 @@ impl Formation {
         self.stored.contains(node) && self.is_formed_elsewhere()
     }
 
-    /// Records that the cluster has formed, because another node knows that. This node does not wait until
-    /// every replica has told it that the members are stored: a replica that has lost its disk since can no
-    /// longer do so.
+    /// Records that the cluster has formed, because another node knows that. This node does not wait for
+    /// every replica to confirm the list of members, because a replica that has lost its disk in the meantime
+    /// can never confirm it.
     fn is_formed_elsewhere(&mut self) -> bool {
         !is_on(Mutant::FormedPeerIgnored) && !std::mem::replace(&mut self.identity.formed, true)
     }
@@ -231,8 +233,8 @@ impl Formation {
             }
         }
         // Once the cluster has formed, a replica with a new data directory may connect. It does not vote
-        // until an entry in the log admits it. A leader that is fixed by the settings cannot be replaced in
-        // this way.
+        // until an entry in the log admits it. The exception is a leader that is fixed by the settings: it is
+        // refused if its data directory is new.
         let may_be_replaced = own.formed && own.leadership != Leadership::Configured(peer.node);
         if let Some((_, expected)) = own.members.iter().find(|(node, _)| *node == peer.node)
             && *expected != peer.incarnation

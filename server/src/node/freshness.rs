@@ -35,8 +35,8 @@ use quorate_protocol::{Index, NodeId};
 use super::Node;
 use crate::replica::{Recovered, Replica, Time};
 
-/// The least time between two messages that this node remembers. So the time that it measures may be wrong by
-/// this much.
+/// The least time between two messages that this node remembers. So the measured age of its data may be wrong
+/// by this much.
 const SPACING: Time = Time::from_millis(50);
 
 /// The greatest number of messages that are remembered. A node that has applied none of them is behind by
@@ -61,8 +61,8 @@ pub(super) struct Freshness {
     /// When this node was last up to date: the arrival time of the newest message whose commit index it has
     /// applied, or the time at which it last led. `None` if there is no such time.
     fresh: Option<Time>,
-    /// When this node last heard from the leader, even if only a part of a message. Before that, the time at
-    /// which this node started; `None` until its first tick.
+    /// When this node last heard from the leader, even if only a part of a message. If it has heard no leader
+    /// yet, this is the time of its first tick. `None` before that tick.
     quiet_since: Option<Time>,
 }
 
@@ -87,8 +87,8 @@ impl Freshness {
     }
 
     /// Records that a part of a message has arrived. This shows that there is a leader, because only leaders
-    /// send messages that take long to arrive. The sender need not be the leader that the replica knows:
-    /// during such a message no heartbeat arrives, so after some seconds the replica knows no leader.
+    /// send messages that take long to arrive. The sender counts even if this node knows no leader: a long
+    /// message holds up the heartbeats, so after some seconds this node forgets who leads.
     pub(super) fn hear_part(&mut self, now: Time) {
         self.quiet_since = Some(now);
     }
@@ -120,8 +120,9 @@ impl Node {
         };
         let applied = replica.applied();
         let lacks_users = self.users.are_missing() && !self.freshness.has_caught_up(applied);
-        // The leader may not know yet that the first user is committed. Then `commit` is too low, and the
-        // message shows only that there is a leader.
+        // The cluster has users, but this node knows none. A new leader may not know yet that the entry which
+        // added the first user is committed, so `commit` may be too low. Until this node has applied an entry
+        // of the leader's term, the message therefore shows only that there is a leader.
         if lacks_users && replica.terms().term(applied) != Some(replica.term()) {
             self.freshness.hear_part(now);
         } else {

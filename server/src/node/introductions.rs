@@ -39,9 +39,10 @@ impl Node {
         nodes.retain(|its| self.replica.as_ref().is_none_or(|replica| is_member(replica, its.node)));
         let node = self.formation.identity().node;
         if nodes.len() > usize::from(limits::REPLICAS_MAX) {
-            // A removed node may still lead while the cluster has the greatest number of members. The answer
-            // has no room for all of them, so it leaves out one of the others. It must name this node,
-            // because clients believe that a node which does not name itself was removed.
+            // If the cluster has the greatest allowed number of members, and a removed node still leads, the
+            // answer has no room for all of them. It then leaves out a node other than the leader and this
+            // node. The answer must name this node, because clients believe that a node which does not name
+            // itself was removed.
             let leader = self.replica.as_ref().and_then(Replica::leader);
             nodes.sort_by_key(|its| its.node != node && Some(its.node) != leader);
             nodes.truncate(limits::REPLICAS_MAX.into());
@@ -98,9 +99,10 @@ impl Node {
         self.replica.as_ref().is_some_and(|replica| replica.is_linked_to_another(member))
     }
 
-    /// The nodes to which this node must connect again. In each case, the voting member has connected to this
-    /// node, but this node's own connection leads to a replica with the same number and another data
-    /// directory. This happens if the voting member was admitted after both connections were made.
+    /// The nodes to which this node must connect again. For each of these node numbers, two replicas with
+    /// different data directories exist. The one that is the voting member has connected to this node, but
+    /// this node's outgoing connection leads to the other one. This happens if the voting member was admitted
+    /// after both connections were made.
     pub(crate) fn misled_links(&self) -> Vec<NodeId> {
         let Some(replica) = &self.replica else { return Vec::new() };
         let accepted = self.accepted.iter();

@@ -11,19 +11,19 @@
 //! A follower must accept every entry that a leader with the same limit accepts. If all followers refused an
 //! entry, no later one could be committed, and then no client could delete anything. So a follower counts
 //! only its **data**: the keys, their values and the results of sessions. All replicas with the same entries
-//! have the same data, and the leader keeps it within 1/16 above the limit. A follower does not count:
+//! have the same data, and the leader lets it exceed the limit by at most 1/16. A follower does not count:
 //!
 //! - the sessions themselves, apart from their results, because the leader accepts new ones even at the
 //!   limit. They take up to 20 MB.
 //! - memory that deleted keys and forgotten results have left behind, because a leader that has restarted
 //!   does not have it. The hash table never shrinks. Its unused part is largest if the deleted keys had empty
-//!   values, and then takes up to 3/4 of the limit. A queue of results has up to four times the places that
-//!   it needs.
+//!   values, and then takes up to 3/4 of the limit. A session's queue of results may have four times the
+//!   capacity that it needs.
 //!
 //! While a checkpoint is written, the store keeps the old values of changed keys. These count as data, and
 //! may take a follower above its limit if it writes its checkpoint more slowly than the leader. So a follower
 //! refuses entries only when its data is 1/8 above the limit. It takes them again when the checkpoint is
-//! written. The follower may refuse them for longer only if the leader has a higher limit.
+//! written. A follower goes on refusing entries after that only if its leader has a higher limit.
 //!
 //! # Omissions
 //!
@@ -115,8 +115,8 @@ impl MemoryLimit {
         self.opening -= u64::from(growth == Growth::of_session());
     }
 
-    /// Whether a leader would refuse even the smallest new key from a client with a session, as most clients
-    /// have one.
+    /// Whether a leader would refuse even the smallest new key. This assumes a write in a session, because
+    /// most clients use one.
     fn is_reached(&self, store: &Store) -> bool {
         !self.has_room(store, Growth::of(&[0], &[]).and(Growth::of_result()))
     }
@@ -125,8 +125,9 @@ impl MemoryLimit {
         store.memory_bytes_with(self.growth.and(growth)) <= self.bytes_max
     }
 
-    /// Whether there is room for the result of a delete in a session. The limit for these deletes is higher,
-    /// and does not count sessions, so that clients can still make room.
+    /// Whether there is room for the result of a delete in a session. These deletes may exceed the memory
+    /// limit by 1/16, and the memory of the sessions themselves is not counted. So clients can still delete
+    /// keys at the limit.
     fn has_room_for_result(&self, store: &Store, growth: Growth) -> bool {
         let bytes_max = self.bytes_max.saturating_add(self.bytes_max / 16);
         store.data_memory_bytes_with(self.growth.and(growth)) <= bytes_max

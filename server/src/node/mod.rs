@@ -134,8 +134,8 @@ pub struct Node {
     /// The `HOST:PORT` of each member, this node included, at which other members connect to it.
     member_addresses: BTreeMap<NodeId, String>,
     removal: Removal,
-    /// The replicas that ran an older release when they last connected. They do not know entries that change
-    /// the members, and ignore the rights of users.
+    /// The replicas that ran an older release when they last connected. That release does not understand log
+    /// entries that change the members, and ignores the rights of users.
     older: NodeSet,
     reads: WaitingReads,
     watches: Watches,
@@ -165,9 +165,8 @@ pub struct Node {
     /// store.
     installed: Option<Installed>,
     swept: Time,
-    /// When this node last began to store a promised term or vote. It hears no leader while it does that, so
-    /// the replica extends its election timeout by the time that this took. `None` once the replica has done
-    /// so.
+    /// When this node last began to store its term or vote. It hears no leader while it writes them, so the
+    /// election timeout is extended by the duration of the write. `None` once the timeout has been extended.
     promised: Option<Time>,
     is_stopping: bool,
     /// This node was the leader when it was told to stop, and it has begun a leadership transfer.
@@ -406,8 +405,9 @@ impl Node {
         self.error.is_some() || self.has_failed
     }
 
-    /// Starts the lag measurements again when this node begins or stops leading. This comes before the outputs
-    /// of the turn, because they may already contain writes of clients.
+    /// Starts the lag measurements again when this node begins or stops leading. This must be called before
+    /// the replica's outputs of this turn are handled, because they may already contain new entries whose lag
+    /// must be measured.
     fn begin_to_measure_lag(&mut self) {
         let Some(replica) = &self.replica else { return };
         if replica.is_leader().then(|| replica.term()) != self.led {

@@ -29,8 +29,8 @@ const WAITING_BYTES_MAX: usize = 256 << 20;
 /// are answered as soon as they arrive have the same limit, counted separately.
 const TURN_BYTES: usize = 4 << 20;
 
-/// Each item in an answer counts as this many bytes more than its key and value, because finding the key
-/// takes time, too.
+/// When the bytes of answers in a turn are counted, each item adds this number to the size of its key and
+/// value. It stands for the time that is needed to find the key.
 const ITEM_BYTES: usize = 256;
 
 /// The waiting reads of all clients.
@@ -219,8 +219,8 @@ impl Node {
     /// The result of a read that is ready.
     fn result<'a>(&'a self, now: Time, condition: &Condition, operation: &Operation<'a>) -> Outcome<'a> {
         let Some(replica) = &self.replica else { return Outcome::Refused(self.not_formed()) };
-        // A confirmed leader has every committed entry. In all other cases, this node may lack entries that
-        // have changed what users may read.
+        // If other replicas have confirmed that this node leads, it has every committed entry. For any other
+        // read, this node may lack entries that have changed what users may read.
         if !matches!(condition, Condition::Confirmed(_))
             && let Err(refusal) = self.check_complete(now)
         {

@@ -198,7 +198,8 @@ impl Start<'_> {
         DataDirectory::open(&**self.disk, self.path, self.settings, self.fresh, self.boot)
     }
 
-    /// Makes the replayed `members` and the `noted` ones agree. `last` is the last entry of the log.
+    /// Makes two lists of the members agree: `members` comes from the checkpoint and the log, and `noted`
+    /// from the files that list the members. `last` is the last entry of the log.
     fn settle_members(
         &self,
         members: &mut Membership,

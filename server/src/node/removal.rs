@@ -1,8 +1,8 @@
 //! Notices that this node is no member of the cluster, so that its clients continue at a member.
 //!
 //! A removed node gets no further entries. Its watches would stay silent, and its session reads would show
-//! old data, for as long as it runs. So it refuses both with the answer of a node that stops. Clients of
-//! every release know this answer, and ask another node.
+//! old data, for as long as it runs. So it refuses watches and session reads with `Refusal::Stopping`.
+//! Clients of every release know this answer, and ask another node.
 //!
 //! A node usually learns of its removal from its log. If it was down at the time, or took no entries, it
 //! finds out when the members refuse its connections. Neither sign is proof while the node knows a leader:
@@ -62,7 +62,8 @@ impl Node {
         self.removal.is_in_log = committed.is_some_and(|its| !its.nodes().contains(own));
     }
 
-    /// Like [`notice_removal`](Self::notice_removal), and logs a removal that is new to this node.
+    /// Calls [`notice_removal`](Self::notice_removal). If this node has only now learned that it was removed,
+    /// tells the operator.
     pub(super) fn announce_removal(&mut self) {
         let was_in_log = self.removal.is_in_log;
         self.notice_removal();

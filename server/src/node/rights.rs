@@ -15,7 +15,7 @@ const SHOWN_BYTES: usize = 64;
 /// A right that a request needs, but its user does not have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MissingRight<'a> {
-    /// The client belongs to no user.
+    /// The client belongs to no user, so it has no rights at all.
     Any,
     /// The right to read the keys that begin with this prefix.
     Read(&'a [u8]),
@@ -149,7 +149,7 @@ fn argument(prefix: &[u8]) -> &str {
     }
 }
 
-/// The name of an operation, for the log.
+/// The name of an operation, for log messages.
 pub(super) fn name(operation: &Operation<'_>) -> &'static str {
     match operation {
         Operation::Get { .. } => "get",

@@ -10,7 +10,7 @@
 //! # Bounds
 //!
 //! From time to time, a clean-up forgets the owners of ended sessions. It runs when the list of owners has
-//! doubled since the last clean-up, and has grown by another [`ENDED_MIN`]. The number of sessions is
+//! doubled since the last clean-up, and has grown by [`ENDED_MIN`] more owners. The number of sessions is
 //! limited, so the number of owners is, too.
 
 use std::collections::BTreeMap;

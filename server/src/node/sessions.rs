@@ -117,9 +117,10 @@ impl Node {
             Ok(done) => done,
             Err(error) => return Some(Outcome::Refused(error.into())),
         };
-        // The client has sent this write before. If the quorum was lower then, the entry of the first attempt
-        // may have too few copies now. If there were more members then, the client may ask for more copies
-        // than there can be now. In that case it need not wait for any.
+        // The client has sent this write before. The members or the quorum may have changed since. If the
+        // quorum has risen, too few replicas may hold the entry of the first attempt. If members were
+        // removed, the client may ask for more replicas than exist, and `ack_level` fails. The answer then
+        // waits for no replica.
         let copies = match ack_level(options, write, self.quorums()) {
             Ok(AckLevel::Commit { copies } | AckLevel::Copies { copies, .. }) => copies,
             Err(_) => 0,

@@ -16,7 +16,7 @@ const LINES_MAX: u32 = 10;
 
 const PERIOD: Time = Time::from_secs(1);
 
-/// What the counters and the log of slow requests have to know about a request.
+/// What must be known about a request to count it in the metrics, and to log it if it is slow.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
     pub(super) kind: CallKind,
@@ -35,7 +35,7 @@ pub(super) enum CallKind {
     Other,
 }
 
-/// The log of slow requests.
+/// Writes log messages about slow requests.
 #[derive(Debug)]
 pub(super) struct SlowCalls {
     /// Requests that take at least this long are logged.

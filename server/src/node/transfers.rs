@@ -136,9 +136,9 @@ impl Node {
         self.step(now, Input::PartInstalled { terms, members });
     }
 
-    /// Replaces the store by the one that was loaded from the received checkpoint. If there is a
-    /// `generation`, an empty log replaces the node's log and begins after the checkpoint. The log repeats
-    /// this number in its answer.
+    /// Replaces the store by the one that was loaded from the received checkpoint. If `generation` is given,
+    /// the log is also replaced, by an empty one that begins after the checkpoint. The log includes this
+    /// number in its later reports, so they can be told from reports about the old log.
     pub(super) fn restore(&mut self, index: Index, generation: Option<u64>, effects: &mut impl Effects) {
         let Installed { info, mut store, .. } =
             self.installed.take().expect("what is restored was installed in this turn");

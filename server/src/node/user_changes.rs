@@ -11,11 +11,11 @@
 //! back, clients keep the right all the time.
 //!
 //! A node looks for such changes when it starts, when its leader or its term changes, when its log was
-//! truncated, and when a checkpoint has replaced its data. If only the term changes, the same leader leads
-//! again, for example after a restart. It may then be unable to commit what it has acknowledged before. A
-//! node does not look at each entry that it appends: the leader usually commits the entry at once, and the
-//! search would make all writes slower. So a node that receives the change only after the new term has begun
-//! goes by the users in its data until the change is committed.
+//! truncated, and when a checkpoint has replaced its data. A new term counts even with the same leader: after
+//! a restart, that leader may be unable to commit again what it has acknowledged before. A node does not look
+//! at each entry that it appends: the leader usually commits the entry at once, and the search would make all
+//! writes slower. So a node that receives the change only after the new term has begun goes by the users in
+//! its data until the change is committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

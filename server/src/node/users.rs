@@ -153,9 +153,9 @@ pub(super) struct Users {
     /// The leader and the term for which this node has last searched its log for changes of users. `None` if
     /// it must search again at the end of the current turn of the event loop.
     pub(super) searched_for: Option<(Option<NodeId>, Term)>,
-    /// Whether another node has said that the cluster has users. This is never reset, because it counts only
-    /// until this node has caught up for the first time since it started. From then on, the node goes by the
-    /// users that it knows, if there are any.
+    /// Whether another node has said that the cluster has users. This matters only until this node has caught
+    /// up for the first time since it started, so it is never reset. After catching up, the node relies on
+    /// its own data and log.
     exist_elsewhere: bool,
     clients: BTreeMap<ClientId, Client>,
     /// The last change that this node has appended as a leader.
@@ -186,7 +186,7 @@ impl Users {
         self.owners = SessionOwners::default();
     }
 
-    /// Logs how many refusals were only counted.
+    /// Logs the number of refusals that got no log message of their own.
     pub(super) fn tick(&mut self, now: Time) {
         self.refusals.tick(now);
     }
@@ -393,10 +393,10 @@ impl Node {
         })
     }
 
-    /// Refuses changes while this new leader may not have applied the last change of a user. A leader that
-    /// reaches too few nodes to commit anything does not wait for that, but goes by the users in its log. It
-    /// must still accept a change of the quorum or the members, because only that makes commits possible
-    /// again.
+    /// Refuses writes and other changes until this new leader has applied all entries of earlier leaders,
+    /// because those may change the rights of users. A leader that reaches too few nodes to commit anything
+    /// is an exception: it judges requests by the users in its log. It must accept a change of the quorum or
+    /// the members, because only such a change makes commits possible again.
     fn check_settled(&self, now: Time, operation: &Operation<'_>) -> Result<(), Refusal> {
         let waits = |replica: &Replica| !replica.is_settled() && replica.leads_quorum(now);
         // If the disk is full or stalled, a later check refuses the change and names that reason.

@@ -44,7 +44,7 @@ pub fn backup(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Backup, Offline
     backup_at(disk, from, to, text::now())
 }
 
-/// Like [`backup`], for a caller that knows the time: `now`, in seconds since 1970, UTC.
+/// Makes a [`backup`], and records `now` as its time, in seconds since 1970, UTC.
 pub(super) fn backup_at(disk: &dyn Disk, from: &Path, to: &Path, now: u64) -> Result<Backup, OfflineError> {
     let names = list_existing(disk, from)?;
     if names.iter().any(|name| name == BACKUP || name == BACKUP_TEMPORARY) {
@@ -116,8 +116,8 @@ fn copy_data_once(
     may_be_absent: bool,
 ) -> Result<Data, OfflineError> {
     let (checkpoint, passed_over) = copy_newest_checkpoint(disk, from, to, source)?;
-    // The log need not contain entries before the checkpoint. In a directory that was restored from a backup,
-    // it does not.
+    // The log need not contain entries before the checkpoint. For example, the log of a restored directory
+    // begins after its checkpoint.
     let after = checkpoint.map_or(0, |info| info.index);
     let mut log = copy(disk, &log_of(from), &log_of(to), after, may_be_absent)?;
     // The node may have installed a checkpoint from its leader, but not have replaced its log yet. The
@@ -163,8 +163,8 @@ fn copy_newest_checkpoint(
     }
 }
 
-/// Copies a file that no program changes, and syncs the copy. The inner error is a sector of the file that
-/// the disk cannot read.
+/// Copies a file that no program changes, and syncs the copy. Returns `Ok(Err(_))` if the disk cannot read a
+/// sector of the source file.
 fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Result<(), Damage>, OfflineError> {
     let io = |doing: &'static str, path: &Path| {
         let path = path.to_owned();

@@ -155,8 +155,9 @@ impl Backups {
         self.directory.join(format!(".{name}"))
     }
 
-    /// Hides the oldest backups of the cluster that `node` belongs to, so that `keep` remain. A hidden backup
-    /// can be removed safely: if only a part of it is removed, it is not taken for a complete one.
+    /// Hides the oldest backups of the cluster that `node` belongs to, so that `keep` remain. To hide a
+    /// backup, a dot is put before its name. If its removal is then interrupted, the rest is not mistaken for
+    /// a complete backup.
     fn hide_oldest(&self, node: &Identity, keep: usize) {
         let mut backups = self.finished().unwrap_or_default();
         backups.retain(|backup| backup.is_of_cluster(node));
@@ -169,7 +170,8 @@ impl Backups {
         }
     }
 
-    /// Removes everything that is hidden. A failure is only logged, because it must not prevent new backups.
+    /// Removes the backups whose names begin with a dot: unfinished ones, and old ones that are no longer
+    /// needed. A failure is only logged, because it must not prevent new backups.
     fn remove_hidden(&self) {
         for name in self.disk.list(&self.directory).unwrap_or_default() {
             if name.strip_prefix('.').and_then(named_time).is_none() {

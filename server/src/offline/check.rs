@@ -171,7 +171,8 @@ pub fn check(disk: &dyn Disk, directory: &Path) -> Result<Checked, OfflineError>
         ));
     }
     let _lock = SharedLock::take(disk, directory).map_err(|error| match error {
-        // The original error advises the user to take another directory, which would be wrong here.
+        // The original error advises the operator to choose another directory, which is wrong advice for a
+        // check.
         DirectoryError::InUse { path, holder } => OfflineError::InUse { path, holder },
         other => other.into(),
     })?;

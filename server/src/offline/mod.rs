@@ -71,7 +71,7 @@ pub use text::{bytes as display_bytes, hex, time as display_time};
 /// The reason why a tool has failed.
 #[derive(Debug, Error)]
 pub enum OfflineError {
-    /// The tool cannot be used with these directories. The user must choose others.
+    /// The tool cannot be used with these directories. The operator must choose others.
     #[error("{0}")]
     WrongUse(String),
     /// A node is running with this directory.
@@ -204,7 +204,7 @@ fn relative(directory: &Path, path: &Path) -> String {
     path.strip_prefix(directory).unwrap_or(path).display().to_string()
 }
 
-/// A node's vote; `None` if neither copy is intact.
+/// A node's vote; `None` if neither of its two vote files is intact.
 fn newest_vote(disk: &dyn Disk, directory: &Path, identity: &Identity) -> Option<StoredVote> {
     let copies = check_votes(disk, directory, identity).ok().flatten();
     copies.into_iter().flatten().flatten().max_by_key(|vote| vote.sequence)

@@ -1,9 +1,10 @@
-//! The last resort: makes a new cluster of one node from the only copy that is left of a cluster.
+//! The last resort: makes a new cluster of one node from the only data directory that is left of a cluster.
+//! This module calls that directory the *copy*.
 //!
 //! This is for a cluster whose other members are lost for good. The copy is backed up, and the backup is
 //! restored as a cluster of one. So the new cluster has every entry of the copy, also those that are not
-//! known to be committed: they may have been acknowledged (R20). It has another id, so no member of the old
-//! cluster can join it. The backup remains, and more nodes can be restored from it.
+//! known to be committed: they may have been acknowledged (R20). The new cluster has another id, so no member
+//! of the old cluster can join it. The backup remains, and more nodes can be restored from it.
 //!
 //! A backup refuses a damaged log. In this case, the entries before the first damage are copied instead
 //! (`readable`).
@@ -40,20 +41,20 @@ const CACHE_LOST: &str = "the machine may have stopped while the node ran with -
 /// The only copy that is left of a cluster's data. As long as this value exists, no node can start on the
 /// directory of the copy.
 pub struct Survivor {
-    /// The directory of the copy.
+    /// The surviving data directory.
     pub directory: PathBuf,
     /// The data directory for the node of the new cluster. It is empty or absent.
     pub to: PathBuf,
-    /// The directory for a backup of the copy. It is empty or absent.
+    /// Where the backup of the surviving data directory will be written. It is empty or absent.
     pub backup: PathBuf,
-    /// The identity that the copy had in the old cluster.
+    /// The identity that the surviving data directory had in the old cluster.
     pub identity: Identity,
-    /// The highest index that the copy records as committed.
+    /// The highest index that the surviving data directory records as committed.
     pub committed: Index,
     /// The last entry that the new cluster will have. Entries after `committed` may or may not have been
     /// acknowledged.
     pub last: Index,
-    /// The acknowledged writes that the copy may lack.
+    /// The acknowledged writes that may be missing in the surviving data directory.
     pub lacking: Lacking,
     /// What is damaged, if anything. If the log is damaged, the entries after `last` are lost.
     pub damage: Option<String>,
@@ -65,19 +66,19 @@ pub struct Survivor {
 /// The acknowledged writes that may be missing in the only copy that is left of a cluster's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lacking {
-    /// No write. With the members and the quorum that this copy records, no write could be acknowledged
-    /// before this copy held it.
+    /// No write is missing. With the members and the quorum that the surviving node has recorded, no write
+    /// could be acknowledged before that node held it.
     Nothing,
-    /// Writes that were acknowledged without this copy, because a quorum of other members held them.
+    /// Writes may be missing, because the other members could form a quorum without the surviving node.
     HeldByOthers(Quorums),
-    /// The copy does not show whether it lacks writes, because it is damaged, or its node was not a voting
-    /// member.
+    /// It is unknown whether writes are missing, because the surviving data directory is damaged, or its node
+    /// was not a voting member.
     Unknown,
 }
 
 impl Survivor {
-    /// Reads the copy in the data directory `directory`, and changes nothing. The new cluster's directory
-    /// will be `to`, or one beside `directory`.
+    /// Reads the surviving data directory `directory`, and changes nothing. The new cluster's directory will
+    /// be `to`, or one beside `directory`.
     ///
     /// # Errors
     ///
@@ -168,8 +169,8 @@ impl Survivor {
         restore(disk, &self.backup, &self.to, &settings, fresh, SEGMENT_BYTES)
     }
 
-    /// Completes a backup that has failed because the copy is damaged. The backup already has the newest
-    /// intact checkpoint, and now gets the entries that can be read.
+    /// Completes a backup that has failed because the surviving data directory is damaged. The backup already
+    /// has the newest intact checkpoint, and now gets the entries that can be read.
     fn back_up_readable(&self, disk: &Arc<dyn Disk>) -> Result<(), OfflineError> {
         let to = log_of(&self.backup);
         for name in disk.list(&to).map_err(failed("list", &to))? {
@@ -235,7 +236,8 @@ fn doubt(disk: &dyn Disk, directory: &Path, identity: &Identity) -> Option<&'sta
     is_lost.then_some(CACHE_LOST)
 }
 
-/// The acknowledged writes that an intact copy may lack. `members` is `None` if they cannot be read.
+/// The acknowledged writes that an intact data directory may lack. `members` is `None` if the list of members
+/// cannot be read.
 fn lacking(identity: &Identity, members: Option<&Membership>, committed: Index) -> Lacking {
     let this = Member { node: identity.node, incarnation: identity.incarnation };
     let counts = |members: &&Membership| members.standing(committed, this) == Standing::Member;

@@ -112,8 +112,8 @@ fn restore_state(
     let (log, _) = Log::open(disk.clone(), log_of(to), log, checkpoint.index)?;
     drop(log);
     let identity = Identity::new(settings.clone(), fresh, Some(checkpoint.origin()));
-    // `new` describes the directory as new and not as restored. In a restored directory, the missing vote
-    // file would count as lost.
+    // The vote file does not exist yet. With the identity of a restored directory, `VoteFile::open` would
+    // report it as lost. So the file is created with the identity of a new, empty directory.
     let new = Identity::new(settings.clone(), fresh, None);
     let (mut vote, _) = VoteFile::open(&**disk, to, &new)?;
     vote.store(Promise { term: checkpoint.term, voted_for: None })?;

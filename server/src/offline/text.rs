@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The maximum number of bytes that are printed of a key or value, unless the user requests the full text.
+/// The maximum number of bytes that are printed of a key or value, unless the full text is requested.
 const SHOWN_BYTES: usize = 64;
 
 /// Formats a number of bytes with a suitable unit.

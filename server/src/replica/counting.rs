@@ -31,11 +31,11 @@ impl Replica {
     /// The highest index that enough replicas hold durably, while a change of the members may be uncommitted.
     ///
     /// A change is committed, with all entries before it, when two quorums hold it: n of the members after
-    /// the change, and a read quorum of the members before it. Then no candidate without the change can be
-    /// elected: it needs the vote of an earlier member that has the change, and this member refuses. If
-    /// several changes may be uncommitted, each needs a read quorum in every earlier group of members. The
-    /// entries before a change may also be committed without it, by n of the members before it. No entry
-    /// after `bound` is committed.
+    /// the change, and a read quorum of the members before it. A read quorum is so large that every election
+    /// needs one of its votes. So no candidate that lacks the change can be elected. If several changes may
+    /// be uncommitted, each needs a read quorum in every earlier group of members. The entries before a
+    /// change may also be committed without it, by n of the members before it. No entry after `bound` is
+    /// committed.
     fn held_during_change(&self, leader: &Leader, bound: Index) -> Index {
         let pending = &self.voting.pending;
         let groups: SmallVec<[Voters; 4]> =
@@ -79,7 +79,8 @@ impl Replica {
         of_others.fold(of_newest, u64::min)
     }
 
-    /// The last heartbeat round that a read quorum has answered, this node included.
+    /// The last heartbeat round that a read quorum has answered, this node included. A read quorum is so
+    /// large that every election needs one of its votes.
     pub(super) fn confirmed_round(&self, leader: &Leader) -> u64 {
         let needed = match is_on(Mutant::ReadConfirmedByTooFew) {
             true => |quorums: Quorums| (quorums.read_quorum() - 1).max(1),
@@ -89,7 +90,8 @@ impl Replica {
     }
 }
 
-/// The highest value that `quorum` members of a group have reached. `own` is the value of the leader.
+/// The highest `value`, for instance a durable index, that `quorum` members of a group have reached. A group
+/// is the voting members before or after a change of the members. `own` is the value of the leader.
 fn reached(leader: &Leader, group: usize, quorum: u8, own: u64, value: impl Fn(&Progress) -> u64) -> u64 {
     let others = leader.followers.values().filter(|progress| progress.groups.contains(group));
     let own = leader.groups.contains(group).then_some(own);

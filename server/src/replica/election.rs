@@ -72,7 +72,8 @@ pub(super) struct Silenced {
 const PATIENCE_MAX: u32 = 3;
 
 /// A node whose disk was slow extends its election timeout, because the disks of others may be as slow. This
-/// is the longest such extension. If the disk seems to have taken longer, the machine was probably suspended.
+/// is the longest such extension. A write that seems to take longer probably means that the machine was
+/// suspended.
 const SLOW_DISKS_MAX: Duration = Duration::from_secs(10);
 
 /// The reason for a campaign.
@@ -198,10 +199,10 @@ impl Replica {
         self.ask_for_votes(now, true, CampaignReason::NoLeader);
     }
 
-    /// Whether this node answers requests for votes. Learners and removed nodes do, too: they may lack the
-    /// log entry that makes them voting members. Only candidates that have this entry count their votes. But
-    /// a node does not vote while a replica with the same number and another data directory is a voting
-    /// member, as that replica may have voted in the same term.
+    /// Whether this node answers requests for votes. Even learners and removed nodes answer, because they may
+    /// lack the log entry that makes them voting members. Only candidates that have this entry count their
+    /// votes. But a node does not vote while a replica with the same number and another data directory is a
+    /// voting member, as that replica may have voted in the same term.
     fn gives_votes(&self) -> bool {
         self.is_voting() || !self.members.may_have_voter(self.commit, self.settings.node)
     }
@@ -486,8 +487,8 @@ impl Replica {
 
     /// Ends the collection of pre-votes for which the leader had asked, because this follower has enough of
     /// them. If the leader transfers its leadership, this node campaigns. Otherwise it only tells the leader
-    /// that it could be elected, and the leader decides. By then, the leader may hear enough replicas again,
-    /// and may have accepted writes that this node lacks.
+    /// that it could be elected, and the leader decides. This node must not campaign unasked: the leader may
+    /// meanwhile hear enough replicas again, and may have accepted writes that this node lacks.
     fn use_requested_pre_vote(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
         let campaigns = follower.requested_pre_vote.take().is_some_and(|requested| requested.campaigns);

@@ -221,7 +221,8 @@ impl Replica {
     }
 
     /// Truncates the log before an entry of the leader, because the log has an entry of another term at the
-    /// same index. Returns false if that entry is committed. The log then stays as it is, and the node stops.
+    /// same index. Returns false if this log's conflicting entry is committed. The log then stays as it is,
+    /// and the node stops.
     fn remove_conflict(&mut self, entry: &Entry<'_>, term: Term) -> bool {
         let Entry { index, term: other, .. } = entry;
         if *index <= self.commit {

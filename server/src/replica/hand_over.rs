@@ -13,7 +13,7 @@
 //!
 //! A leader whose disk is full or does not answer transfers its leadership if the other replicas can continue
 //! without it. If this leader hears too few of them to know that, it also asks its followers, one after the
-//! other, to collect pre-votes. A leader with a full disk does the same after a failed transfer.
+//! other, to collect pre-votes. A leader with a full disk also asks them after a failed transfer.
 //!
 //! A leader that was removed from the cluster also transfers its leadership. The transfer fails if the chosen
 //! follower cannot reach the other members. This leader then accepts writes and changes of the members for a
@@ -96,7 +96,8 @@ pub(super) struct BelowQuorum {
     offer: Option<(NodeId, Time)>,
 }
 
-/// A removed leader's next attempt to transfer its leadership, after an earlier one.
+/// The next attempt of a leader that was removed from the cluster to transfer its leadership, after a
+/// transfer has failed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TransferRetry {
     /// The follower that was asked to take over in the last transfer. The next transfer goes to the reachable
@@ -221,7 +222,7 @@ impl Replica {
         // one more. A replica whose disk does not answer can neither vote nor take entries.
         let (is_full, may_promise) = (self.obstacle == Some(Obstacle::DiskFull), self.may_promise());
         let of_full = heard(|its| matches!(its, Some(Obstacle::DiskFull | Obstacle::MemoryFull)));
-        // The copies of a leader that is being removed do not count for new writes.
+        // A leader that is being removed does not count towards the quorum of new writes.
         let counts = self.counts_itself();
         let hanging = heard(|its| its == Some(Obstacle::DiskStalled)) + u8::from(counts && !may_promise);
         let heard = u8::from(counts) + heard(|_| true) - hanging;

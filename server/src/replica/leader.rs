@@ -244,8 +244,8 @@ impl Replica {
         let quorums = self.quorums();
         let have = self.reachable(now);
         let waits = self.commit < leader.first_of_term && have >= quorums.quorum();
-        // While one admission is uncommitted, no other may begin, unless the disk of the same node was
-        // replaced once more. The admission of a disk that is gone might never be committed.
+        // While one admission is uncommitted, no other may begin. The exception is a node whose disk was
+        // replaced again: the pending admission is for a disk that is gone, and might never be committed.
         let pending = self.members.admission_after(self.commit);
         // An admission waits until the log records that the last configuration is committed. Until then, a
         // candidate may still need votes of the earlier members, and would mistake the newly admitted replica
@@ -322,7 +322,7 @@ impl Replica {
         }
     }
 
-    /// The highest index that any follower has applied, as far as this leader's own disk has the entries.
+    /// The highest index that any follower has applied, but not more than this leader's own durable index.
     /// Followers apply only committed entries, so this entry is committed, even if too few replicas still
     /// hold it. This matters if every write needs all replicas and one disk was lost. Without this rule, the
     /// leader could commit nothing more, not even the admission of the new disk.
@@ -370,9 +370,9 @@ impl Replica {
         let bytes = match self.tail.first().is_some_and(|first| first <= durable + 1) {
             true => self.tail.bytes_above(durable) - self.tail.bytes_above(matched),
             // Some of these entries are no longer in memory, so their size is unknown. They count as a full
-            // window, so that the follower gets no more entries until it has stored them. The first answer to
-            // a new leader is an exception. Such a leader has few entries in memory, and a follower that gets
-            // no new entries does not count for writes.
+            // window, so that the follower gets no more entries until it has stored them. The follower's
+            // first answer to a new leader is an exception. A new leader has few entries in memory, so this
+            // case is common, and a full window would keep the follower from acknowledging new writes.
             false if is_first => return,
             false => window,
         };

@@ -15,10 +15,10 @@
 //!   directions, the sockets and the event loops.
 //! - Apply: from the acknowledgement until the follower has applied the entry.
 //!
-//! An acknowledgement may cover many entries, but contains only the disk time of the oldest one. An entry
-//! that was sent later also arrived later, so its disk time is shorter by this difference. The disk time is
-//! at least the time of the sync, and at most the time from sending to acknowledgement. It is only an
-//! estimate if the follower wrote messages with different network delays in one batch.
+//! An acknowledgement may cover many entries, but contains only the disk time of the oldest one. For each
+//! later entry, the leader subtracts how much later it was sent than the oldest one. The disk time is at
+//! least the time of the sync, and at most the time from sending to acknowledgement. It is only an estimate
+//! if the follower wrote messages with different network delays in one batch.
 //!
 //! Each acknowledgement also says how long ago the follower last applied an entry. The leader subtracts this
 //! from the time at which the acknowledgement arrives. So the result is too late by the network delay. All

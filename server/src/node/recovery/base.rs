@@ -1,4 +1,5 @@
-//! Loads the checkpoint from which a node starts. The log continues after this base.
+//! Loads the checkpoint from which a node starts. This checkpoint is called the base. The log continues after
+//! it.
 
 use std::path::Path;
 
@@ -17,7 +18,7 @@ use crate::store::Store;
 pub(super) struct Base {
     /// The header of the newest intact checkpoint; `None` if the node starts from its log alone.
     pub(super) header: Option<CheckpointHeader>,
-    /// The damaged checkpoints that are newer.
+    /// The damaged checkpoints that are newer than the one that was loaded.
     skipped: Vec<Skipped>,
 }
 
@@ -73,7 +74,8 @@ impl Base {
         Ok(all.into_iter().filter(|index| *index < self.index()).max())
     }
 
-    /// Reports and removes the damaged checkpoints. The log must be known to have all entries after the base.
+    /// Reports and removes the damaged checkpoints. The caller must have checked that the log has all entries
+    /// after the checkpoint that was loaded.
     pub(super) fn remove_skipped(
         &self,
         disk: &dyn Disk,

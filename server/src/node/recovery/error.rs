@@ -99,8 +99,8 @@ impl RecoveryError {
         }
     }
 
-    /// Adds advice for the operator to an error about damaged data. `quorums` are the
-    /// [current](Identity::current_quorums) ones.
+    /// Adds advice for the operator to an error about damaged data. `quorums` describes the cluster as it is
+    /// now; see [`Identity::current_quorums`].
     pub(super) fn advised(self, identity: &Identity, quorums: Quorums) -> Self {
         let node = identity.node;
         let advice = match quorums.replicas() == 1 || identity.leadership == Leadership::Configured(node) {

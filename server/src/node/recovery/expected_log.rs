@@ -9,7 +9,7 @@ use crate::node::checkpoints::members_at;
 
 /// Whether the other replicas can replace entries that this node has lost (R19). They must be able to elect a
 /// leader, and one of them must hold each committed entry. With a quorum of 1, this node alone may hold a
-/// committed entry. `quorums` are the [current](Identity::current_quorums) ones.
+/// committed entry. `quorums` describes the cluster as it is now; see [`Identity::current_quorums`].
 pub(crate) fn can_be_repaired(leadership: Leadership, quorums: Quorums) -> bool {
     leadership == Leadership::Elected && quorums.quorum() > 1
 }
@@ -33,10 +33,9 @@ pub(crate) struct Evidence<'a> {
     pub(crate) held: Option<(Term, Index)>,
 }
 
-/// Whether this node's log must once have reached its newest checkpoint. This is so if the node has applied
-/// only entries that its own disk has (R13). Any other node also applies entries that only others have
-/// stored, and a crash can then leave a log that ends before the checkpoint. The log must have reached it on
-/// these nodes:
+/// Whether a log that ends before the newest checkpoint proves damage. Most nodes may apply entries before
+/// their own disk has them, so a crash can leave such a log without any damage. But these nodes apply only
+/// entries that their own disk has (R13):
 ///
 /// - A configured leader.
 /// - The only voting member. The entry that made this node the only voter could not be committed without the

@@ -17,7 +17,7 @@ use crate::directory::{DataDirectory, Identity};
 use crate::disk::Disk;
 use crate::log::{Log, LogError, LogReader, LogSettings, Recovery};
 
-/// Opens the log, and removes the checkpoints that it does not continue.
+/// Opens the log. Removes old checkpoints if the log lacks the entries after them.
 pub(super) struct LogOpener<'a> {
     disk: &'a Arc<dyn Disk>,
     directory: &'a DataDirectory,
@@ -28,8 +28,8 @@ pub(super) struct LogOpener<'a> {
 }
 
 impl<'a> LogOpener<'a> {
-    /// Decides what the log must contain. `identity` is the [formed](Identity::into_formed) one. `held` is as
-    /// in [`Evidence`].
+    /// Decides what the log must contain. `identity` is the result of [`Identity::into_formed`]. If a damaged
+    /// log is not repaired yet, `held` is the term and the index of its last entry.
     pub(super) fn new(
         disk: &'a Arc<dyn Disk>,
         directory: &'a DataDirectory,
@@ -86,8 +86,9 @@ impl<'a> LogOpener<'a> {
         }
         match opened {
             Err(LogError::Damaged { .. }) if self.older.is_some() => {
-                // The newest checkpoint may contain all damaged entries. Only the older checkpoint needs them
-                // in the log, so the node gives up the older one.
+                // Perhaps the damage is only in entries that the newest checkpoint covers. Only a start from
+                // the older checkpoint needs those entries. So the node opens the log after the newest
+                // checkpoint, and removes the older one.
                 let opened = self.open_after(self.base.index())?;
                 self.give_up_older()?;
                 Ok(opened)
@@ -116,7 +117,8 @@ impl<'a> LogOpener<'a> {
         Ok((log, recovery))
     }
 
-    /// Empties a log that [differs](differs_at) from the newest checkpoint, unless that shows damage.
+    /// Empties a log that [differs](differs_at) from the newest checkpoint. Returns an error instead if a
+    /// crash cannot explain the difference, so that the log must be damaged.
     fn replace_differing(&mut self, log: &mut Log, recovery: &mut Recovery) -> Result<(), RecoveryError> {
         let base = self.base.index();
         if !self.settings.may_lag_base || recovery.committed > base {

@@ -45,7 +45,8 @@ impl Replay {
         Ok(replay)
     }
 
-    /// Refuses a vote that is older than the last entry (R5).
+    /// Returns an error if `promised`, the term in the vote files, is lower than the term of the last entry
+    /// (R5).
     pub(super) fn check_vote(&self, promised: Term) -> Result<(), RecoveryError> {
         let last = self.terms.last_term();
         if promised < last {
