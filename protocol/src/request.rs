@@ -107,8 +107,8 @@ pub enum Operation<'a> {
 pub enum Consistency {
     /// The read sees every write that was committed before the read began (R21).
     Linearizable,
-    /// The read sees the log at least up to this position, which covers all that the client has read or
-    /// written (R23).
+    /// The read sees the log at least up to the given position. The client gives the latest position that it
+    /// has read or written (R23).
     Session(Token),
     /// The read sees some committed prefix of the log. Any replica answers at once.
     Local,

@@ -205,7 +205,7 @@ pub enum Refusal {
     /// The cluster has not formed yet, or the leader has not committed its first entry. Try again.
     #[error("the node that answered is not ready: {0}")]
     NotReady(String),
-    /// A limit is reached for now: one of the node, or of this connection. Try again later.
+    /// The node or this connection has reached one of its limits for now. Try again later.
     #[error("{0}")]
     Overloaded(String),
     /// The request exceeds a limit or makes no sense.
@@ -218,7 +218,7 @@ pub enum Refusal {
     /// gone.
     #[error("the leader accepts no writes: {0}")]
     Blocked(Obstacle),
-    /// The replica has not yet applied the log entry that the session token names.
+    /// The request gives a log position ([`Token`]), and the replica has not yet applied the log that far.
     #[error(
         "the replica that answered has only writes up to entry {applied}, but the session token needs a later one: \
          try again, or ask another replica"
@@ -227,8 +227,8 @@ pub enum Refusal {
         /// The last entry that the replica has applied.
         applied: Index,
     },
-    /// The log no longer contains the entry that the session token names. Reads with this token can never
-    /// succeed.
+    /// The request gives a log position ([`Token`]) whose entry this cluster does not have. Reads with this
+    /// position can never succeed.
     #[error(
         "the session token names a log entry that this cluster does not have: it was lost, or the token is from \
          another cluster. Begin again without the token"
@@ -240,7 +240,8 @@ pub enum Refusal {
     /// The received bytes are not a request. The connection is closed after this response.
     #[error("the node closes the connection, as it cannot read a request: {0}")]
     BadFrame(String),
-    /// The session refuses the write. An earlier try may have succeeded.
+    /// The write breaks a rule of its client session, or the session does not exist. If the client has sent
+    /// the same write before, that attempt may have succeeded.
     #[error(transparent)]
     Session(#[from] SessionError),
     /// The replica no longer has the changes that the watch needs next. They were too old, or the watch read
@@ -273,7 +274,7 @@ pub enum SessionError {
          key before you write it again"
     )]
     Expired,
-    /// The number was already used for another write.
+    /// The write's sequence number was already used for another write of the session.
     #[error("the sequence number was used for another write: give each write of a session its own number")]
     SequenceReused,
     /// The client has said that it no longer waits for the answer to the write with this number.

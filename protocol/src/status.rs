@@ -187,10 +187,10 @@ pub struct DiskStatus<'a> {
 
 /// What the leader knows about a follower.
 ///
-/// The histograms cover the time since the leader's term began. They have one value for each entry; only
-/// `lag_entries` has one for each acknowledgement. They are HDR histograms with two significant digits in V2
-/// serialisation, and empty unless requested. For each entry, `queue_us`, `network_us` and `disk_us` add up
-/// to `lag_us`.
+/// The histograms cover the time since the leader's term began. `lag_entries` has one value for each
+/// acknowledgement, and the others have one for each log entry. All are HDR histograms with two significant
+/// digits, in HdrHistogram's V2 format. They are empty unless the request asks for them. For each entry,
+/// `queue_us`, `network_us` and `disk_us` add up to `lag_us`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FollowerStatus<'a> {
     /// The follower.

@@ -22,8 +22,9 @@ use crate::message::{append, bounded};
 use crate::parse;
 use crate::request::{Range, RangeEnd};
 
-/// The prefix of all keys that belong to the cluster itself. The prefix alone is never stored as a key. Every
-/// client may read it, even without rights, to learn up to which entry a node has applied the log.
+/// The prefix of all keys that belong to the cluster itself. The key that consists only of this prefix never
+/// has a value. Every client may read that key, even without rights, because the answer tells up to which
+/// entry the node has applied the log.
 pub const RESERVED: &[u8] = b"\0quorate\0";
 
 /// The prefix of the keys that hold users.
@@ -32,8 +33,7 @@ const USERS: &[u8] = b"\0quorate\0user\0";
 /// The range of the keys that hold users.
 pub const USERS_RANGE: Range<'static> = Range { start: USERS, end: RangeEnd::Prefix(USERS) };
 
-/// The name of the user that stands for all clients without a token, unless they show the certificate of
-/// another user.
+/// The user name for a client that shows neither a token nor the certificate of a user.
 pub const ANONYMOUS: &str = "anonymous";
 
 /// The most users of a cluster.
@@ -42,7 +42,8 @@ pub const USERS_MAX: usize = 1000;
 /// The longest name of a user, in letters.
 pub const NAME_LETTERS_MAX: usize = 64;
 
-/// The most tokens of a user. With two, clients can change to a new token one after the other.
+/// The maximum number of tokens of a user. Two are allowed, so that the old token stays valid while clients
+/// change to a new one.
 pub const TOKENS_MAX: usize = 2;
 
 /// The most rights of a user.
@@ -171,7 +172,7 @@ pub fn key_of(name: &str) -> Vec<u8> {
     [USERS, name.as_bytes()].concat()
 }
 
-/// The name of the user that a key holds; none if the key can hold no user.
+/// The user name in a key of the store; none if the key is not `USERS` followed by a valid name.
 pub fn name_of(key: &[u8]) -> Option<&str> {
     let name = str::from_utf8(key.strip_prefix(USERS)?).ok()?;
     is_name(name).then_some(name)

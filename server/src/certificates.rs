@@ -159,7 +159,7 @@ impl Authority {
             // A node is also a server, for clients and other nodes.
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        // Programs that show this name put quotes around it, so the quotes in the name are removed.
+        // The certificate's common name gets no quotes, because programs that show it add their own.
         params.distinguished_name = common_name(&whom.to_string().replace('"', ""));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
@@ -185,9 +185,9 @@ pub fn save(files: &Files, directory: &Path) -> Result<(), CertificatesError> {
     write_new(directory, &all)
 }
 
-/// The fields of an authority's certificate, except its validity. They follow from the cluster's name and the
-/// key alone, so an authority can sign without its own certificate. The authority's name contains a part of
-/// the key's hash, so that errors can tell two authorities apart.
+/// The fields of an authority's certificate, except its validity. They depend only on the cluster's name and
+/// the key, so the program can sign certificates without parsing the authority's certificate. The authority's
+/// name contains a part of the key's hash, so that errors can tell two authorities apart.
 fn params_of_authority(domain: &str, key: &KeyPair) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(vec![domain.to_owned()])?;
     let number = hex(&params.key_identifier(key)[..8]);

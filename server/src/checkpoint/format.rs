@@ -83,7 +83,8 @@ pub enum BlockProblem {
     /// A key is not greater than the previous key.
     #[error("keys are out of order")]
     Order,
-    /// The block ends at the wrong place.
+    /// A block of sessions or records must end with the item that brings it to [`BLOCK_BYTES`]. This block
+    /// has further items, or the previous block of the same kind ended too early.
     #[error("a block is too short or too long")]
     Boundary,
     /// A session is malformed, or has impossible results.

@@ -169,8 +169,8 @@ pub struct CheckpointHeader {
     /// The cluster's id.
     pub cluster: ClusterId,
     /// The terms up to `index`, oldest first, each with the index of its first entry. The last term is
-    /// `term`. Each session read contains the term and index of an entry that its client has seen. With this
-    /// list, the replica checks whether it has that entry (R23).
+    /// `term`. A read may give the term and index of an entry that its client has seen. The replica uses this
+    /// list to check that its own entry at that index has the same term (R23).
     pub terms: Vec<(Index, Term)>,
     /// The voting members at `index`, sorted by node number. This list is empty if the checkpoint was
     /// restored from a backup.

@@ -69,8 +69,9 @@ pub fn open(
     Ok(0)
 }
 
-/// The length of a partly received file. Returns an error if the disk cannot read the file's last block. To
-/// add bytes to this block, the system would have to read it first, so the next write would fail.
+/// The length of a partly received file. Returns an error if the disk cannot read the last disk block of the
+/// file. To add bytes to this disk block, the system would have to read it first, so the next write would
+/// fail.
 fn end_of(file: &dyn DiskFile) -> io::Result<u64> {
     let length = file.length()?;
     if let Some(last) = length.checked_sub(1) {
@@ -102,9 +103,9 @@ pub fn store(
     sync(disk, &*file, &path)
 }
 
-/// Makes a partly received file durable. If the sync fails, this removes the file, and the node stops. The
-/// next start must not continue the file: bytes that never reached the disk may still be in the page cache,
-/// so that even a complete check would not notice the loss.
+/// Makes a partly received file durable. If the sync fails, this removes the file, and the node stops.
+/// Otherwise the transfer would continue with this file after a restart. Bytes that never reached the disk
+/// could then still be in the page cache, so even a complete check would not notice their loss.
 fn sync(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> Result<(), CheckpointError> {
     file.sync_data().map_err(|error| {
         let _ = disk.remove(path); // The first error is the one to report.

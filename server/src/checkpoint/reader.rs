@@ -139,9 +139,10 @@ pub fn verify(
     Reader::open(&*disk.open_read(path)?, index)?.check()
 }
 
-/// Passes the content of every intact block to `on`, and every damage that it finds. This changes nothing. If
-/// the length of a block is wrong, reading ends there, because the next block cannot be found. This does not
-/// check whether the blocks fit together, nor the hash of the file; [`verify`] does that.
+/// Reads a checkpoint file without changing it. Calls `on` with each item of the intact blocks, and with each
+/// damage that is found. If the length of a block is wrong, reading ends there, because the next block cannot
+/// be found. This does not check whether the blocks fit together, nor the hash of the file; [`verify`] does
+/// that.
 pub(crate) fn read_intact(
     disk: &dyn Disk,
     path: &Path,

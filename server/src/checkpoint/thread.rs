@@ -70,8 +70,8 @@ struct BlockQueue {
     left: bool,
 }
 
-/// When this is dropped, it reports that the checkpoint thread has finished all its disk operations. So this
-/// is reported even after a panic.
+/// A guard that reports that the checkpoint thread has finished all its disk operations. The guard reports
+/// when it is dropped, so it works even if the thread panics.
 struct EndNotifier<'a>(&'a Shared);
 
 impl Drop for EndNotifier<'_> {

@@ -19,7 +19,7 @@ use super::{WrongSetting, wrong};
 /// The largest size of a configuration file in bytes. A file with all settings is far smaller.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Explains the form of a line.
+/// A hint for error messages that says what a line of the configuration file must look like.
 const FORM: &str = "each line is a name and a value, as in quorum = 2";
 
 /// The settings in a file, by the names of their flags.

@@ -13,9 +13,9 @@ const DEFAULT: LevelFilter = LevelFilter::INFO;
 const FORM: &str = "give error, warn, info, debug, trace or off, or one of them for a part of the program, as in \
                     warn,quorate_server::node=debug";
 
-/// Reads the value of `RUST_LOG`. Returns the filter, and a remark if the value contains a mistake. Such a
-/// value is ignored, because it might hide all lines. If the value only names parts of the program, the other
-/// parts still log errors.
+/// Reads the value of `RUST_LOG`. Returns the filter, and a warning if the value contains a mistake. A value
+/// with a mistake is ignored, because it might hide all log lines. If the value sets levels only for some
+/// modules, the other modules still log errors.
 pub(super) fn parse(setting: &str) -> (Targets, Option<String>) {
     let default = || Targets::new().with_default(DEFAULT);
     let directives = setting.split(',').map(str::trim).filter(|text| !text.is_empty());
@@ -42,8 +42,8 @@ pub(super) fn parse(setting: &str) -> (Targets, Option<String>) {
     }
 }
 
-/// Whether `part` lies outside this crate, so that a filter for it selects no log line. A part selects every
-/// module whose path begins with it.
+/// Whether no module path of this crate begins with `part`, a module name from `RUST_LOG`. A filter for such
+/// a name selects no log line.
 fn is_of_another_program(part: &str) -> bool {
     const PROGRAM: &str = env!("CARGO_CRATE_NAME");
     !part.starts_with(PROGRAM) && !PROGRAM.starts_with(part)
@@ -64,8 +64,8 @@ fn directive(text: &str) -> Result<(Option<&str>, LevelFilter), String> {
             Ok(parsed) if !level.is_empty() => Ok((Some(part), parsed)),
             _ => unknown(level),
         },
-        // The library would take an unknown word for a part of the program, and hide the lines of all other
-        // parts.
+        // `tracing-subscriber` would treat an unknown word as a module name, and hide the log lines of all
+        // other modules.
         None => match text.parse() {
             Ok(level) => Ok((None, level)),
             Err(_) if text.starts_with("quorate") && is_path(text) => Ok((Some(text), LevelFilter::TRACE)),

@@ -1,4 +1,4 @@
-//! Writes the log to standard error.
+//! Writes the program's log messages to standard error. "Log" means these messages here, not the Raft log.
 //!
 //! Standard error may be a pipe that no program reads, or a file on a full disk. The event loop must wait for
 //! neither, and the node is more important than its log. The lines therefore go into a bounded queue, and a
@@ -138,7 +138,7 @@ impl LogOutput {
         self.at(Level::WARN).push(message::line(PROGRAM, message).as_bytes());
     }
 
-    /// The same queue, for lines of this level.
+    /// Returns a clone that uses the same queue, and marks its lines with the journal's priority for `level`.
     fn at(&self, level: Level) -> Self {
         let priority = match level {
             _ if !self.is_journal => "",

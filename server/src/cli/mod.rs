@@ -139,7 +139,7 @@ pub fn run_with_disk(arguments: impl IntoIterator<Item = OsString>, disk: Arc<dy
             serve::serve(plan, &remarks)
         }
         Err(error) => {
-            // The remarks are printed, too, because one of them may name the cause of the error.
+            // The warnings about settings are printed before the error, because one may name its cause.
             remarks.iter().for_each(|remark| message::say(PROGRAM, remark));
             refuse(&error, &configuration)
         }

@@ -155,7 +155,7 @@ fn describe_finding(text: &mut String, finding: &Finding) {
     *text += &format!("{severity}: {place}: {}\n    {}\n", finding.what, finding.act);
 }
 
-/// Describes a damaged checkpoint that a backup does without.
+/// The warning about a damaged checkpoint that was left out of a backup.
 pub(super) fn describe_skipped(skipped: &Skipped) -> String {
     format!(
         "a checkpoint is damaged, so check the disk: {skipped}. The backup lacks nothing: the log \

@@ -24,8 +24,8 @@ use super::signals::stop_request;
 use crate::disk::{Cut, Disk};
 use crate::offline::{self, Backup, Backups, display_bytes, display_time};
 
-/// If the newest backup is dated in the future, the clock may be wrong because no time server has corrected
-/// it yet. After a start, the program waits at most this long for that, and then makes a backup anyway.
+/// How long the program waits after its start if the newest backup is dated in the future. This gives a time
+/// server the chance to correct the machine's clock. After the wait, the program makes a backup anyway.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(5 * 60);
 
 /// While no backup is due, the program reads the clocks at this interval. So it notices if the time of day
@@ -126,8 +126,8 @@ impl Schedule {
         }
     }
 
-    /// Records a backup that was begun at the time `begun` and has just ended, even if it has failed. If
-    /// other backups were due meanwhile, they are left out.
+    /// Records a backup that was begun at the time `begun` and has just ended, even if it has failed. If the
+    /// backup took longer than the interval, the backups that were due meanwhile are skipped.
     fn record(&mut self, begun: Clocks, now: Clocks) {
         let took = now.running.saturating_sub(begun.running);
         let since_due = Duration::from_nanos((took.as_nanos() % self.every.as_nanos()) as u64);
@@ -136,8 +136,8 @@ impl Schedule {
             unix_seconds: begun.unix_seconds + left_out.as_secs(),
             running: begun.running + left_out,
         });
-        // The time of day may be set back later. `running` still shows how old this backup is, so the next
-        // one follows after the usual interval.
+        // If the clock is set back later, this backup seems to be from the future. The program must then
+        // still wait the full interval, which it measures by its own running time.
         self.patience = self.every;
     }
 }

@@ -21,15 +21,16 @@ use crate::server::{self, Resolver, ServerError, ServerSettings, TlsSettings};
 /// reactor.
 const DESCRIPTORS_RESERVED: u64 = 256;
 
-/// The longest log to expect, in multiples of the bytes between two checkpoints. Half of it is for the
-/// entries since the older of the two kept checkpoints, and the other half for the overhead of small batches.
+/// The log is expected to be at most this many times as large as the entries between two checkpoints. Half of
+/// this size allows for the entries since the older of the two checkpoints that a node keeps. The other half
+/// allows for the overhead of writing entries in small batches.
 const LOG_INTERVALS_MAX: u64 = 8;
 
 /// Runs the replica until it is told to stop or must stop.
 pub(super) fn serve(plan: Plan, remarks: &[String]) -> ExitCode {
     run_with_log(|log| {
-        // The remarks are written whatever the log filter says. A misspelt setting may be the only reason why
-        // this replica does not find its cluster.
+        // The warnings about settings are written whatever the log filter says. A misspelt setting may be the
+        // only reason why this replica does not find its cluster.
         remarks.iter().for_each(|remark| log.say(remark));
         run(plan, log)
     })
@@ -161,8 +162,9 @@ fn announce(server: &ServerSettings, clients: SocketAddr) {
     }
 }
 
-/// The number of replicas and the quorum that the data directory stores; `None` while the settings still
-/// decide them. Also `None` if the directory cannot be read: opening it later reports the error.
+/// The number of replicas and the quorum that the data directory stores. `None` if both still come from the
+/// settings, as they do before the cluster has formed. Also `None` if the directory cannot be read: opening
+/// it later reports the error.
 fn stored_quorums(server: &ServerSettings) -> Option<Quorums> {
     let identity = Identity::load(&*server.disk, &server.data).ok()?;
     let members = directory::load_members(&*server.disk, &server.data).ok()?;
@@ -249,8 +251,9 @@ fn raise_descriptor_limit(server: &ServerSettings) -> usize {
         let raised = maximum.map_or(to, |maximum| to.min(maximum)).max(current.unwrap_or(0));
         setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).is_ok().then_some(raised)
     };
-    // If the limit cannot be raised far enough for a full store, it is raised less. No client is refused for
-    // that reason, because the store may never become full.
+    // A full store has the longest log, and so the most open files. If the system allows fewer, the limit is
+    // raised less. Clients are refused only if the limit is too low even with an empty store, because the
+    // store may never become full.
     let allowed = raise(with_full_store).or_else(|| raise(wanted)).or(current).unwrap_or(wanted);
     if allowed < wanted {
         tracing::warn!(

@@ -205,7 +205,8 @@ enum DurabilityName {
     Os,
 }
 
-/// The value of a setting that is a whole number. Its error messages say what users must change.
+/// The value of a setting that is a whole number. If parsing fails, the error tells the operator what to
+/// change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Number<T = u32>(T);
 
@@ -338,7 +339,7 @@ impl ClusterSettings {
             let address = address.trim();
             let id = node_id("--replica", id.trim().parse().map_err(|_| form())?)?;
             check_address("--replica", address)?;
-            // No name is looked up here, because the other nodes may not exist yet.
+            // Addresses are compared as text, without DNS, because the other nodes may not exist yet.
             let spelled = |address: &str| address.to_lowercase().replace("localhost:", "127.0.0.1:");
             let is_same = |taken: &Option<String>| taken.as_deref().map(spelled) == Some(spelled(address));
             if let Some((other, _)) = replicas.iter().find(|(_, taken)| is_same(taken)) {
@@ -442,7 +443,8 @@ impl TimingSettings {
         Ok(())
     }
 
-    /// The lease, if one is set. Zero turns leases off.
+    /// How long a leader may answer reads without asking the other replicas (its lease); `None` if the
+    /// setting is not given. Zero turns leases off.
     fn lease(&self, leadership: Leadership) -> Result<Option<Duration>, WrongSetting> {
         let Self { lease_ms, heartbeat_ms, election_timeout_ms, .. } = *self;
         let Some(lease) = lease_ms.filter(|lease| lease.0 > 0) else {

@@ -15,13 +15,13 @@ use smol::channel;
 
 use super::log_output::LogOutput;
 
-/// Signals within this time count as one request to stop. `timeout` sends each signal twice: to its child,
-/// and to the process group that contains the child.
+/// Signals within this time count as one request to stop. The Unix command `timeout` sends each signal twice:
+/// to its child, and to the process group that contains the child.
 const ONE_REQUEST: Duration = Duration::from_millis(500);
 
 /// Handles the signals that ask this process to stop. The returned future is ready after the first request. A
 /// second request ends the process at once, with the exit code that shells report for a program ended by a
-/// signal. The log then also shows `effect`, a text about the consequences.
+/// signal. `effect` is logged before such an exit, and tells the operator its consequences.
 pub(super) fn stop_request(
     log: &LogOutput,
     effect: &'static str,

@@ -75,7 +75,7 @@ pub enum DirectoryError {
     CacheLost {
         /// The directory.
         path: PathBuf,
-        /// Whether the machine has restarted, as far as the system says.
+        /// Text for the message: that the machine has restarted, or why a restart cannot be ruled out.
         why: &'static str,
     },
     /// `quorate-server restore` or `recover` was interrupted while it made the directory.
@@ -160,8 +160,8 @@ pub enum DirectoryError {
 /// The kind of an error. It determines the program's exit code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DirectoryErrorKind {
-    /// The directory is intact, but not for this node. It may be in use, be a backup, or have been made by
-    /// another program or with other settings.
+    /// The directory is intact, but this node must not use it. It may be in use, be a backup, or have been
+    /// made by another program or with other settings.
     NotForUs,
     /// The directory has lost some of its data.
     Damaged,
@@ -181,8 +181,8 @@ impl DirectoryErrorKind {
 }
 
 impl DirectoryError {
-    /// Whether a file operation failed only for lack of disk space. A failed sync does not count, because it
-    /// is then unknown what the disk holds.
+    /// Whether a file operation failed only because disk space or another resource ran out. A failed sync
+    /// does not count, because it is then unknown what the disk holds.
     pub(crate) fn is_shortage(&self) -> bool {
         matches!(self, Self::Io { doing, source, .. } if *doing != "sync" && is_shortage(source))
     }

@@ -52,10 +52,11 @@ pub(crate) fn load_held(disk: &dyn Disk, directory: &Path) -> Result<Option<(Ter
     parse(&payload).map(Some).map_err(damaged)
 }
 
-/// Durably lowers the position in the file `held`. The damaged log may have had entries up to this position.
-/// `None` means that the log is repaired: the position and the files of the damaged log are then removed. If
-/// the disk is full, the old, higher position remains. That is safe: the node only refuses more votes than
-/// necessary, and after a restart it asks the other replicas again where their logs end.
+/// The file `held` stores the position up to which a damaged log may have had entries. This function durably
+/// replaces that position by the lower one in the argument. `None` means that the log is repaired: the
+/// position and the files of the damaged log are then removed. If the disk is full, the old, higher position
+/// remains. That is safe: the node only refuses more votes than necessary, and after a restart it asks the
+/// other replicas again where their logs end.
 pub(crate) fn store_held(
     disk: &dyn Disk,
     directory: &Path,

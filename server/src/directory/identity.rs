@@ -216,8 +216,8 @@ impl Identity {
     /// The number of voting members and the quorum in the newest configuration that this node has stored as
     /// committed. `stored` are the members that [`load_members`] has returned.
     ///
-    /// The cluster may have a newer quorum by now. But this node has never committed entries with that quorum
-    /// alone, because a leader first stores that the change of the quorum is committed.
+    /// The cluster may have changed to a newer quorum by now. But this node has never relied on the newer
+    /// quorum alone to commit an entry: before a leader does so, it stores that the change is committed.
     pub(crate) fn current_quorums(&self, stored: Option<&Membership>) -> Quorums {
         let Some(stored) = stored else { return self.quorums };
         let configuration = stored.configuration_at(stored.last_committed(0));
@@ -271,10 +271,10 @@ impl Identity {
         self.cluster.len() <= limits::CLUSTER_NAME_BYTES_MAX && (all || none)
     }
 
-    /// Whether the log decides the number of replicas and the quorum, because the cluster has formed. A
-    /// cluster of one replica forms at its first start, but its settings still count until a log entry
-    /// changes them. Otherwise, if one of three replicas was first started alone by mistake, it would later
-    /// ignore the right settings, and remain a cluster of one.
+    /// Whether the number of replicas and the quorum come from the log, and no longer from the settings. This
+    /// is the case once the cluster has formed. A cluster of one replica is an exception: its settings count
+    /// until a log entry changes the members or the quorum. Otherwise, if one of three replicas was first
+    /// started alone by mistake, it would later ignore the right settings, and remain a cluster of one.
     fn leaves_quorums(&self, disk: &dyn Disk, directory: &Path) -> bool {
         let is_configured =
             |stored: Option<Membership>| stored.is_some_and(|members| members.is_configured());

@@ -16,8 +16,8 @@
 //! addresses     varint: how many; then for each: node (u8), address (varint length, bytes)
 //! ```
 //!
-//! The files for the members have no addresses until a log entry first changes the members or the quorum.
-//! Until then, a node that joined has the addresses of the others only from this file.
+//! The files `members` and `members-b` have no addresses until a log entry first changes the members or the
+//! quorum. Until then, a node that joined has the addresses of the others only from the file `joined`.
 //!
 //! Nodes that formed the cluster have no such file. Older releases ignore it.
 
@@ -121,8 +121,9 @@ pub fn create_joined(
     }
     let identity = new_identity(cluster, node, fresh, members)
         .map_err(|why| DirectoryError::CannotJoin { path: directory.to_owned(), why })?;
-    // An interrupted creation may have left vote files. They contain the random number of the first attempt,
-    // so `VoteFile::open` would report that this node's vote is lost.
+    // An interrupted creation may have left vote files. They contain the random id (incarnation) that the
+    // earlier attempt gave the directory. With the new id, `VoteFile::open` would report that this node's
+    // vote is lost.
     for vote in VOTES.into_iter().filter(|vote| names.iter().any(|name| name == vote)) {
         let path = directory.join(vote);
         disk.remove(&path).map_err(failed("remove", &path))?;
@@ -182,8 +183,8 @@ fn known_members(identity: &Identity, members: &Members) -> Membership {
     let founders: NodeSet = identity.members.iter().map(|(node, _)| *node).collect();
     let is_first =
         *index == 0 && configuration.quorums() == identity.quorums && configuration.nodes() == founders;
-    // The index is 0 if the member that has answered no longer knows which entry has set the configuration.
-    // There is no entry 0, so the configuration is then stored as that of entry 1.
+    // `index` is the log entry that has set the configuration, or 0 if the member that the new node asked
+    // does not know that entry. Entries count from 1, so 0 is stored as 1.
     let index = (*index).max(1);
     let mut known = identity.membership();
     known.set(index, Some(MembershipChange::Configure(configuration.clone())));

@@ -66,13 +66,14 @@ impl LockPlace {
 }
 
 impl DirectoryLock {
-    /// Takes the lock of an existing directory, and writes this process and its node into the lock file. The
-    /// error says whether a node or only a tool uses the directory.
+    /// Takes the lock of an existing directory, and writes the process id and the node's number into the lock
+    /// file. If the directory is locked already, the error says whether by a node or by an offline tool.
     pub fn take(disk: &dyn Disk, directory: &Path, node: NodeId) -> Result<Self, DirectoryError> {
         Self::take_for(disk, directory, &format!("node {node}"))
     }
 
-    /// Like [`take`](Self::take), for a process that `user` describes.
+    /// Takes the lock of an existing directory, and writes `pid <number>, <user>` into the lock file. The
+    /// text `user` tells people what this process is, for example `node 2` or `backup --every`.
     pub(crate) fn take_for(disk: &dyn Disk, directory: &Path, user: &str) -> Result<Self, DirectoryError> {
         let path = directory.join(LOCK);
         let file = disk.lock(&path).map_err(|error| match error.kind() {
@@ -91,7 +92,7 @@ impl DirectoryLock {
         })?;
         let text = format!("pid {}, {user}", process::id());
         if let Err(error) = file.set_length(0).and_then(|()| file.write_all_at(text.as_bytes(), 0)) {
-            // The lock also works without this text, and a full disk must not prevent a start.
+            // The lock works even if its file is empty, and a full disk must not prevent a start.
             warn!(
                 "cannot write to {}, so this file does not show which process uses the directory: {error}",
                 path.display()

@@ -76,8 +76,9 @@ const ONE_BLOCK_BYTES: usize = 4096 - HEADER_BYTES;
 const CONFIGURATION_BYTES_MAX: usize =
     2 + limits::REPLICAS_MAX as usize * (1 + 11 + 2 + limits::ADDRESS_BYTES_MAX);
 
-/// The maximum number of configurations in the payload: the one before all changes, the last committed one,
-/// the uncommitted ones in the log, and as many uncommitted ones that an earlier, damaged log had.
+/// The maximum number of cluster configurations in the file `members`. The file has the configuration before
+/// all listed changes, and the last committed one. Uncommitted ones count twice: the current log may have
+/// some, and so may an earlier log that was found damaged.
 const CONFIGURATIONS_MAX: usize = 2 + 2 * UNCOMMITTED_CHANGES_MAX;
 
 /// The maximum size of the payload in bytes: the configurations, and at most one disk block for the replicas

@@ -136,8 +136,8 @@ impl SmallFile {
 }
 
 /// Durably overwrites the first block of a file with these bytes, followed by zeros. This needs no new disk
-/// space. It also works if the disk cannot read the block, because the system has to read a block only if a
-/// part of it stays. The caller must set the file's length afterwards.
+/// space. It also works if the disk cannot read the block, because the system need not read a block that is
+/// overwritten completely. The caller must set the file's length afterwards.
 pub(super) fn overwrite_block(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     let mut block = [0; BLOCK_BYTES];
     block[..bytes.len()].copy_from_slice(bytes);

@@ -33,7 +33,7 @@
 //! - The term never falls, and a vote never changes within its term.
 //! - After a failed write or sync the node promises nothing more, because it is unknown what the disk holds.
 //! - A leader first waits until its disk has all entries of earlier terms, and only then stores that it
-//!   leads. Release 94ed675 did not wait.
+//!   leads. An older release (commit 94ed675) did not wait.
 //!
 //! The files `vote-a` and `vote-b` are created before the node's cluster forms. If they are missing after
 //! that, they were lost.
@@ -202,8 +202,8 @@ pub(crate) struct Stored {
     pub(crate) promise: Promise,
     /// The last term that this node has led, according to its disk; 0 for none.
     pub(crate) led: Term,
-    /// The first of the consecutive terms up to `led` that this node has led; 0 for none, or if release
-    /// 94ed675 has written this.
+    /// The first of the consecutive terms up to `led` that this node has led; 0 for none. Also 0 if an older
+    /// release (commit 94ed675) wrote the file, because that release lacked this field.
     pub(crate) led_since: Term,
 }
 
@@ -212,8 +212,9 @@ impl Stored {
     const FIRST: Self =
         Self { sequence: 1, promise: Promise { term: 0, voted_for: None }, led: 0, led_since: 0 };
 
-    /// Whether this node led in the stored term, and its disk then had all entries of earlier terms. Release
-    /// 94ed675 did not wait for these entries, so for a file that it has written, the answer is no.
+    /// Whether this node led in the stored term, and had all entries of earlier terms on its disk when it
+    /// stored that it leads. Always false for a file from an older release (commit 94ed675), which did not
+    /// wait until these entries were on the disk.
     pub(crate) fn led_with_whole_log(&self) -> bool {
         self.led > 0 && self.led == self.promise.term && self.led_since > 0
     }
@@ -366,8 +367,8 @@ fn write_order(first: Checked, second: Checked) -> [usize; 2] {
     if second_is_durable { [0, 1] } else { [1, 0] }
 }
 
-/// Whether a crash may have interrupted the creation of this copy. The file is then missing, or contains the
-/// beginning of `Stored::FIRST`, followed by zeros or nothing.
+/// Whether a crash may have interrupted the creation of a vote file (`vote-a` or `vote-b`). Such a file is
+/// missing, or it has the first bytes of a new vote file, followed by zeros or nothing.
 fn is_unfinished(copy: &Contents, identity: &Identity) -> bool {
     let bytes = match copy {
         Some(Ok(bytes)) => bytes,

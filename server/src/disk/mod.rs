@@ -196,8 +196,8 @@ pub fn is_shortage(error: &io::Error) -> bool {
         || error.raw_os_error().is_some_and(|code| of_descriptors.contains(&code))
 }
 
-/// Whether an operation failed because the disk or the user's quota is full. Only in this case does it help
-/// to remove files.
+/// Whether an operation failed because the disk is full, or a disk quota is used up. Only in this case does
+/// it help to remove files.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -18,9 +18,9 @@ use crate::net::{OUTPUT_BYTES_SOFT, tls};
 use crate::node::{ClientId, Credentials, Effects, Event};
 use crate::replica::Time;
 
-/// The largest number of requests that the node takes from one connection before the event loop ends its
-/// turn. A client that sends many requests gets them processed in batches: the node reads one batch while the
-/// previous one is synced.
+/// The largest number of requests that the node takes from one connection in one turn (iteration) of the
+/// event loop. A client that sends many requests gets them processed in batches: the node reads one batch
+/// while the previous one is synced.
 const TURN_REQUESTS_MAX: usize = 128;
 
 /// After reading this number of request bytes from a connection, the event loop ends its turn. Without this
@@ -92,10 +92,12 @@ async fn refuse_without_place(event_loop: &Rc<EventLoop>, stream: &Rc<Stream>) -
     refuse(event_loop, stream, HelloRefusal::TooManyConnections)
 }
 
-/// Answers a hello. Also returns the credentials in it, which are checked with each request. A node that lags
-/// behind may not know the user yet. It then refuses the request, and the client asks the leader.
+/// Answers a hello, the first message of a client. Also returns the client's credentials, which are checked
+/// later, with each request. If this node lags behind and does not know the user yet, it refuses the request,
+/// and the client asks the leader.
 fn welcome(event_loop: &EventLoop, body: &[u8]) -> Result<(Reply, Credentials), HelloRefusal> {
-    // This comes first, because a replica offers a newer version than clients do, which is not its mistake.
+    // A replica may have connected to the port for clients by mistake. Its role is checked before its
+    // protocol version, because replicas use a newer version, and an error about that would mislead.
     if Hello::parse_for_replica(body).is_ok_and(|(_, hello, _)| hello.role != Role::Client) {
         return Err(HelloRefusal::WrongRole("clients; replicas have a port of their own".into()));
     }

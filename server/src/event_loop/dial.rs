@@ -8,9 +8,10 @@
 //! now. It sends the log entry with its new address only after this node has answered, and this node can
 //! answer only on a connection that it has opened to the new address.
 //!
-//! If most replicas have moved while none ran, they can elect no leader at the addresses in their logs, and
-//! only a leader could write the new addresses to the log. So while a node knows no leader, it also tries the
-//! address in its settings. Otherwise the settings do not count, as they may be older than the log.
+//! Most replicas may have moved while the whole cluster was down. With the old addresses in their logs they
+//! cannot elect a leader, and only a leader could write the new addresses to the log. So while a node knows
+//! no leader, it also tries the address in its settings. A node that knows a leader ignores that address,
+//! because the settings may be older than the log.
 //!
 //! Every attempt also begins with the newest protocol version. An older release refuses this version, and is
 //! then offered its own. This node does not remember the older version: the other replica may have been
@@ -364,9 +365,10 @@ fn has_loopback(addresses: &[SocketAddr]) -> bool {
     addresses.iter().any(|address| address.ip().is_loopback())
 }
 
-/// Decides which failures to reach a replica are logged. The first failure is logged. Later, a failure for a
-/// new reason is logged at growing intervals. One for the same reason is logged only after
-/// [`REPEATED`](Self::REPEATED), because a replica may be down for days.
+/// Decides which failures to reach a replica are logged. The first failure is logged. After that, a failure
+/// with a new reason is logged only after a pause, which doubles with each logged failure. The same reason is
+/// logged again only after ten minutes ([`REPEATED`](Self::REPEATED)), because a replica may be down for
+/// days.
 #[derive(Default)]
 pub(crate) struct Complaints {
     last: Option<(Time, String)>,

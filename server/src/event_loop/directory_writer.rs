@@ -39,7 +39,7 @@ pub(crate) struct DirectoryWriter {
     pub(crate) stop_deadline: Duration,
     /// The request to stop this node. Once it has come, its deadline limits every wait for the disk.
     pub(crate) stop: Rc<StopRequest>,
-    /// Shows that the event loop runs, also while it waits for the disk.
+    /// A sign of life for other threads. The event loop renews it even while it waits for the disk.
     pub(crate) pulse: Arc<Pulse>,
 }
 
@@ -65,7 +65,8 @@ impl DirectoryWriter {
         stored
     }
 
-    /// Runs `store` in another thread and waits for its result.
+    /// Runs `store` in another thread and waits for its result. `what` names the operation in the error if
+    /// the disk does not answer in time.
     pub(super) fn store<T: Send + 'static>(
         &mut self,
         what: &'static str,
@@ -105,8 +106,8 @@ impl DirectoryWriter {
             return Ok(());
         }
         let _ = give.send(work); // This fails only if the thread has ended, which the loop below notices.
-        // Each wait in this loop counts for at most twice [`STOP_CHECK`]. Otherwise a pause of the whole
-        // process would look like a disk that does not answer.
+        // The loop waits in short steps of `STOP_CHECK`. A step adds at most twice that time to `waited`,
+        // even if it took longer. Otherwise a pause of the whole process would look like a disk that hangs.
         let mut waited = Duration::ZERO;
         loop {
             self.pulse.beat();

@@ -107,9 +107,9 @@ impl Effects for IoEffects {
         if stream.waiting() > LINK_BYTES_MAX {
             stream.close();
         }
-        // Entries are sent at once, because followers wait for them. Heartbeats with a round number are sent
-        // at once, too, because reads wait for the replies. A message with only a commit index is sent at the
-        // end of the turn.
+        // Entries are sent at once, because followers wait for them. So are heartbeats that ask for a reply
+        // (`round` is not 0), because reads wait for the replies. A message with only a commit index is sent
+        // at the end of the turn.
         if !matches!(message, PeerMessage::Append(Append { entries: [], round: 0, .. })) {
             stream.flush(self.now);
         }

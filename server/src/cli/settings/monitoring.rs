@@ -20,7 +20,7 @@ pub(super) struct MonitoringSettings {
 }
 
 impl MonitoringSettings {
-    /// Returns the address for HTTP requests. All other settings become part of `server`.
+    /// Copies the threshold for slow requests to `server`, and returns the address for HTTP requests.
     pub(super) fn apply(self, server: &mut ServerSettings) -> Result<Option<String>, WrongSetting> {
         server.node.slow_call = self.slow_ms.as_ms();
         if let Some(address) = &self.http {
