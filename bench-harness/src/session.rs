@@ -43,8 +43,8 @@ impl Session<'_> {
     }
 
     /// Searches for the highest rate at which the plan's only case meets a latency goal. Each rate that is
-    /// tried becomes a case of the plan, and each further try a repeat of this case. An interrupted search
-    /// goes on with its earlier results.
+    /// tried is added to the plan as a case. Trying a rate again counts as a repeat of its case. An
+    /// interrupted search goes on with its earlier results.
     pub async fn search(mut self, goal: LatencyGoal) -> Result<(), Failure> {
         self.keep_earlier()?;
         let end = self.search_rates(goal).await;
@@ -153,11 +153,11 @@ pub fn unfinished_search(report: &Report) -> Option<LatencyGoal> {
     goal.goal.parse().ok()
 }
 
-/// Returns the case for which the user wants to know the highest rate.
+/// Returns the case for which the search has to find the highest rate.
 ///
-/// A new search takes this case from the plan, and then adds a case for each rate that it tries. When an
-/// interrupted search continues, the plan has only these added cases. Runs at low rates are longer than the
-/// user asked for, so the shortest case has the duration that the user chose.
+/// A new search removes this case from the plan, and later adds a case for each rate that it tries. So an
+/// interrupted search finds only the added cases when it continues. It takes the shortest of them, because
+/// those with low rates may have been made longer than the original case.
 fn asked_case(report: &mut Report) -> Case {
     let cases = &mut report.plan.cases;
     match report.goal {

@@ -42,7 +42,7 @@ const TRIALS_MAX: u32 = 60;
 /// Lowest and highest rate that are tried.
 const RATES: (f64, f64) = (1.0, 5_000_000.0);
 
-/// A percentile counts only if at least this many calls were slower.
+/// A percentile of the latency is trusted only if at least this many calls were slower than the percentile.
 const CALLS_BEYOND: f64 = 10.0;
 
 /// Safety factor for the number of calls that a run is planned to make. Calls are scheduled at random times,

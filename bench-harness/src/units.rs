@@ -132,8 +132,8 @@ pub fn show_bytes(bytes: u64) -> String {
     format!("{number:.decimals$} {}", UNITS[unit])
 }
 
-/// Reads a string with serde and parses it at once. So an error names the line of this string. If the string
-/// were parsed later, the error would name the line of what follows it.
+/// Reads a string with serde and parses it at once, so that a parse error names the string's line in the
+/// file. If the string were parsed later, the error would name a later line.
 pub fn deserialize_text<'de, T, D: Deserializer<'de>>(
     deserializer: D,
     parse: fn(&str) -> Result<T, String>,

@@ -44,9 +44,10 @@ impl Verified {
     }
 }
 
-/// Waits until all followers have caught up, then checks every node. Fails when `check_running` fails.
+/// Waits until all followers have caught up, then checks every node. During the wait, `check_running` is
+/// called to notice nodes that have ended. Its error ends the check.
 ///
-/// If `everything` is true, any key that the harness did not write is an error. Otherwise such keys are
+/// If `everything` is true, any key that the harness did not write is an error. If it is false, such keys are
 /// ignored, as they belong to other applications.
 pub async fn verify(
     members: &Members,
@@ -90,8 +91,8 @@ async fn check_node(
     Ok(check.end(copy))
 }
 
-/// Checks the stored revision and value of the key with this number. They are None if the key is absent. The
-/// error says what is wrong.
+/// A function that checks what a node has stored for one key. It takes the key's number, and the stored
+/// revision and value, or None if the key is absent. Its error says what is wrong.
 type Expected<'a> = dyn Fn(u64, Option<(Index, &[u8])>) -> Result<(), String> + 'a;
 
 /// The check of all nodes, with the keys that were found to be wrong so far.

@@ -23,8 +23,8 @@ const VISIBLE_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long one write or read of a probe may take.
 const CALL_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// If a read does not find the key yet, the probe waits before it reads again: as long as the time since the
-/// write, divided by this number. So the measured time is too long by a small fraction at most.
+/// If a read does not find the key yet, the probe pauses before it reads again. The pause is the time since
+/// the write, divided by this number. So pauses add only a small fraction to the measured time.
 const PAUSE_PART: u32 = 16;
 
 /// The results of the probes of one follower.
@@ -36,7 +36,7 @@ pub struct ProbeResults {
     pub failed: u64,
 }
 
-/// Running probes, with the results of each follower.
+/// The thread that measures how soon writes can be read from followers. It returns results for each follower.
 pub type Probes = ProbeThread<BTreeMap<u8, ProbeResults>>;
 
 /// Starts to measure, at every node except the current leader, how soon an acknowledged write can be read

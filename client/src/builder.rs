@@ -178,10 +178,10 @@ impl Builder {
     }
 
     /// Sets the shortest pause before the client asks again which nodes the cluster has. The longest pause is
-    /// twice as long. Default: 20 s. After each quarter of this time, a watch checks whether its replica
-    /// still applies entries.
+    /// twice as long. Default: 20 s. Also, at intervals of a quarter of `pause`, each watch checks whether
+    /// its replica still applies entries.
     ///
-    /// This setting exists only for tests, which should not have to wait that long.
+    /// This setting exists only for tests, for which the default is too long.
     #[doc(hidden)]
     pub fn nodes_pause(mut self, pause: Duration) -> Self {
         self.settings.nodes_pause = pause;

@@ -156,8 +156,8 @@ impl Client {
     }
 
     /// Transfers leadership to the given replica, or to the one with the longest log, and returns the new
-    /// term. If no replica takes over, the client does not retry, because the leader refuses writes during
-    /// each try.
+    /// term. The client does not retry a failed transfer, because the leader refuses writes during each
+    /// transfer.
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<Term, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         // Find the leader first. The leader answers "not ready" if the transfer has failed, and that answer
@@ -324,7 +324,8 @@ impl Client {
     }
 }
 
-/// Makes an error about an unknown request say that the server needs a newer release.
+/// If `error` says that the server does not know the request, replaces its message by one that says that the
+/// server needs a newer release.
 fn of_older_server(error: Error) -> Error {
     match error {
         Error::Refused(Refusal::Unsupported(_)) => {

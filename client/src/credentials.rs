@@ -56,9 +56,9 @@ impl TlsFiles {
         Self { directory, loaded: Mutex::default() }
     }
 
-    /// Begins a TLS session with the certificates that are in the directory now. If they cannot be used, it
-    /// begins with those that were loaded before, and also returns the error. This reads files, so it may
-    /// block.
+    /// Begins a TLS session with the certificates that are in the directory now. If they cannot be used, the
+    /// session uses the certificates that were loaded before, and the error is returned beside the session.
+    /// This function reads files, so it may block.
     pub(crate) fn begin(&self) -> Result<(Session, Option<TlsError>), TlsError> {
         let mut loaded = lock(&self.loaded);
         if let Some(tls) = &*loaded {

@@ -4,22 +4,23 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future;
 
-/// The client tells the server an earlier deadline than its own. If the server runs out of time, its answer
-/// then still arrives, and says more than a timeout of the client. The difference is an eighth of the time
-/// that is left, but at most this long.
+/// The client tells the server an earlier deadline than its own. So if the server runs out of time, the
+/// server's answer still arrives, and the client learns more than from a timeout. The two deadlines differ by
+/// an eighth of the time that is left, but at most by this much.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
 
-/// For a write that waits for copies, the difference between the two deadlines is a quarter of the time that
-/// is left, but at most this long. While copies are missing, the server reports even a committed write only
-/// at its deadline. So this answer has to arrive in time from a distant server, too.
+/// The client tells the server an earlier deadline than its own. For a write that waits for a given number of
+/// replicas, the two differ by a quarter of the time that is left, but at most by this much. The margin is
+/// large because a server that still waits for replicas answers only at its deadline, even if the write is
+/// committed. That answer must arrive in time, even from a distant server.
 const COPIES_MARGIN_MAX: Duration = Duration::from_millis(500);
 
 /// The longest deadline. Longer ones are cut to it, so that adding a deadline to the current time never
 /// overflows.
 pub(crate) const DEADLINE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The shortest deadline. It replaces a deadline of 0, so that such a call is still sent unless it has to
-/// wait first.
+/// The shortest deadline. A deadline of 0 is raised to this value, so that the call is still sent if it can
+/// be sent without waiting.
 const DEADLINE_MIN: Duration = Duration::from_nanos(1);
 
 /// The shortest time for one try. Usually a try gets half of the time that is left, so that another server

@@ -24,8 +24,9 @@ use crate::lock::lock;
 /// The driver also enforces deadlines. Calls do not end unless it runs.
 #[must_use = "a client without its driver does nothing"]
 pub struct Driver {
-    /// The driver ends when this task ends. This is the first field, so that it is dropped before the other
-    /// tasks. Dropping it ends all calls and refuses new ones, so no call waits for a task that is gone.
+    /// The task whose end also ends the driver. Dropping this task ends all calls and refuses new ones. It is
+    /// the first field, so that it is dropped before the other tasks, and no call waits for a task that is
+    /// gone.
     last: Task,
     running: Vec<Task>,
     tasks: Arc<Tasks>,
@@ -93,8 +94,8 @@ impl DriverWaker {
         }
         let replaced = present.replace(waker.clone());
         drop(present);
-        // Drop the old waker after the lock is released. It may own a task with the last clone of the client,
-        // and dropping that clone wakes the driver, which needs the lock.
+        // Drop the old waker only after the lock is released. The waker may own a task that holds the last
+        // clone of the client. Dropping that clone wakes the driver, and waking takes the same lock.
         drop(replaced);
     }
 

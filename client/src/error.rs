@@ -66,8 +66,8 @@ pub enum Error {
     /// A typed key or value could not be encoded or decoded. Holds the reason.
     #[error("a key or value cannot be converted to or from the type that this program gives it: {0}")]
     Typed(Arc<str>),
-    /// The server's answer does not match the request. A write with such an answer may have happened, so it
-    /// ends as [`OutcomeUnknown`](Self::OutcomeUnknown) instead.
+    /// The server's answer does not match the request. Writes never end with this error: such a write may
+    /// have happened, so it ends as [`OutcomeUnknown`](Self::OutcomeUnknown).
     #[error("the server's answer does not fit the request: use matching versions of client and server")]
     BadAnswer,
     /// [`Client::close`](crate::Client::close) was called, or the [`Driver`](crate::Driver) that runs the
@@ -101,7 +101,8 @@ pub enum Why {
     /// passed, or another node became leader.
     #[error("the leader could not tell in time whether the write is committed")]
     Uncommitted,
-    /// No answer came, and the session refused the write when it was sent again.
+    /// No answer came. The write was sent again, and the server refused it because of a problem with the
+    /// client's session.
     #[error("no answer came, and the write was refused when it was sent again: {0}")]
     Session(SessionError),
     /// No answer came, and the server refused the change when it was asked again. Holds the refusal.
@@ -143,8 +144,8 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    /// Returns the error for a write that got the answer to another kind of request. `appended` is what is
-    /// known about the write.
+    /// Returns the error for a write whose answer belongs to another kind of request. `appended` is the
+    /// write's last known position in a leader's log.
     pub(crate) fn bad_answer_to_write(appended: Option<Appended>) -> Self {
         Self::OutcomeUnknown(Unknown { why: Why::BadAnswer, appended })
     }

@@ -95,8 +95,8 @@ impl Pipe {
             let due = self.wait_for_chunk().await;
             self.direction.wait_for_arrival(due).await;
             if !self.is_at_end() {
-                // This waits for room in the socket. The direction may have been cut meanwhile, so
-                // `pass_bytes` checks again.
+                // `write_with` waits for room in the socket. A fault may cut this direction of the connection
+                // during the wait, so `pass_bytes` checks for a cut before it writes.
                 sink.write_with(|sink| self.pass_bytes(sink)).await?;
             } else if self.pass_end(sink)? {
                 return Ok(());
@@ -120,7 +120,8 @@ impl Pipe {
         }
     }
 
-    /// Writes as much of the first chunk as the socket accepts, unless the direction is cut.
+    /// Writes as much of the first chunk as the socket accepts. Writes nothing while a fault has cut this
+    /// direction of the connection.
     fn pass_bytes(&self, mut sink: &TcpStream) -> io::Result<usize> {
         let mut queue = self.queue.borrow_mut();
         let Some(chunk) = queue.chunks.front_mut() else { return Ok(0) };
@@ -139,7 +140,8 @@ impl Pipe {
         self.queue.borrow().chunks.front().is_some_and(|chunk| chunk.bytes.is_empty())
     }
 
-    /// Closes `sink` for writing, unless the direction is cut. Returns whether it was closed.
+    /// Closes `sink` for writing, unless a fault has cut this direction of the connection. Returns whether
+    /// `sink` was closed.
     fn pass_end(&self, sink: &Async<TcpStream>) -> io::Result<bool> {
         let shut_down = || sink.get_ref().shutdown(Shutdown::Write).map(|()| 0);
         Ok(self.direction.pass(shut_down)?.is_some())

@@ -22,8 +22,8 @@ const RATES: std::ops::RangeInclusive<u64> = 1_000..=4_000_000_000;
 pub struct LinkSettings {
     /// Time from sending to arrival, one way. At most 60 s.
     pub delay: Duration,
-    /// The delay is up to this much longer or shorter, uniformly distributed. The jitter is at most the
-    /// delay.
+    /// Each delay is longer or shorter than `delay` by a random time of up to `jitter`, uniformly
+    /// distributed. `jitter` is at most `delay`.
     pub jitter: Duration,
     /// Rate in bytes per second, from 1 kB to 4 GB. None for no limit.
     pub bytes_per_second: Option<u64>,

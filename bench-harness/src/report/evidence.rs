@@ -62,7 +62,8 @@ pub(super) fn spread(runs: &[f64]) -> f64 {
     median.map_or(0.0, |median| runs.iter().map(|run| (run - median).abs() / median).fold(0.0, f64::max))
 }
 
-/// Returns one value of a distribution, such as its p99. None if the sample is too small for it.
+/// Returns one statistic of a distribution, such as its p99. None if too few values were measured for that
+/// statistic.
 pub(super) fn value(distribution: &Distribution, figure: impl Fn(&Distribution) -> f64) -> Option<f64> {
     Some(figure(&known(distribution))).filter(|value| !value.is_nan())
 }
@@ -78,7 +79,8 @@ pub(super) fn value_of_calls(calls: &Calls, figure: impl Fn(&Calls) -> f64) -> O
     Some(figure(&calls)).filter(|value| !value.is_nan())
 }
 
-/// Replaces each value of a distribution by NaN if the sample is too small for it. The histogram is left out.
+/// Replaces each statistic of a distribution, such as its p99, by NaN if too few values were measured for
+/// that statistic. The result has no histogram.
 fn known(distribution: &Distribution) -> Distribution {
     let count = distribution.count;
     let any = |value: f64| if count > 0 { value } else { f64::NAN };

@@ -1,5 +1,5 @@
-//! What a report says in sentences besides its summary ([`answer`]): warnings before it, and findings after
-//! it.
+//! The sentences of a report that are not part of its summary ([`answer`]): the warnings before the summary,
+//! and the findings after the summary.
 
 use super::rows::{Row, count, percent, rate, rows, system, us};
 use super::{Report, Run, answer};

@@ -85,8 +85,8 @@ impl Drop for Output {
 }
 
 impl Output {
-    /// Creates the given directory, or a new one in ./results. Fails if no report can be written there. So
-    /// the user learns this before anything is measured.
+    /// Creates the given directory, or a new one in ./results. Fails if no report can be written there, so
+    /// that the problem shows before anything is measured.
     pub fn prepare(directory: Option<&Path>) -> Result<Self, Failure> {
         let (wanted, made) = match directory {
             Some(directory) => {
@@ -131,9 +131,9 @@ impl Output {
         self.directory.join("report.html")
     }
 
-    /// Keeps `report` from overwriting another report in the output directory: moves the files of the other
-    /// one to a new subdirectory, which is named after the time when they were last saved. Returns this
-    /// subdirectory. None if the directory has no report, or one that `report` continues.
+    /// Keeps `report` from overwriting an earlier report in the output directory. Moves the earlier report's
+    /// files to a new subdirectory, named after the time when they were last saved, and returns that
+    /// subdirectory. None if there is no earlier report, or if `report` continues the earlier one.
     pub fn keep_earlier(&self, report: &Report) -> Result<Option<PathBuf>, Failure> {
         let file = self.file();
         let keep = || {
@@ -310,7 +310,7 @@ pub(crate) mod tests {
         let output = Output::prepare(Some(directory.path())).unwrap();
         let part = sample::whole();
         output.save(&part).unwrap();
-        // A merged report has the environment of its first part.
+        // A merged report has the same `environment` as the first of the reports that were merged.
         let mut merged = part.clone();
         merged.runs.iter_mut().for_each(|run| run.writes.acknowledged *= 2);
         let kept = output.keep_earlier(&merged).unwrap().expect("its parts are another report");

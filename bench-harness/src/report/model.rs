@@ -61,8 +61,8 @@ pub struct Run {
     pub case_number: usize,
     /// Number of this repeat of the case, from 1.
     pub repeat: u32,
-    /// The case that was measured: cluster, load and faults. If the cluster was already running, its own
-    /// number of replicas, quorum and durability stand here, not those of the plan.
+    /// The case that was measured: cluster, load and faults. If the harness connected to a running cluster,
+    /// the number of replicas, the quorum and the durability are those of that cluster, not of the plan.
     pub case: Case,
     /// When the measured time began, in milliseconds since 1970 (UTC).
     pub began_unix_ms: u64,
@@ -405,8 +405,8 @@ impl Report {
         json
     }
 
-    /// Whether this report is the `earlier` one, or a later state of it. This is the case if it has every
-    /// complete run of `earlier`, and the same environment, which includes the time when the harness started.
+    /// Whether `self` is the report `earlier`, or a later state of that report. For this, `self` must have
+    /// every complete run of `earlier` and the same environment, which includes the harness's start time.
     pub fn continues(&self, earlier: &Self) -> bool {
         let is_kept = |run: &Run| run.interrupted || self.runs.contains(run);
         self.environment == earlier.environment && earlier.runs.iter().all(is_kept)

@@ -30,8 +30,8 @@ pub(super) fn of_report(report: &Report) -> Vec<String> {
         remarks.push("This is a debug build: for figures that count, build with --release.".to_owned());
     }
     if report.plan.replicas_max() == 0 {
-        // The harness did not start the nodes, so their data may not be on the disk that the next remarks are
-        // about.
+        // The remaining remarks are about this machine's disk. They are skipped because the harness did not
+        // start the nodes, whose data may be on other disks.
         return remarks;
     }
     if environment.data_is_in_memory() {
@@ -52,8 +52,8 @@ pub(super) fn of_report(report: &Report) -> Vec<String> {
     remarks
 }
 
-/// Returns remarks on single runs. Each remark appears once, after the names of all runs to which it applies.
-/// Remarks on the same runs share a line.
+/// Returns remarks on single runs. Each line has the names of some runs, followed by the remarks that apply
+/// to exactly these runs. No remark appears twice.
 pub(super) fn of_rows(rows: &[Row<'_>]) -> Vec<String> {
     let mut grouped: Vec<(String, Vec<(usize, u32)>)> = Vec::new();
     for (number, row) in rows.iter().enumerate() {
@@ -79,9 +79,9 @@ pub(super) fn of_rows(rows: &[Row<'_>]) -> Vec<String> {
     lines.into_iter().map(|(runs, line)| format!("{}: {line}", names(rows, &runs))).collect()
 }
 
-/// Names these runs by their rows in the table. If only some runs of a row are meant, their repeat numbers
-/// follow the row's name. If all runs of a section of the table are meant, they get one name. If all runs of
-/// the report are meant, the name is "all cases".
+/// Returns the text that says to which runs a remark applies. `runs` has the row and the repeat number of
+/// each run. A row is listed by its name, with repeat numbers if only some of its runs are meant. A whole
+/// section of the table is listed under one name, and the whole report as "all cases".
 fn names(rows: &[Row<'_>], runs: &[(usize, u32)]) -> String {
     if rows.len() > 1 && runs.len() == rows.iter().map(|row| row.runs.len()).sum::<usize>() {
         return "all cases".to_owned();

@@ -43,8 +43,8 @@ pub(super) struct Row<'a> {
     case_number: usize,
 }
 
-/// Results of the followers that had the same rank by lag in the repeated runs of a case, such as the slowest
-/// follower of each run.
+/// Results of one follower from each repeated run of a case. The followers of each run are ranked by their
+/// lag, and a `FollowerRow` combines those of one rank, such as the slowest follower of each run.
 pub(super) struct FollowerRow {
     /// Number of the follower. None if different nodes had this rank.
     node: Option<u8>,
@@ -60,8 +60,8 @@ pub(super) struct FollowerRow {
 }
 
 impl FollowerRow {
-    /// Returns the follower's name in a table: `prefix` and the node's number. If different nodes had this
-    /// rank in the repeated runs, returns the rank instead, such as the slowest.
+    /// Returns the follower's name in a table: `prefix` and the node's number. If the row combines different
+    /// nodes from repeated runs, returns their rank by lag instead, such as "slowest".
     pub(super) fn name(&self, prefix: &str) -> String {
         self.node.map_or(self.rank.to_owned(), |node| format!("{prefix}{node}"))
     }
@@ -159,9 +159,10 @@ pub(super) fn settings_of(cases: &[&Case]) -> Vec<String> {
     aspects.iter().map(|aspects| words(aspects, telling.iter())).collect()
 }
 
-/// Finds the aspects, such as the number of clients, that are needed to tell the cases apart. Returns their
-/// positions. An aspect is needed if it differs between two cases that agree in all needed aspects before it.
-/// So of two aspects that always change together, only the first is needed.
+/// Returns the positions of the properties (aspects), such as the number of clients, that are needed to tell
+/// the cases apart. Goes through the properties in order, and picks each one that separates two cases which
+/// the properties picked so far do not. So if two properties always change together, only the first is
+/// picked.
 fn telling(cases: &[Vec<Aspect>]) -> Vec<usize> {
     let mut telling: Vec<usize> = Vec::new();
     for number in 0..cases.first().map_or(0, Vec::len) {
@@ -226,8 +227,8 @@ fn aspects(case: &Case) -> Vec<Aspect> {
     let listed = |words: Vec<String>, none: &str| {
         setting(words.is_empty(), if words.is_empty() { none.to_owned() } else { words.join("; ") })
     };
-    // The ends of faults, such as a restart, are a property of their own. So the name of a row mentions them
-    // only if cases differ in them.
+    // Actions that end a fault, such as a restart, are listed apart from the faults themselves. So the name
+    // of a row mentions these actions only if they differ between cases.
     let faults = |is_end| -> Vec<String> {
         let faults = case.faults.iter().filter(|fault| fault.action.is_end() == is_end);
         faults.map(Fault::in_words).collect()
@@ -350,8 +351,8 @@ impl<'a> Row<'a> {
         self.median(|run| run.floor.as_ref()?.multiple(run.writes.latency_us.p50 as u64))
     }
 
-    /// Returns the results of the followers, from the fastest to the slowest. The runs are combined by rank, as
-    /// a node that follows in one run may lead in the next.
+    /// Returns the results of the followers, from the fastest to the slowest. Repeated runs are combined by
+    /// the followers' order of lag, not by node number, as a follower of one run may lead in the next.
     pub(super) fn followers(&self) -> Vec<FollowerRow> {
         let runs: Vec<_> = self.runs.iter().map(|run| slowest_first(run)).collect();
         let ranks = runs.iter().map(Vec::len).max().unwrap_or(0);
@@ -367,7 +368,7 @@ impl<'a> Row<'a> {
         (0..ranks).rev().map(of_rank).collect()
     }
 
-    /// Whether the load was a closed loop.
+    /// Whether the load was a closed loop: clients waited for answers instead of calling at a given rate.
     pub(super) fn is_closed(&self) -> bool {
         self.case.load.arrivals == Arrivals::Closed
     }
@@ -429,7 +430,7 @@ pub(super) fn count(number: Option<f64>) -> String {
     }
 }
 
-/// Converts a fraction to percent. Only values below 10 can have a decimal.
+/// Converts a fraction to percent. Values of 10 % or more are shown without decimals.
 pub(super) fn percent(part: f64) -> Percent {
     Percent(part * 100.0)
 }

@@ -197,9 +197,9 @@ fn table(rows: &[Row<'_>], left_out: &[OptionalColumn]) -> Table {
     table
 }
 
-/// Inserts the settings of each section above its first row. All sections are drawn as one table first, so
-/// that their columns are aligned. A row can have several lines, so the lines of dashes in this table show
-/// where a row begins.
+/// Inserts a heading with the shared settings above the first row of each section. `table` has all sections
+/// in one drawn table, so that their columns are aligned. A row can take several lines, so the beginnings of
+/// rows are found by the lines of dashes in `table`.
 fn with_sections(table: &str, rows: &[Row<'_>]) -> String {
     let mut text = String::new();
     let mut row = None;

@@ -37,10 +37,10 @@ pub struct Resources {
     pub nodes: Vec<NodeUsage>,
     /// Use of the whole machine.
     pub machine: Option<MachineUsage>,
-    /// Fraction of the time of all processors that other programs used, from 0 to 1. This includes work of the
-    /// kernel that belongs to no process. It is accurate to about 0.02, as the kernel counts the time of the
-    /// machine and of processes differently. None if a process has ended with its counters unread, as its
-    /// time would count as that of other programs.
+    /// Fraction of the time of all processors that other programs used, from 0 to 1. This includes work of
+    /// the kernel that belongs to no process. It is accurate to about 0.02, as the kernel counts the time of
+    /// the machine and of processes differently. None if a node's process ended before its last counters were
+    /// read, as its time would wrongly count for other programs.
     pub others_share: Option<f64>,
 }
 
@@ -72,8 +72,8 @@ impl Snapshot {
         Self { killed, ..self }
     }
 
-    /// Whether this snapshot has the counters of every process of an earlier one. It may lack some, for
-    /// instance because PostgreSQL ends a process with each connection.
+    /// Whether this snapshot has counters for every node process in `earlier`. A process can be missing
+    /// because it ended by itself. For example, PostgreSQL ends a process whenever a connection closes.
     fn has_all_of(&self, earlier: &Self) -> bool {
         let processes = || self.killed.iter().chain(&self.nodes);
         earlier.nodes.iter().all(|(_, first)| processes().any(|(_, last)| first.is_same_process(last)))

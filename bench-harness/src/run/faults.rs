@@ -59,8 +59,9 @@ impl NamedNodes {
         }
     }
 
-    /// An action that undoes a fault affects the node that was `leader` or `follower` when the fault
-    /// happened. Any other action affects the node that is `leader` or `follower` now.
+    /// Returns the nodes that the words `leader` and `follower` stand for in `action`. If the action undoes a
+    /// fault, the words keep the meaning that they had at that fault. Otherwise they stand for the current
+    /// leader and one of its followers.
     fn for_action(self, action: &Action, leader: Option<u8>, replicas: u8) -> Self {
         let undoes = matches!(action, Action::Resume(_) | Action::Restart(_))
             || matches!(action, Action::SlowSync(_, time) if time.is_zero());
@@ -125,7 +126,8 @@ impl Faults {
         self.pending.iter()
     }
 
-    /// Ends all cuts, and gives the links the settings that they have at the start of the measurement.
+    /// Reconnects all nodes that a fault has cut off, and gives the network links between nodes the delays
+    /// and rates with which the measurement starts.
     pub(super) fn set_links(&self, cluster: &Cluster) -> anyhow::Result<()> {
         if cluster.proxy().is_none() {
             return Ok(());
@@ -172,7 +174,8 @@ impl Faults {
         Ok(())
     }
 
-    /// Ends all cuts, resumes paused nodes and restarts killed ones. Slow links and disks stay slow.
+    /// Reconnects nodes that were cut off, resumes paused nodes and restarts killed ones. Slow links and
+    /// disks stay slow.
     pub(super) fn end_standstills(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster.proxy().into_iter().for_each(Proxy::heal_all);
         for node in std::mem::take(&mut self.paused) {

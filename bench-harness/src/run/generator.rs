@@ -44,7 +44,7 @@ impl Generator {
         Ok(Self { control, thread: Some(thread) })
     }
 
-    /// The control of the load. It gives live results, and can stop the load.
+    /// The handle for reading the results so far and for stopping the load.
     pub(super) fn control(&self) -> &Control {
         &self.control
     }

@@ -51,7 +51,7 @@ pub struct RunContext<'a> {
     pub seed: u64,
     /// The directory for the nodes' data.
     pub work_dir: &'a WorkDir,
-    /// The environment, with the results of its probes.
+    /// The machine and the software of the measurement, with measured properties such as the time of a sync.
     pub environment: &'a Environment,
     /// Tells whether the harness was asked to stop.
     pub interrupt: &'a Interrupt,

@@ -88,8 +88,9 @@ impl Call<'_> {
         match next {
             RetryDecision::Fail(error) => {
                 // The call has failed for good. If a replica refused this read earlier as "not ready", the
-                // cause was probably the read and not the replica. So stop avoiding that replica. For
-                // example, a follower answers "not ready" if it is unsure of the user's rights.
+                // client has avoided that replica since. Stop avoiding it, as the read itself was probably at
+                // fault. For example, a follower answers "not ready" if it is unsure whether the user has the
+                // right to read.
                 if let Some(replica) = &self.not_ready {
                     self.shared.mark_back(replica);
                 }
@@ -100,8 +101,8 @@ impl Call<'_> {
                 Ok(true)
             }
             RetryDecision::Retry => {
-                // Check `refused_by_all` only after `attempts` was told that the connection was lost.
-                // Otherwise a call that may have been carried out could end as refused.
+                // This check must come after `attempts.failed` above, which records a lost connection.
+                // Otherwise a call that may have been carried out could be reported as refused.
                 if is_disconnected && let Some(error) = self.shared.refused_by_all() {
                     return Err(self.attempts.or_unknown(error));
                 }

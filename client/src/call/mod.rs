@@ -139,8 +139,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Runs a call like [`run`](Self::run), but closes a connection that was made only for this call. If a
-    /// server has no room for such a connection, the call ends.
+    /// Runs a call like [`run`](Self::run). If a connection has to be opened for this call, it is closed
+    /// afterwards. The call fails at once if a server refuses because it has too many connections.
     pub(crate) async fn run_briefly(mut self, operation: Operation<'_>) -> Result<Reply, Error> {
         let mut request = Request { id: 0, deadline_ms: 0, operation };
         loop {
@@ -173,7 +173,7 @@ impl<'a> Call<'a> {
             let deadline = match (&session_slot, ack_level) {
                 (Some(_), AckLevel::Commit) => self.deadline.of_try(self.try_max),
                 // Give this try all of the remaining time. A write without a session may get no second try.
-                // And if a write asks for more copies than it can get, the server answers only at the
+                // And if a write waits for more replicas than can be reached, the server answers only at the
                 // deadline.
                 _ => self.deadline,
             };
@@ -185,8 +185,8 @@ impl<'a> Call<'a> {
                     if written.result.is_some() {
                         let token = written.token().0;
                         match &mut session_slot {
-                            // The slot records the write's log position when it is dropped. It locks the
-                            // sessions then anyway, so this saves taking the lock here.
+                            // The slot passes the write's log position to `sessions` when it is dropped. Its
+                            // `drop` locks `sessions` anyway, so no extra lock is needed here.
                             Some(slot) => slot.seen = token,
                             None => self.shared.sessions.saw(token),
                         }
@@ -206,7 +206,8 @@ impl<'a> Call<'a> {
         if !self.shared.settings.exactly_once {
             return Ok(None);
         }
-        // `looked_at` is recent enough: the clock was read just before, to set the deadline.
+        // The clock was just read to set the deadline, so that reading (`looked_at`) serves as the current
+        // time.
         let session_slot = match self.shared.sessions.begin_write(ack_level, self.deadline.looked_at()) {
             Ok(session_slot) => session_slot,
             // Boxed, so that the future stays small for writes that get their number at once.

@@ -31,8 +31,8 @@ const ROUND_MIN: Duration = Duration::from_millis(100);
 const ROUND_MAX: Duration = Duration::from_secs(10);
 
 impl<'a> Call<'a> {
-    /// Waits until the session has a number for the write. If there is no session, starts the task that opens
-    /// one.
+    /// Waits until the write gets a sequence number in the client's session. If there is no session, starts
+    /// the task that opens one.
     pub(super) async fn wait_for_session_slot(
         &mut self,
         ack_level: AckLevel,
@@ -90,9 +90,9 @@ struct OpeningTask {
 }
 
 impl OpeningTask {
-    /// Creates the task when a write with this deadline needs a session. The first round of tries ends at
-    /// that deadline, and each try gets only a part of the round. So the task leaves a hanging server for
-    /// another one before the write runs out of time.
+    /// Creates the task for a write that needs a session and has this deadline. The task's first round of
+    /// tries lasts until about that deadline, and each try gets only a part of the round. So if a server
+    /// hangs, the task tries another one before the write runs out of time.
     fn new(shared: Arc<Shared>, ack_level: AckLevel, opening: Arc<Opening>, mut deadline: Deadline) -> Self {
         let first = deadline.refresh().clamp(ROUND_MIN, ROUND_MAX);
         Self { shared, ack_level, opening, first, result: Err(Error::Closed) }

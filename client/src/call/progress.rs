@@ -19,7 +19,8 @@ pub(crate) struct ProgressCall<'a> {
 }
 
 impl<'a> ProgressCall<'a> {
-    /// Begins the call by getting a number for its write in a session. [`next`](Self::next) sends the write.
+    /// Begins the call: gets a sequence number for the write in the client's session. The write is not sent
+    /// before [`next`](Self::next) is called.
     pub(crate) async fn begin(mut call: Call<'a>, options: WriteOptions) -> Result<Self, Error> {
         let session_slot = call.take_session_slot(AckLevel::Copies).await?;
         Ok(Self { call, options, session_slot, parts: None })

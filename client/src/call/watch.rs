@@ -115,8 +115,9 @@ impl MissingHistory {
         true
     }
 
-    /// Returns the error to report when a watch fails with `error`. If `error` says only that time has run
-    /// out or no server was reached, the refusal of a replica without the changes is more useful.
+    /// Returns the error to report when a watch fails with `error`. If `error` is only a timeout or says that
+    /// no server was reached, and a replica has refused the watch because it lacks the needed changes,
+    /// returns that more useful refusal.
     fn instead_of(&self, error: Error) -> Error {
         match (&self.error, &error) {
             (Some(missing_history), Error::Unreachable(_) | Error::Deadline) => missing_history.clone(),

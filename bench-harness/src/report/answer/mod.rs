@@ -25,8 +25,8 @@ use crate::plan::{Arrivals, Case, durability_text};
 
 pub(super) use sentence::{acknowledgements, found, notes, sentence, sentences, when_the_leader_failed};
 
-/// The report compares all quorums under one load. If closed loops with different numbers of clients were
-/// measured, it takes the one whose number of unanswered calls is nearest to this number.
+/// The report compares all quorums under one load. If several numbers of clients were measured, the report
+/// picks the load whose number of calls in flight is nearest to this number.
 const USUAL_CALLS: u64 = 64;
 
 /// A cluster keeps up with a given rate of calls if it acknowledges at least this fraction of them.
@@ -182,8 +182,8 @@ fn quorums(report: &Report) -> Vec<Quorum<'_>> {
     quorums
 }
 
-/// Returns a copy of the case in which faults, probes, durations and the amount of load are cleared. Cases
-/// that differ only in these then compare equal, and can be grouped.
+/// Returns the case with its faults, durations, amount of load and rate of extra writes (probes) cleared.
+/// Cases that differ only in these fields then compare equal, and can be grouped.
 fn without_load(case: &Case) -> Case {
     let mut settings = case.clone();
     (settings.load.clients, settings.load.in_flight, settings.load.arrivals) = (0, 0, Arrivals::Closed);
@@ -192,10 +192,12 @@ fn without_load(case: &Case) -> Case {
     settings
 }
 
-/// Selects the load under which the report compares all quorums, and returns a case with this load. Prefers
-/// cases without faults, and among them closed loops. Of several closed loops, it takes the one whose number
-/// of unanswered calls is nearest to [`USUAL_CALLS`]. Of several open loops, it takes the one with the rate
-/// that a search has found. If no search has found a rate, it takes the slowest one.
+/// Selects the load under which the report compares all quorums, and returns a case with this load.
+///
+/// Cases without faults are preferred. Among them, closed loops (clients wait for answers) are preferred to
+/// open loops (calls are sent at a given rate). The best closed loop has the number of calls in flight that
+/// is nearest to [`USUAL_CALLS`]. The best open loop has the rate that a search for a latency goal has found,
+/// or else the lowest rate.
 fn usual<'a>(report: &Report, quorums: &[Quorum<'a>]) -> Option<&'a Case> {
     let found = report.goal.as_ref().and_then(|goal| goal.per_second).unwrap_or(0.0);
     let rank = |case: &&Case| {

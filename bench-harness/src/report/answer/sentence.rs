@@ -96,8 +96,8 @@ fn cost(runs: &[(u8, Vec<f64>)]) -> Vec<String> {
     clauses
 }
 
-/// Says how much longer writes take at a quorum than at the one before it, if the repeats show that. Only the
-/// largest such step is named, as the sentence would otherwise grow with the number of replicas.
+/// Says how much longer writes take at a quorum than at the next smaller one, if the repeated runs show a
+/// difference. Only the largest difference is named, so that the sentence stays short with many replicas.
 fn largest_step(runs: &[(u8, Vec<f64>)]) -> Option<String> {
     let steps = runs.iter().zip(runs.iter().skip(1)).filter_map(|((smaller, before), (larger, after))| {
         let Difference::Slower(part) = Difference::between(before, after) else { return None };
@@ -318,8 +318,8 @@ fn not_measured(rows: &[AnswerRow], usual: &Case) -> Option<String> {
     Some(format!("Not measured: {}. All columns: bench-harness quorums{replicas}", list(&missing)))
 }
 
-/// Puts the settings of a section before a sentence about it. If there are none, the sentence begins with a
-/// capital letter.
+/// Begins `sentence` with the settings to which it applies: "With `section`: ...". If `section` is empty,
+/// only capitalizes the first letter of `sentence`.
 fn about(section: &str, sentence: &str) -> String {
     if !section.is_empty() {
         return format!("With {section}: {sentence}");

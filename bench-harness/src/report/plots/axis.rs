@@ -5,14 +5,14 @@
 pub(super) enum Scale {
     /// A linear axis from 0 to a round number.
     Linear,
-    /// A linear axis from 0 to the last point in time, which need not be a round number. So an empty end of
-    /// the axis always means that data is missing.
+    /// A linear axis from 0 to the last point in time, which need not be a round number. So if a line stops
+    /// before the end of the axis, data is missing.
     Time,
     /// A logarithmic axis between two round numbers. Numbers below the lower one, zero included, are drawn at
     /// the beginning of the axis.
     Log,
-    /// An axis for quantiles from 0 to the highest that is known, but at least to 0.9. Each further nine takes
-    /// the same space: from 0 % to 90 %, from 90 % to 99 %, and so on.
+    /// An axis for quantiles from 0 to the highest that is known, but at least to 0.9. The ranges from 0 % to
+    /// 90 %, from 90 % to 99 %, from 99 % to 99.9 % and so on all have the same width.
     Quantile,
 }
 
@@ -27,8 +27,8 @@ pub(super) struct Axis {
     ticks: Vec<(f64, String)>,
 }
 
-/// Before the ticks of an axis are chosen, numbers above 0 are limited to this range. Only a damaged report
-/// has numbers outside of it, for which there may be no round numbers.
+/// Before the ticks of an axis are chosen, positive numbers are clamped to `LEAST..=MOST`. Only a damaged
+/// report has more extreme numbers, and choosing ticks for them could fail.
 const LEAST: f64 = 1e-3;
 const MOST: f64 = 1e15;
 
@@ -144,7 +144,7 @@ fn logarithmic(least: f64, most: f64) -> Vec<f64> {
     }
 }
 
-/// Returns ticks at 0.5, at 0.9, and at each further nine that is not above `most`.
+/// Returns ticks at 0.5 and 0.9, and at those of 0.99, 0.999 and 0.9999 that are not above `most`.
 fn quantiles(most: f64) -> Vec<f64> {
     let further = [0.99, 0.999, QUANTILE_MAX].into_iter().filter(|tick| *tick <= most * (1.0 + INEXACT));
     [0.5, 0.9].into_iter().chain(further).collect()

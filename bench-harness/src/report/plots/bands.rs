@@ -12,7 +12,8 @@ use super::chart::{
 };
 use super::faults::Mark;
 
-/// Sizes in units of the drawing. The chart has a lane for each case, with the name of the case above it.
+/// Heights in SVG units: of the margin above the chart, of the line with a case's name, and of the strip
+/// (lane) below that name, in which the case's samples are drawn.
 const TOP: f64 = 16.0;
 const NAME: f64 = 15.0;
 const LANE: f64 = 48.0;
@@ -23,7 +24,7 @@ const TICKS_APART: f64 = 11.5;
 /// Least height of a band, so that it is visible if all samples were equal.
 const BAND_MIN: f64 = 1.5;
 
-/// A chart with lanes.
+/// A chart over time with one horizontal strip (lane) for each case.
 pub(super) struct BandChart {
     /// Title of the chart, which screen readers also read.
     pub(super) title: String,
@@ -36,7 +37,7 @@ pub(super) struct BandChart {
     pub(super) marks: Vec<Mark>,
 }
 
-/// The band of one case.
+/// The horizontal strip of the chart that shows the samples of one case.
 pub(super) struct Lane {
     pub(super) name: String,
     /// Position of the case among those of the chart. It also decides the colour.

@@ -145,8 +145,8 @@ pub(super) fn figures(rows: &[Row<'_>]) -> Vec<Figure> {
 }
 
 /// Groups the rows that share a chart. If there are enough line styles, all rows share one chart. Otherwise
-/// there is one chart for each section, which is a group of rows that differ only in their quorum. Rows for
-/// which no line style is left appear only in the table.
+/// there is one chart for each section, which is a group of rows that differ only in their quorum. If a
+/// section has more rows than there are line styles, its last rows are not drawn.
 fn groups<'r, 'a>(rows: &'r [Row<'a>]) -> Vec<&'r [Row<'a>]> {
     match rows.len() <= STYLES {
         true => vec![rows],
@@ -160,9 +160,8 @@ fn names(rows: &[Row<'_>]) -> Vec<String> {
     rows.iter().map(|row| name(row, is_section)).collect()
 }
 
-/// Returns the name of a row in a chart, such as `n = 2`. `is_section` is true if all rows of the chart
-/// belong to one section. Then the chart's title has the settings that they share, and the names leave these
-/// out.
+/// Returns the name of a row in a chart, such as `n = 2`. `is_section` is true if the rows of the chart
+/// differ only in their quorum. Their shared settings are then in the chart's title, and not in the name.
 fn name(row: &Row<'_>, is_section: bool) -> String {
     let name = row.name.replacen("quorum ", "n = ", 1);
     match is_section && !row.section.is_empty() {

@@ -30,9 +30,9 @@ const SHORT_S: f64 = 3.0;
 const SAMPLED_S: f64 = 0.1;
 const GAP_S: f64 = 0.3;
 
-/// A report has the length of the longest gap in the writes after a fault, but not the gap's start. Charts
-/// assume that a gap of at least this many seconds began with the fault. A shorter gap may be a chance delay
-/// at any later time.
+/// A report says how long writes stopped after a fault, but not when the stop began. Charts assume that a
+/// stop of at least this many seconds began with the fault. A shorter stop may be an unrelated delay that
+/// happened later.
 const STOP_MIN_S: f64 = 0.1;
 
 impl Figures {
@@ -187,7 +187,7 @@ fn lines(run: &Run, figure: impl Fn(&Second) -> Option<f64>) -> Vec<Vec<(f64, f6
     let points: Vec<_> = seconds.map(|(number, second)| (number as f64 + 0.5, figure(second))).collect();
     let together = points.len().div_ceil(POINTS_MAX).max(1);
     let lines = points.split(|(_, y)| y.is_none()).filter(|line| !line.is_empty());
-    // If a run has too many points, several neighbouring ones are drawn as one, at the highest of them.
+    // If a run has too many points, each group of neighbouring points is replaced by its highest point.
     let highest = |few: &[(f64, Option<f64>)]| {
         few.iter().filter_map(|(x, y)| Some((*x, (*y)?))).max_by(|one, other| one.1.total_cmp(&other.1))
     };
