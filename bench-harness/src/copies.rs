@@ -6,9 +6,9 @@
 //! not fall into step with the load. It does not wait for one write before it sends the next. The calls of
 //! the load are still acknowledged at the run's own quorum.
 //!
-//! The measured times include two wake-ups for each receipt: of the client's thread and of this separate
-//! thread. The load generator needs no second thread. So compare these times with each other, and not with
-//! the latency of the load.
+//! Each receipt passes through two threads: the client's own thread and the separate thread. The measured
+//! time includes the wake-ups of both, while the load generator uses only one thread. So compare the times
+//! from this module only with each other, and not with the latency of the load.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,8 +32,9 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often to check whether the measured time has begun.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// For each number of copies, how long writes took until that many replicas held them, in microseconds.
-/// Numbers that no write has reached are left out. Empty if the run did not measure this.
+/// How long writes took until 1, 2 and more replicas held them, in microseconds. Each element has a number of
+/// replicas and its times. A number that no write reached is left out. Empty if the run did not measure these
+/// times.
 pub fn table(run: &Run) -> Vec<(u8, &Distribution)> {
     run.receipts.iter().flatten().map(|copies| (copies.copies, &copies.latency_us)).collect()
 }
@@ -70,12 +71,12 @@ async fn prepare(client: &Client, prefix: &KeyPrefix, load: &Control, stop: &Ato
     load.measuring_since()
 }
 
-/// Writes that measure, during one run, how soon replicas hold them.
+/// The extra writes of one run, which measure how soon replicas hold a write.
 struct Writes<'a> {
     client: Client,
     prefix: KeyPrefix,
-    /// The end of the measured time. Copies that a write gets later are not recorded, as the harness then
-    /// undoes the faults of the run.
+    /// The end of the measured time. Later receipts are not recorded, because the harness undoes the run's
+    /// faults at this time.
     end: Instant,
     stop: &'a AtomicBool,
     times: RefCell<Times>,
@@ -129,8 +130,8 @@ fn random_pause(per_second: u32) -> Duration {
 struct Times(BTreeMap<u8, Histogram<u64>>);
 
 impl Times {
-    /// Records `time` for each copy that a write got since its last receipt: for the numbers above `before`,
-    /// up to `copies`.
+    /// Records that the number of replicas that hold a write rose from `before` to `copies`, `time` after the
+    /// write was sent. Each number from `before + 1` to `copies` gets this time.
     fn record(&mut self, before: u8, copies: u8, time: Duration) {
         for number in before + 1..=copies {
             let times = self.0.entry(number).or_insert_with(|| histogram_ns(WRITE_TIME_MAX));

@@ -1,10 +1,12 @@
 //! Conditions under which a measurement counts as failed, such as `p99>5ms`, so that scripts need not read
 //! the report.
 //!
-//! Each case is checked by itself: the median of its repeats is compared with the limit. Failed calls are
-//! added up instead, as a median would hide those of a single run. For the same reason, one run in which writes
-//! never went on exceeds every limit. After a search for the highest rate (--slo), only the rate that was found
-//! is checked, as the search has also tried rates that miss its goal.
+//! Each case is checked by itself: the median of its repeats is compared with the limit. There are two
+//! exceptions, in which a median would hide one bad run. Failed calls are added up over all repeats. And if
+//! writes never resumed after a fault in one run, the case exceeds every limit on the time without writes.
+//!
+//! A search for the highest rate (--slo) also tries rates that are too high. So only the rate that the search
+//! finds is checked.
 
 use std::fmt;
 use std::str::FromStr;
@@ -59,8 +61,8 @@ const NO_RUN: &str = "no run of it is complete: measure again";
 /// Name of the figure that says how long writes stopped. Only cases with faults have it.
 const STOPPED: &str = "stopped";
 
-/// The value that stands for the time without writes if writes had not resumed by the end of the run. It is
-/// infinite, as they might never have resumed.
+/// The time without writes of a run that ended before writes resumed. It is infinite, so it exceeds every
+/// limit.
 const ENDLESS: f64 = f64::INFINITY;
 
 const FIGURES: [Figure; 13] = [

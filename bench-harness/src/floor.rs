@@ -4,13 +4,14 @@
 //! A report gives the measured latency as a multiple of the floor: "measured p50 is 3.1 × the floor". This
 //! shows how much of the latency comes from the machine, and how much Quorate and the load add.
 //!
-//! The floor is a sum of round trips and syncs, which were measured before the run. Each counts with its 10th
-//! percentile. Medians would be too high for two reasons: they rise when the machine is busy, and a write
-//! waits only for the quickest followers. If the machine was busy all the time before the run, a measured
-//! latency can still be slightly below the floor.
+//! The floor is a sum of the times of round trips and syncs, which were measured before the run. It uses the
+//! 10th percentile of each. Medians would be too high for two reasons: they rise when the machine is busy,
+//! and a write waits only for the quickest followers. If the machine was busy while these times were
+//! measured, the latency in a run can be slightly below the floor.
 //!
-//! The floor does not include the processor time of client and server, wake-ups of threads outside the two
-//! round trips, or waiting for other writes. It also ignores that all nodes on one machine share its disk.
+//! The floor leaves out the processor time of client and server, and waiting for other writes. It includes
+//! only those wake-ups of threads that are part of a round trip. It also ignores that all nodes on one
+//! machine share its disk.
 
 use quorate_protocol::Durability;
 use serde::{Deserialize, Serialize};
@@ -99,8 +100,8 @@ impl Floor {
         Self { latency_us, parts: parts.map(|(name, us)| FloorPart { name: name.to_owned(), us }).collect() }
     }
 
-    /// The measured latency as a multiple of this lowest possible one, rounded to a tenth. None if the lowest
-    /// is 0.
+    /// `measured_us` divided by the lowest possible latency, rounded to a tenth. None if the lowest possible
+    /// latency is 0.
     pub fn multiple(&self, measured_us: u64) -> Option<f64> {
         (self.latency_us > 0).then(|| (measured_us as f64 * 10.0 / self.latency_us as f64).round() / 10.0)
     }
@@ -113,7 +114,8 @@ pub(crate) fn nth_smallest(numbers: &mut [u64], n: usize) -> Option<u64> {
     Some(*numbers.select_nth_unstable(index).1)
 }
 
-/// The planned link between two nodes. If the plan has settings for both of them, the later ones apply.
+/// The planned delay and rate between two nodes. Each entry of `links` covers all links of one node. If both
+/// nodes have an entry, the one that is later in `links` applies.
 pub(crate) fn link_between(links: &[NodeLink], one: u8, other: u8) -> LinkSettings {
     let last = links.iter().rfind(|link| [one, other].contains(&link.node));
     last.map_or_else(LinkSettings::default, |link| link.link)

@@ -182,8 +182,8 @@ fn carry_on(
     fail_if::check(&output_options.fail_if, report)
 }
 
-/// Gathers facts about the machine, and warns if the nodes' data would be in memory. Also returns the
-/// directories that were created for the data. Dropping them removes those that are empty.
+/// Gathers facts about the machine, and warns if the nodes' data directory is on a file system in memory.
+/// Also returns the directories that it created for the data. Dropping that value removes the empty ones.
 fn look_around(
     output_options: &OutputOptions,
     plan: &Plan,

@@ -22,8 +22,8 @@ const APPLIED_ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
 /// Pause before the nodes are asked again for their status.
 const POLL: Duration = Duration::from_millis(20);
 
-/// The key of reads whose value does not matter. They are made for the token in the answer, which says which
-/// log entry the node applied last. The key does not have to exist.
+/// The key for reads that only ask which log entry a node applied last. The answer to every read names this
+/// entry, even if the key does not exist.
 pub(crate) const ANY_KEY: &str = "-";
 
 /// The nodes' numbers and client addresses.

@@ -190,8 +190,8 @@ fn sum(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
         ..(*watcher).clone()
     };
     shift_times(&mut sum, (watcher.began_unix_ms - began_unix_ms) as f64 / 1e3);
-    // The nodes' costs per write were computed with the writes of one generator only. But the nodes also
-    // worked for the other generators, so the costs are converted to the writes of all.
+    // Each node's cost per write was computed by dividing its total cost by the writes of one generator. But
+    // the node served all generators. So the cost is scaled down by that generator's share of the writes.
     let part = watcher.writes.acknowledged as f64 / writes.acknowledged.max(1) as f64;
     for node in &mut sum.nodes {
         node.cpu_us_per_write = node.cpu_us_per_write.map(|cpu_us| tenths(cpu_us * part));

@@ -75,8 +75,8 @@ impl Drop for CreatedDirectories {
     }
 }
 
-/// Free space that the harness requires for each node, in bytes. A log takes space ahead of time: while it
-/// writes one file, it fills the next one with zeros.
+/// Free space that the harness requires for each node, in bytes. A node reserves space for its log ahead of
+/// time: while it appends to one log file, it fills the next file with zeros.
 const NODE_BYTES: u64 = 192 << 20;
 
 /// Checks that `directory` has enough free space for a cluster of `replicas` nodes. The error tells the user

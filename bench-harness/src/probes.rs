@@ -12,8 +12,8 @@ use hdrhistogram::Histogram;
 use quorate_client::load::KeyPrefix;
 use smol::Timer;
 
-/// Marks the keys that probes write, so that they differ from those of the load generator. A probe's key is
-/// the common prefix, this text and the name of the probe.
+/// Marks the keys that probes write, so that they differ from the keys of the load generator. A probe's key
+/// consists of the load generator's key prefix, this text and the name of the probe.
 const PROBE: &str = "-probe-";
 
 /// How often an idle thread checks whether to stop.
@@ -27,8 +27,8 @@ pub struct ProbeThread<T> {
     thread: Option<JoinHandle<anyhow::Result<T>>>,
 }
 
-/// Whether this key was written by a probe. `PROBE` then follows the `prefix` that all keys of the load
-/// generator have.
+/// Whether this key was written by a probe. Such a key begins with `prefix`, the load generator's key prefix,
+/// followed by `-probe-`.
 pub fn is_probe(prefix: &KeyPrefix, key: &[u8]) -> bool {
     key.strip_prefix(prefix.as_bytes()).is_some_and(|rest| rest.starts_with(PROBE.as_bytes()))
 }

@@ -7,12 +7,12 @@
 
 use std::path::{Path, PathBuf};
 
-/// The directory with the certificate files of a node. `directory` is the one that [`make`] was given.
+/// The subdirectory of `directory` that holds the certificate files of a node.
 pub(super) fn of_node(directory: &Path, node: u8) -> PathBuf {
     directory.join(format!("node-{node}"))
 }
 
-/// The directory with the certificate files of the clients. `directory` is the one that [`make`] was given.
+/// The subdirectory of `directory` that holds the certificate files of the clients.
 pub(super) fn of_clients(directory: &Path) -> PathBuf {
     directory.join("client")
 }
@@ -23,7 +23,7 @@ pub(super) fn make(cluster: &str, replicas: u8, directory: &Path) -> anyhow::Res
     use quorate_server::certificates::{Authority, Validity, save};
     use quorate_tls::Identity;
 
-    // No run takes this long, but nodes warn about certificates that expire within two weeks.
+    // Nodes warn about certificates that expire within two weeks. A validity of 30 days avoids this warning.
     let validity = Validity::days(30);
     let authority = Authority::new(cluster, validity)?;
     let nodes = (1..=replicas).map(|node| (Identity::Node(node), of_node(directory, node)));

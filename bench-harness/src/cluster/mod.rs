@@ -196,7 +196,7 @@ impl Cluster {
         self.nodes.iter().map(|node| self.address(node.id)).collect()
     }
 
-    /// The address at which a node answers HTTP requests. It does so only after [`Program::with_http`].
+    /// The address at which a node answers HTTP requests, if [`Program::with_http`] has enabled them.
     pub fn http_address(&self, node: u8) -> SocketAddr {
         self.assert_known(node);
         self.reservation.http(node)

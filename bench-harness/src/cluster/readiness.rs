@@ -85,8 +85,9 @@ fn judge(status: &NodeStatus, running: &[u8]) -> Result<Term, String> {
     Ok(status.term)
 }
 
-/// Whether the leader has committed an entry of `term`, the term in which it leads. Only then does it answer
-/// linearizable reads (R15). The token in the answer shows whether it still leads in this term.
+/// Whether the leader has committed an entry of its own term, `term`. A linearizable read tests this, as a
+/// leader answers none before such a commit (R15 in docs/rules.md). The answer names a term, which must still
+/// be `term`.
 async fn has_committed(leader: &Client, term: Term) -> bool {
     let leader = leader.with_consistency(Consistency::Linearizable).with_deadline(ANSWER_TIME_MAX);
     leader.get(ANY_KEY).await.is_ok_and(|read| read.token.term() == term)

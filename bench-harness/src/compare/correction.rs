@@ -1,11 +1,12 @@
 //! Keeps a comparison of many figures from finding differences by chance.
 //!
 //! Suppose that two reports differ only by chance, and that the Mann–Whitney test compares 36 of their
-//! figures at a significance level of 1 %. Then every fourth comparison finds at least one difference. This
-//! test alone cannot be made strict enough: with five runs on each side, its lowest p-value is 0.8 %. So
-//! Student's t test has to find the difference too. Its p-values are corrected for the number of figures by
-//! Holm's method (S. Holm, "A simple sequentially rejective multiple test procedure", Scandinavian Journal of
-//! Statistics 6, 1979). At 1 %, only one such comparison in a hundred then finds any difference.
+//! figures at a significance level of 1 %. One in four such pairs of reports would show at least one false
+//! difference. A much lower level is not possible: with five runs in each report, the test's lowest p-value
+//! is 0.8 %. So a difference counts only if Student's t test also finds it. The p-values of the t test are
+//! corrected for the number of figures by Holm's method (S. Holm, "A simple sequentially rejective multiple
+//! test procedure", Scandinavian Journal of Statistics 6, 1979). With this correction, at most one in a
+//! hundred such pairs shows a false difference.
 //!
 //! The t test assumes that the noise has a normal distribution, and may raise false alarms with other noise.
 //! These stay rare because the Mann–Whitney test, which works for any noise, has to agree.

@@ -44,9 +44,8 @@ pub struct EqualRuns {
     pub group_runs: usize,
     /// How often the runs of each case are divided at random into two groups, which are then compared.
     pub splits: usize,
-    /// For each measured value, how many false alarms the Mann–Whitney test is expected to raise when two
-    /// random groups of runs are compared `splits` times. The true number may be lower, as a second test has
-    /// to agree.
+    /// Expected number of false alarms of the Mann–Whitney test for one figure, such as writes per second, in
+    /// `splits` comparisons of random groups. Fewer may be reported, as Student's t test must confirm each.
     pub called_expected: f64,
     /// The cases that have enough runs to be checked.
     pub cases: Vec<EqualCase>,

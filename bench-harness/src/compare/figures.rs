@@ -45,10 +45,10 @@ pub enum Better {
 
 /// All figures, in the order in which they are shown.
 ///
-/// The lag of a run is that of its slowest follower, because followers of two runs cannot be matched one to
-/// one. If a follower acknowledged nothing, the run has no lag value. The lag of the other followers alone
-/// would make the run look too good. Processor time and disk use are those of the leader. Memory is that of
-/// the node that used most.
+/// A run has several nodes, but only one value of each figure. Processor time and disk use are those of the
+/// leader. Memory is that of the node that used most. Lag is that of the slowest follower. If any follower
+/// acknowledged nothing, the run has no lag value, as leaving that follower out would make the run look too
+/// good.
 pub const FIGURES: [Figure; 19] = [
     Figure::rate("writes_per_s", "writes/s", |run| Some(run.writes.per_second)),
     Figure::time("write_p50_us", "write p50", |run| of_writes(run, |latency| latency.p50)),

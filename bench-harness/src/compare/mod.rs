@@ -112,16 +112,18 @@ pub struct FigureComparison {
     pub runs: [usize; 2],
     /// Median of the runs in report A, and of those in report B.
     pub median: [f64; 2],
-    /// Hodges–Lehmann estimate of the change, as a fraction. Null if a run measured 0, because no ratio can
-    /// be computed then. Printed tables always show the change of the medians, and not this estimate.
+    /// The change from report A to report B, as a fraction. It is computed from the median ratio of all pairs
+    /// of a run of B and a run of A (Hodges–Lehmann estimate). Null if a run measured 0. Printed tables show
+    /// the change of the medians instead.
     pub change: Option<f64>,
     /// Confidence interval of the change, at a level of one minus alpha. Null if there are too few runs.
     pub interval: Option<[f64; 2]>,
     /// The p-value: the probability of a difference at least this large if nothing changed. Null if there are
     /// too few runs.
     pub p: Option<f64>,
-    /// The p-value of a second test, Student's t test, corrected for the number of compared values. Null if
-    /// there are too few runs. A value counts as changed only if both p-values are at most alpha.
+    /// The p-value of Student's t test, corrected for the number of compared values. Null if there are too
+    /// few runs. A value counts as changed only if both `p` and `p_corrected` are at most the significance
+    /// level.
     pub p_corrected: Option<f64>,
     /// How much the runs in report A differ from each other: highest value minus lowest value, as a fraction
     /// of the median. Null if there is only one run.
@@ -258,8 +260,8 @@ impl Comparison {
     }
 }
 
-/// Corrects the p-values for the number of compared values. Where chance may then explain a difference, the
-/// verdict becomes [`Verdict::NoDifferenceShown`].
+/// Raises the p-values of the t test, because among many compared values some differ by chance. If a raised
+/// p-value exceeds `alpha`, its verdict becomes [`Verdict::NoDifferenceShown`].
 fn correct(cases: &mut [CaseComparison], alpha: f64) {
     let figures = cases.iter_mut().flat_map(|case| &mut case.figures);
     let mut judged: Vec<_> = figures.filter(|figure| figure.p_corrected.is_some()).collect();

@@ -166,20 +166,20 @@ fn divisions(before: usize, after: usize) -> f64 {
     (1..=before).map(|run| (after + run) as f64 / run as f64).product()
 }
 
-/// The critical value of the Mann–Whitney test for samples without equal values.
+/// The threshold (critical value) beyond which the Mann–Whitney test shows a difference. It is computed for
+/// samples without equal values.
 #[derive(Clone, Copy, Debug)]
 struct Critical {
-    /// The confidence interval comes from the sorted ratios of all pairs of a later and an earlier run. Its
-    /// lower end is the ratio at this position, counted from 1. Its upper end is the ratio at this position
-    /// counted from the end.
+    /// Selects the ends of the confidence interval. Each later run is divided by each earlier run. The
+    /// interval goes from the `rank`-th lowest of these ratios to the `rank`-th highest.
     rank: usize,
     /// Probability that the test statistic lies beyond the critical value although nothing changed.
     alpha: f64,
 }
 
 impl Critical {
-    /// The critical value whose probability is nearest to `alpha` without exceeding it. None if the samples
-    /// are too small for a critical value.
+    /// The critical value for samples of `before` and `after` runs. It has the highest probability of a false
+    /// alarm that does not exceed `alpha`. None if the samples are too small to show a difference.
     fn of(before: usize, after: usize, alpha: f64) -> Option<Self> {
         // `pairs` is a value of the test statistic U: the number of pairs of an earlier and a later run in
         // which the earlier run has the higher value.
@@ -340,7 +340,7 @@ pub(crate) mod tests {
                     !(low..=high).contains(&1.2)
                 })
                 .count();
-            // 1,000 intervals are very unlikely to miss the true ratio 1.5 times as often as expected.
+            // About 1,000 × `alpha` intervals should miss the true ratio. The factor 1.5 allows for chance.
             assert!((missed as f64) < 1_000.0 * alpha * 1.5, "{missed} of 1000 intervals miss at {alpha}");
         }
     }

@@ -48,7 +48,7 @@ struct Style {
     item: &'static str,
     /// Spaces on the left and on the right of each cell.
     padding: (u16, u16),
-    /// Mark before and after a text whose line breaks must be kept.
+    /// Written before and after a text to keep its line breaks, such as a code fence in Markdown.
     verbatim: &'static str,
     /// Highest number of characters in a line.
     width: usize,
@@ -223,7 +223,7 @@ fn draw_equal_runs(equal: &EqualRuns, style: &Style) -> String {
     text
 }
 
-/// Says how often comparisons of equal runs showed a difference, and whether the machine's speed drifts.
+/// Says how often groups of runs of the same case seemed to differ, and whether the machine's speed drifts.
 fn equal_result(equal: &EqualRuns) -> String {
     let sum = |of: fn(&EqualCase) -> usize| equal.cases.iter().map(of).sum::<usize>();
     let called = sum(|case| case.figures.iter().map(|figure| figure.called).sum());

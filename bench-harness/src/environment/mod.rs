@@ -69,8 +69,8 @@ pub struct Environment {
     /// The device that holds the nodes' data. File systems without a device, such as tmpfs, give a name of
     /// their own instead.
     pub mount_device: String,
-    /// Mount options of the file system that holds the nodes' data, followed by options of the file system
-    /// itself.
+    /// Options of the mount that holds the nodes' data: first those of the mount point, then those of its
+    /// file system.
     pub mount_options: String,
     /// Cost of a sync in the directory of the nodes' data.
     pub fsync: FsyncProbe,

@@ -6,8 +6,8 @@ use super::measure::Measure;
 use crate::plan::Scenario;
 use crate::units::listed;
 
-/// An option such as --plan, which alone determines what is measured. Most other options would have no effect
-/// beside it, so the harness refuses them.
+/// An option that determines everything that is measured, such as --plan. The harness refuses most other
+/// options together with it, as they would have no effect.
 struct OverridingOption {
     option: &'static str,
     /// What the option does, in words for error messages.

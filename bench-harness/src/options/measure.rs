@@ -14,7 +14,8 @@ use crate::peers::PeerKind;
 use crate::plan::{Case, Fault, LeaderSettings, Load, NodeLink, Plan, Scenario, System, durability_text};
 use crate::units::parse_duration;
 
-/// Number of repeats with which cases are compared by default. Fewer repeats cannot show a difference.
+/// Default number of runs of each case if a plan compares several cases. Fewer runs cannot show a significant
+/// difference.
 pub(super) const REPEATS: u32 = 5;
 
 /// Measured time and warm-up of each run if the harness chooses the number of repeats. With many repeats,

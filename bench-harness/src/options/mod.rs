@@ -300,8 +300,8 @@ fn one_line(error: &str) -> String {
     format!("{}; bench-harness --help explains the options", sentences.join(" "))
 }
 
-/// Parses --alpha. Lower values than allowed would need too many runs. Higher values would report chance as a
-/// change too often.
+/// Parses --alpha, the significance level. A level below `ALPHA_MIN` would need too many runs. A level above
+/// `ALPHA_MAX` would too often report chance as a change.
 fn parse_alpha(text: &str) -> Result<f64, String> {
     let alpha = text.parse().ok().filter(|alpha| (ALPHA_MIN..=ALPHA_MAX).contains(alpha));
     alpha.ok_or_else(|| {

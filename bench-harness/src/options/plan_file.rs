@@ -72,8 +72,8 @@ fn hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
     is_separated.then_some("write the number without thousands separators")
 }
 
-/// Returns an error message if the case's share of reads is not between 0 and 1. The general check of a plan
-/// would advise a percentage, which `--reads` accepts but a plan file does not.
+/// Returns an error message if the case's share of reads is not between 0 and 1. `Plan::check` also finds
+/// this mistake, but its message suggests a percentage, and plan files do not accept percentages.
 fn reads_in_percent(case: &Case) -> Option<String> {
     let reads = case.load.reads;
     (!(0.0..=1.0).contains(&reads))

@@ -90,7 +90,8 @@ impl User {
         Some(Self { uid: uid.parse().ok()?, gid: gid.parse().ok()? })
     }
 
-    /// Switches the calling thread to the user, for good. The process must have no other thread.
+    /// Makes the calling thread run as this user of the operating system, permanently. The process must have
+    /// no other thread.
     fn become_it(self) -> io::Result<()> {
         let group = Gid::from_raw(self.gid);
         set_thread_groups(&[group])?;

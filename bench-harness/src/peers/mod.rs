@@ -211,8 +211,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The executable of this process, for the field `launcher`. Call this only in the harness itself, as no
-    /// other program can start servers.
+    /// The executable of this process, for the field `launcher`. The process must be the harness, as only the
+    /// harness has the subcommand that starts the servers.
     pub fn this() -> anyhow::Result<PathBuf> {
         std::env::current_exe().context("the harness cannot find its own executable")
     }

@@ -50,8 +50,8 @@ const UPSERT: &str =
     "insert into store values ($1, $2) on conflict (key) do update set value = excluded.value";
 const SELECT: &str = "select value from store where key = $1";
 
-/// Counts the standbys that receive the primary's log. If $1 is false, asynchronous standbys do not count, as
-/// no commit waits for them.
+/// An SQL query that counts the standbys that receive the primary's log. If its parameter $1 is false, it
+/// counts only standbys that a commit can wait for, and leaves out asynchronous ones.
 const STREAMING: &str = "select count(*) from pg_stat_replication \
                          where state = 'streaming' and (sync_state = 'quorum' or $1)";
 

@@ -1,7 +1,7 @@
 //! The server processes of another store, such as Redis, and the programs that prepare their data.
 //!
-//! Every server has a loopback address that no other cluster uses. All data and logs are in one directory, as
-//! with the harness's own nodes:
+//! The servers share a loopback address that no other cluster uses. All data and logs are in one directory,
+//! as with the harness's own nodes:
 //!
 //! ```text
 //! DIRECTORY/node-1/       data of server 1
@@ -33,8 +33,8 @@ use super::launcher::{self, User};
 use crate::cluster::address::Reservation;
 use crate::cluster::process::{Process, last_lines};
 
-/// If servers have not ended this long after a signal, they are killed. Their child processes then have the
-/// same time to end.
+/// How long servers get to end after a signal, before they are killed. Afterwards, the harness waits up to
+/// this long again for their child processes to end.
 const END_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Time limit of a program that prepares a server's data.
@@ -82,8 +82,8 @@ struct Server {
 }
 
 impl Servers {
-    /// Reserves an address for each of `replicas` servers, and creates a directory for each in `directory`,
-    /// which must exist. This starts no process.
+    /// Reserves a loopback address with ports for `replicas` servers. Creates a subdirectory for each server
+    /// in `directory`, which must exist. This starts no process.
     pub(super) fn prepare(
         process_settings: ProcessSettings,
         replicas: u8,

@@ -24,8 +24,9 @@ pub(super) enum Store {
     Etcd(etcd::Leader),
 }
 
-/// A running store, other than Quorate, as a target of the load generator. Its writes return no revision. The
-/// harness needs revisions only to find lost writes, and it looks for these only in Quorate.
+/// A running store, other than Quorate, as a target of the load generator. Unlike Quorate, it does not return
+/// a revision (a position in the log) for a write. Revisions serve only to find lost writes, and the harness
+/// does not check other stores for lost writes.
 #[derive(Clone, Debug)]
 pub struct PeerTarget {
     pub(super) store: Store,

@@ -23,7 +23,7 @@ const IN_FLIGHT_TOTAL_MAX: u64 = 1 << 20;
 /// Highest number of keys in one run. It is limited because the harness remembers what it wrote to each key.
 const KEYS_MAX: u64 = 100_000_000;
 
-/// Limits for the calls per second of an open loop.
+/// Lowest and highest value of --rate, in calls per second.
 const RATE_MIN: f64 = 0.01;
 const RATE_MAX: f64 = 10_000_000.0;
 

@@ -136,8 +136,8 @@ impl Action {
         }
     }
 
-    /// Returns the action with other nodes, for example with node 3 in place of `leader`. The function `node`
-    /// says what replaces each node.
+    /// Returns a copy of the action in which each target is replaced by `node(target)`, for example `leader`
+    /// by node 3.
     #[must_use]
     pub fn of_nodes(&self, node: impl Fn(FaultTarget) -> FaultTarget) -> Self {
         match self {

@@ -75,11 +75,11 @@ pub(super) struct Costs {
     /// Time from sending an entry to a follower until the follower's acknowledgement arrives. It is the sum
     /// of the listed times, such as one for the network and one for the follower's sync.
     ///
-    /// The key is a leader and a follower. The times under the key None are for all pairs that have no key of
-    /// their own.
+    /// A key of the map is a pair of node numbers: (leader, follower). The entry with the key None applies to
+    /// all pairs that have no entry of their own.
     followers: BTreeMap<Option<(u8, u8)>, Vec<Times>>,
-    /// Whether all followers are slow at the same time, as those on one machine are: they share its disk and its
-    /// processors. Otherwise their times are independent.
+    /// Whether all followers are slow at the same moments, because they share the disk and the processors of
+    /// one machine. If false, their times are independent.
     pub(super) are_slow_together: bool,
     /// The number of replicas of the measured cluster. None if no cluster was measured.
     pub(super) replicas: Option<u8>,

@@ -102,8 +102,8 @@ pub(super) fn latencies(
     let path = |node| Some((link_between(links, leader, node), costs.follower(leader, node)?));
     let paths = (1..=replicas).filter(|node| *node != leader).map(path);
     let mut paths: Vec<(LinkSettings, &[Times])> = paths.collect::<Option<_>>()?;
-    // The followers are sorted by their links. So two leaders with the same links get the same random
-    // numbers, and the same predicted latency.
+    // Sorting the followers by delay and jitter makes their node numbers irrelevant. Two leaders with equal
+    // links then use the same random numbers for each link, and get the same predicted latency.
     paths.sort_by_key(|(link, _)| (link.delay, link.jitter));
     let mut random = Rng::with_seed(SEED);
     let mut latencies = vec![Vec::new(); usize::from(replicas)];
@@ -124,9 +124,9 @@ pub(super) fn latencies(
     Some(latencies.into_iter().map(percentiles).collect())
 }
 
-/// Time until the leader knows that a follower holds the write. Each of `parts` is a distribution of times,
-/// which is read at a random quantile. If `shared` is given, that quantile is used instead, so that all
-/// followers are slow or fast together.
+/// Simulates the time until the leader knows that a follower holds the write. This is a round trip on `link`,
+/// plus one time drawn at random from each distribution in `parts`. If `shared` is given, the times are taken
+/// at that quantile instead, so that all followers are slow or fast together.
 fn follower_us(link: &LinkSettings, parts: &[Times], shared: Option<f64>, random: &mut Rng) -> u64 {
     let ways_us = way_us(link, random) + way_us(link, random);
     parts.iter().fold(ways_us, |sum, part| sum + part.at(shared.unwrap_or_else(|| random.f64())))
@@ -140,9 +140,9 @@ fn way_us(link: &LinkSettings, random: &mut Rng) -> u64 {
 
 /// Time until the leader and `quorum` − 1 followers hold a write. None if the cluster has fewer replicas.
 ///
-/// A real elected leader can also commit a write before it has synced the write itself, if `quorum` followers
-/// hold it. The simulation leaves this out. It draws the sync times independently, so followers would often
-/// finish first, and a larger quorum would seem faster.
+/// A real elected leader can commit a write before its own sync ends, if `quorum` followers hold the write.
+/// The simulation always waits for the leader's sync. Otherwise its independent random sync times would often
+/// let followers finish first, and a larger quorum would wrongly seem faster.
 fn held_us(quorum: usize, leader_us: u64, followers_us: &mut [u64]) -> Option<u64> {
     if quorum == 1 {
         return Some(leader_us);

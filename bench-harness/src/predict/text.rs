@@ -88,8 +88,8 @@ fn table(cluster: &ClusterPrediction) -> Table {
     table
 }
 
-/// The table cells for one quorum. As in a benchmark report, they say how many failures the quorum survives,
-/// not how many are too many.
+/// The table cells for one quorum. [`Failures`] has the lowest numbers of failures that do harm. The cells
+/// show the highest numbers that the cluster survives, as a benchmark report does.
 fn cells(row: &QuorumPrediction, replicas: u8) -> [Cell; 7] {
     let Failures { election_quorum, lost_disks_lose_data, .. } = row.failures;
     [

@@ -44,8 +44,8 @@ pub struct LoadState {
 }
 
 impl LoadState {
-    /// Rate and latency of the calls in the last second. None if they are still 0 in the first two seconds,
-    /// as nothing was measured yet.
+    /// Rate and latency of the calls in the last second. None until the first values arrive. If none have
+    /// arrived after two seconds, the result is zeros.
     fn figures(&self) -> Option<Live> {
         (self.live != Live::default() || self.elapsed >= 2 * INTERVAL).then_some(self.live)
     }

@@ -15,7 +15,7 @@ use quorate_client::load::Live;
 use super::LoadState;
 use crate::units::{show_count, show_us};
 
-/// The bars show at most this many seconds, even if the screen has room for more.
+/// The bar charts cover at most this many seconds of the run, even if the screen has room for more.
 const SECONDS: usize = 300;
 
 /// How many faults are listed: the latest ones.
@@ -106,8 +106,8 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // The panic hook has already restored the screen. Doing it again would put the cursor into the
-        // panic's message.
+        // During a panic, the panic hook has already restored the screen. Restoring it again would move the
+        // cursor into the panic's message.
         if !thread::panicking() {
             // An error is ignored, as nothing can be done about it.
             let _ = self.terminal.write_str(LEAVE);

@@ -66,8 +66,8 @@ impl LinkListener {
         dialler.get_ref().set_nodelay(true)?;
         let there = Pipe::new(&self.there);
         // `filled` reads from the connecting node, and `carried` passes the bytes on. The connection ends as
-        // soon as either future completes. So `filled` must never complete: when the connecting node closes
-        // its side, bytes that it sent before may still have to be passed on.
+        // soon as either future completes. So `filled` stays pending after the connecting node has closed its
+        // side, which lets `carried` pass on the remaining bytes.
         let filled = async {
             there.fill(dialler).await;
             future::pending().await

@@ -22,8 +22,8 @@ const CHUNK_BYTES_LOW: usize = 1460;
 /// If the rate is limited, the size of a chunk is chosen so that this many chunks are sent per second.
 const CHUNKS_PER_SECOND: u64 = 1000;
 
-/// A chunk may be read this long before its turn to be sent. This avoids gaps between chunks if the thread
-/// wakes up late.
+/// With a rate limit, the next chunk may be read this long before the previous one is completely sent. So the
+/// link does not fall idle if the proxy's thread wakes up late.
 const READ_AHEAD: Duration = Duration::from_millis(5);
 
 /// Traffic between two nodes in one direction.

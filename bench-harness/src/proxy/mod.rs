@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Each direction between two nodes has settings of its own. Those of `from → to` apply to all bytes that
-//! node `from` sends to node `to`. A cut in one direction does not affect messages in the other, as these use
-//! another connection.
+//! node `from` sends to node `to`. If this direction is cut, messages from `to` still reach `from`, as they
+//! use another connection.
 //!
 //! - *Delay and jitter*: a byte arrives after the delay, which varies at random by up to the jitter. Bytes
 //!   stay in order.
@@ -75,7 +75,7 @@ const NEW_LINKS_MAX: usize = 16;
 pub struct Proxy {
     seed: u64,
     directions: Mutex<BTreeMap<(u8, u8), Arc<Direction>>>,
-    /// None only while this value is being dropped.
+    /// The channel that hands new links to the proxy's thread. None only while the proxy is being dropped.
     links: Option<Sender<LinkListener>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -128,7 +128,8 @@ impl Proxy {
         Ok(())
     }
 
-    /// Holds back all bytes from node `from` to node `to`. None arrive after this function has returned.
+    /// Holds back all bytes from node `from` to node `to`, from the moment this function returns until the
+    /// cut is healed.
     pub fn cut(&self, from: u8, to: u8) -> anyhow::Result<()> {
         self.direction(from, to)?.set_cut(true);
         Ok(())

@@ -47,7 +47,7 @@ pub(in crate::peers) struct Connection {
 struct Shared {
     confirmation: Confirmation,
     deadline: Duration,
-    /// Wakes the sending task. This channel holds a token if there may be something to send.
+    /// Wakes the sending task. A message in this channel means that there may be commands to send.
     wake: Sender<()>,
     state: RefCell<State>,
 }
@@ -141,7 +141,7 @@ impl Shared {
     }
 
     fn wake(&self) {
-        // An error is ignored: either the channel already holds a token, or the sending task has ended.
+        // An error is ignored: either a wake-up is already pending, or the sending task has ended.
         let _ = self.wake.try_send(());
     }
 

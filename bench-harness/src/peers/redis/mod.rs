@@ -71,9 +71,9 @@ impl Confirmation {
         if matches!(self, Self::Received { .. }) {
             return 1;
         }
-        // If WAITAOF comes before a replica has synced the write, the replica may delay its report of the
-        // sync by one second. So WAIT comes first: with `appendfsync always`, a replica syncs a write before
-        // it confirms that it has received the write.
+        // If WAITAOF arrives before a replica has synced the write, its answer can take an extra second.
+        // Sending WAIT first avoids this. With `appendfsync always`, a replica syncs a write before it
+        // confirms the receipt, so the write is already synced when WAIT returns.
         write_command(buffer, &[b"WAITAOF", b"1", replicas.as_bytes(), time_max_ms.as_bytes()]);
         2
     }
