@@ -20,8 +20,11 @@ mod configuration;
 mod log_filter;
 mod log_output;
 mod notify;
+#[cfg(feature = "tools")]
 mod offline;
+#[cfg(feature = "tools")]
 mod report;
+#[cfg(feature = "tools")]
 mod schedule;
 mod serve;
 mod settings;
@@ -67,6 +70,7 @@ struct Command {
     #[command(flatten)]
     settings: Settings,
 
+    #[cfg(feature = "tools")]
     #[command(subcommand)]
     tool: Option<offline::Tool>,
 }
@@ -128,11 +132,11 @@ pub fn run_with_disk(arguments: impl IntoIterator<Item = OsString>, disk: Arc<dy
         }
         Err(Refusal::Setting(error)) => return fail(&error, EXIT_WRONG_SETTING),
     };
-    let settings = match command.tool {
-        None => command.settings,
-        Some(tool) => return offline::run(tool, &remarks, &configuration, &disk),
-    };
-    match settings.plan() {
+    #[cfg(feature = "tools")]
+    if let Some(tool) = command.tool {
+        return offline::run(tool, &remarks, &configuration, &disk);
+    }
+    match command.settings.plan() {
         Ok(mut plan) => {
             plan.server.disk = disk;
             remarks.extend(odd_name(&plan.server.identity.cluster));
@@ -185,10 +189,11 @@ fn read(arguments: &[OsString]) -> Result<(Command, Configuration, Vec<String>),
 impl Command {
     /// The configuration file, if the command uses settings.
     fn configuration(&self) -> Option<&Path> {
-        match &self.tool {
-            None => self.config.as_deref(),
-            Some(tool) => tool.configuration(),
+        #[cfg(feature = "tools")]
+        if let Some(tool) = &self.tool {
+            return tool.configuration();
         }
+        self.config.as_deref()
     }
 }
 
