@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
-use in_process::{Calls, Cluster};
+use in_process::Calls;
 use quorate_client::Client;
 use quorate_client::load::{self, KeyPrefix};
-use quorate_protocol::{Durability, Quorums};
+use quorate_protocol::Durability;
 
 const KEYS: u64 = 100_000;
 const VALUE: &[u8] = &[b'v'; 100];
@@ -32,7 +32,7 @@ async fn get(client: &Client, number: u64) {
 /// Measures pings, writes and reads, for several numbers of clients and of unanswered calls per client. A
 /// ping shows the cost of the way to the server and back, as the server has nothing to do for it.
 fn calls(criterion: &mut Criterion) {
-    let cluster = LazyCell::new(|| Cluster::start(Quorums::new(1, 1).unwrap(), Durability::Os));
+    let cluster = LazyCell::new(|| in_process::start(1, 1, Durability::Os));
     for (clients, in_flight) in [(1, 1), (1, 256), (64, 1)] {
         let calls = LazyCell::new(|| Calls::new(&cluster, clients, DEADLINE));
         let mut group = criterion.benchmark_group(format!("client-{clients}x{in_flight}"));

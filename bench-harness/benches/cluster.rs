@@ -6,10 +6,10 @@ use std::cell::LazyCell;
 use std::time::Duration;
 
 use criterion::{Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
-use in_process::{Calls, Cluster};
+use in_process::Calls;
 use quorate_client::Client;
 use quorate_client::load::{self, KeyPrefix};
-use quorate_protocol::{Durability, Quorums};
+use quorate_protocol::Durability;
 
 const REPLICAS: u8 = 3;
 const KEYS: u64 = 100_000;
@@ -30,7 +30,7 @@ fn writes(criterion: &mut Criterion) {
     for quorum in 1..=REPLICAS {
         // The cluster starts when it is first needed, and never if the benchmark is filtered out.
         let running = LazyCell::new(|| {
-            let cluster = Cluster::start(Quorums::new(REPLICAS, quorum).unwrap(), Durability::Fsync);
+            let cluster = in_process::start(REPLICAS, quorum, Durability::Fsync);
             (Calls::new(&cluster, 1, DEADLINE), cluster)
         });
         group.throughput(Throughput::Elements(1));

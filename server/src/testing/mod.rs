@@ -57,7 +57,7 @@
 //!
 //! # Omissions
 //!
-//! Slow disks, slow networks and lost connections are not simulated. The nodes share the process's memory,
+//! Slow networks and lost connections are not simulated. The nodes share the process's memory,
 //! file descriptors and log subscriber with the test. Times measured here therefore say nothing about a real
 //! cluster.
 
@@ -180,6 +180,8 @@ pub struct TestClusterBuilder {
     durability: Durability,
     node: NodeSettings,
     tls: Option<PathBuf>,
+    /// Where the cluster creates its temporary directory.
+    parent: PathBuf,
     patience: Duration,
 }
 
@@ -214,6 +216,13 @@ impl TestClusterBuilder {
         self
     }
 
+    /// Creates the temporary directory for the nodes' data inside `parent`, which must exist. The default is
+    /// the system's temporary directory, which may be in memory.
+    pub fn inside(mut self, parent: impl Into<PathBuf>) -> Self {
+        self.parent = parent.into();
+        self
+    }
+
     /// How long a call may take before it fails; 10 s by default.
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
@@ -231,9 +240,22 @@ impl TestClusterBuilder {
     /// - [`TestError::Ended`] if a node refuses its settings.
     /// - [`TestError::Deadline`] if the cluster is not ready in time.
     pub fn start(self) -> Result<TestCluster, TestError> {
+        self.start_with(|_| {})
+    }
+
+    /// Like [`start`](Self::start), but calls `change` with the complete settings of each node first, for
+    /// example to give one node a [slow disk](crate::disk::DelayedDisk). `identity.node` tells the nodes
+    /// apart. Do not change it, or any address. A node keeps its settings when it restarts, and a node that
+    /// [joins](TestCluster::join) gets those of a running node.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`start`](Self::start).
+    pub fn start_with(self, change: impl FnMut(&mut ServerSettings)) -> Result<TestCluster, TestError> {
         let quorums = Quorums::new(self.replicas, self.quorum)?;
-        let directory = TempDir::with_prefix("quorate-test-").map_err(TestError::Directory)?;
-        let nodes = self.nodes(quorums, directory.path())?;
+        let directory =
+            TempDir::with_prefix_in("quorate-test-", &self.parent).map_err(TestError::Directory)?;
+        let nodes = self.nodes(quorums, directory.path(), change)?;
         let mut cluster = TestCluster { nodes, tls: self.tls, patience: self.patience, directory };
         cluster.nodes.values_mut().try_for_each(TestNode::start)?;
         cluster.wait_until_ready()?;
@@ -242,7 +264,12 @@ impl TestClusterBuilder {
 
     /// Creates all nodes with their ports, so that each node knows the addresses of the others before any of
     /// them starts.
-    fn nodes(&self, quorums: Quorums, directory: &Path) -> Result<BTreeMap<NodeId, TestNode>, TestError> {
+    fn nodes(
+        &self,
+        quorums: Quorums,
+        directory: &Path,
+        mut change: impl FnMut(&mut ServerSettings),
+    ) -> Result<BTreeMap<NodeId, TestNode>, TestError> {
         let ids = (1..=quorums.replicas()).map(|id| NodeId::try_from(id).expect("there are at most 15"));
         let peers: BTreeMap<NodeId, Port> =
             ids.clone().map(|node| Ok((node, Port::take()?))).collect::<Result<_, ServerError>>()?;
@@ -256,6 +283,7 @@ impl TestClusterBuilder {
                 settings.peers = addresses.clone();
                 settings.peers.remove(&node);
                 settings.tls = load_tls(self.tls.as_deref(), node)?;
+                change(&mut settings);
                 Ok((node, TestNode::new(settings, Port::take()?, port)))
             })
             .collect()
@@ -309,6 +337,7 @@ impl TestCluster {
             durability: Durability::Fsync,
             node: NodeSettings::new(NodeSet::default()),
             tls: None,
+            parent: tempfile::env::temp_dir(),
             patience: DEFAULT_PATIENCE,
         }
     }

@@ -12,7 +12,7 @@ use smol::channel::{self, Receiver, Sender};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{POLL_PAUSE, TestError};
-use crate::disk::{Cut, CutDisk, RealDisk};
+use crate::disk::{Cut, CutDisk};
 use crate::server::{self, Listeners, ServerError, ServerSettings, TlsError, TlsSettings};
 
 /// The interval at which a node checks whether its certificates were replaced. It is short, so that no test
@@ -191,7 +191,7 @@ impl Running {
     fn start(mut settings: ServerSettings, listeners: Listeners) -> Result<Self, TestError> {
         let node = settings.identity.node;
         let cut = Cut::default();
-        settings.disk = Arc::new(CutDisk::new(Arc::new(RealDisk), cut.clone()));
+        settings.disk = Arc::new(CutDisk::new(settings.disk, cut.clone()));
         let (stop, stopped) = channel::bounded(1);
         // Nothing is ever sent through this channel. The future ends when the sender is dropped.
         let shutdown = async move {

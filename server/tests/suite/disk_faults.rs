@@ -32,6 +32,9 @@ struct Running {
 }
 
 /// Servers in threads of this process, each with its own disk. The first one leads.
+///
+/// A `TestCluster` does not do for these tests: it waits until an ended node no longer uses its disk, and
+/// here a node must end although its disk still hangs.
 struct Cluster {
     directory: TempDir,
     addresses: Addresses,

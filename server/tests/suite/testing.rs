@@ -12,6 +12,7 @@ use crate::alone::alone;
 use crate::support::{PATIENCE, node, wait_for};
 use quorate_client::{Acks, Client, Consistency, NodeStatus};
 use quorate_protocol::{Durability, NodeId, limits};
+use quorate_server::server::ServerSettings;
 use quorate_server::testing::{TestCluster, TestError};
 use smol::LocalExecutor;
 
@@ -324,4 +325,23 @@ fn damage_vote(directory: &Path) {
     for copy in ["vote-a", "vote-b"] {
         fs::write(directory.join(copy), "rubbish").unwrap();
     }
+}
+
+#[test]
+fn each_node_starts_with_the_settings_that_the_test_has_changed_and_keeps_them_at_a_restart() {
+    let parent = tempfile::tempdir().unwrap();
+    let elsewhere = parent.path().join("elsewhere");
+    let builder = TestCluster::builder(3, 2).inside(parent.path()).patience(PATIENCE);
+    let change = |server: &mut ServerSettings| {
+        if server.identity.node == node(2) {
+            server.data = elsewhere.clone();
+        }
+    };
+    let mut cluster = builder.start_with(change).unwrap();
+    cluster.restart(node(2)).unwrap();
+    cluster.wait_until_ready().unwrap();
+    assert_eq!(cluster.directory().parent(), Some(parent.path()));
+    let is_there = |name| cluster.directory().join(name).exists();
+    assert_eq!(["node-1", "node-2", "node-3"].map(is_there), [true, false, true]);
+    assert!(elsewhere.join("log").is_dir());
 }
