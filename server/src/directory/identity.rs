@@ -128,8 +128,9 @@ pub fn open_or_create(
         identity.check(directory, settings, is_decided)?;
         if is_decided {
             tracing::info!(
-                "this node goes by the members and the quorum in its directory. Its settings (m = {}, n = {}) \
-                 only describe a new cluster: to change this one, use 'quorate members' and 'quorate quorum'",
+                "this node ignores its settings ({} replicas, quorum {}), which only apply to a new cluster. It \
+                 uses the members and the quorum in its data directory: change those with 'quorate members' and \
+                 'quorate quorum'",
                 settings.quorums.replicas(),
                 settings.quorums.quorum()
             );

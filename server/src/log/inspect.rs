@@ -268,15 +268,24 @@ pub(super) fn check_entries(
     }
 }
 
+/// Checks that an entry can stand at `index`, after an entry of `last_term`. The error says why it cannot.
+pub(crate) fn check_order(entry: &Entry<'_>, index: Index, last_term: Term) -> Result<(), String> {
+    if entry.index != index {
+        return Err(format!("its header has the index {} instead", entry.index));
+    }
+    if entry.term < last_term {
+        return Err(format!("its term is {}, but an earlier entry has term {last_term}", entry.term));
+    }
+    Ok(())
+}
+
 fn check_entry<'a>(
     bytes: &'a [u8],
     terms: &mut Vec<(Index, Term)>,
 ) -> Result<(Entry<'a>, Payload<'a>), String> {
     let entry = Entry::parse(bytes).map_err(|error: EntryError| error.to_string())?;
     let last_term = terms.last().map_or(0, |(_, term)| *term);
-    if entry.term < last_term {
-        return Err(format!("its term is {}, but an earlier entry has term {last_term}", entry.term));
-    }
+    check_order(&entry, entry.index, last_term)?;
     if entry.term > last_term {
         terms.push((entry.index, entry.term));
     }
@@ -307,4 +316,19 @@ pub(crate) fn open_read_only(
     let last = scan.last;
     let shared = Arc::new(Shared::new(Segments { begins: 0, list: scan.segments, last }));
     Ok(ReadOnlyLog { reader: LogReader { shared }, last })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_out_of_order_is_refused_with_its_index_or_its_term_as_the_reason() {
+        let mut bytes = Vec::new();
+        quorate_protocol::entry::encode(3, 7, &Payload::Noop, &mut bytes);
+        let entry = Entry::parse(&bytes).unwrap();
+        assert_eq!(check_order(&entry, 7, 3), Ok(()));
+        assert_eq!(check_order(&entry, 8, 3).unwrap_err(), "its header has the index 7 instead");
+        assert_eq!(check_order(&entry, 7, 4).unwrap_err(), "its term is 3, but an earlier entry has term 4");
+    }
 }

@@ -145,8 +145,8 @@ impl Start<'_> {
         }
         let directory = self.open_directory()?;
         tracing::error!(
-            "{}. This node moves the log to 'damaged', and the other replicas send its entries again: check \
-             the disk",
+            "{}. This node moves the log to the directory 'damaged', and the other replicas send its entries \
+             again: check the disk",
             error.damage()
         );
         directory::set_log_aside(disk, path, directory.vote.promise().term)?;

@@ -25,7 +25,7 @@ use crate::directory::{
     RESTORE_TEMPORARY, VoteFile, create_durably, failed,
 };
 use crate::disk::Disk;
-use crate::log::inspect::open_read_only;
+use crate::log::inspect::{check_order, open_read_only};
 use crate::log::{Log, LogSettings};
 use crate::replica::{Promise, Terms};
 use crate::store::Store;
@@ -184,9 +184,7 @@ impl Replayed {
                 ))
             };
             let found = found.map_err(|error| wrong(error.to_string()))?;
-            if found.index != index || found.term < self.terms.last_term() {
-                return Err(wrong(format!("its header names entry {} of term {}", found.index, found.term)));
-            }
+            check_order(&found, index, self.terms.last_term()).map_err(wrong)?;
             self.store.apply_entry(&found).map_err(|error| wrong(error.to_string()))?;
             self.terms.push(found.index, found.term);
             self.last = found.index;

@@ -33,7 +33,7 @@ pub(super) struct Leader {
     /// the node lead without an election. So it is written only once the disk has all entries of earlier
     /// terms, which may be committed.
     is_unnoted: bool,
-    /// Whether this node may lead again after a restart without an election, if its disk says that it led.
+    /// Whether [`Replica::may_go_on_alone`] was true at any time in this term.
     may_go_on_alone: bool,
     pub(super) followers: BTreeMap<NodeId, Progress>,
     /// Whether this leader counts as a voting member. A leader that a new configuration removes goes on
@@ -194,8 +194,9 @@ impl Replica {
         leader.followers.retain(|node, _| nodes.contains(*node));
         leader.followers.extend(new);
         (leader.standing, leader.groups) = (standing, groups);
-        // A change of the members can allow this node to lead again after a restart without an election. Its
-        // disk must then record that it leads.
+        // After a change of the members or the quorum, an election may need every member's vote. A leader
+        // that restarts in such a cluster needs no election, but only if its disk records that it led. The
+        // record holds for the whole term, so it is written once.
         leader.is_unnoted |=
             may_go_on_alone && !std::mem::replace(&mut leader.may_go_on_alone, may_go_on_alone);
         let linked = leader.followers.iter().map(|(node, progress)| (*node, progress.incarnation));

@@ -381,7 +381,7 @@ pub enum ConfigureError {
     /// Too few voting replicas are reachable to commit the change.
     #[error(
         "{have} of the {need} voting replicas needed for this change are reachable: start more of them first. \
-         If writes need more replicas than are left, 'quorate quorum' can lower that number"
+         If too few replicas are left for writes, lower the quorum with 'quorate quorum'"
     )]
     NoQuorum {
         /// How many voting replicas are reachable, this node included.

@@ -16,7 +16,8 @@ use super::{KEY_BYTES_INLINE, Key, Stored};
 /// inserted in order, and about 8 otherwise. The inner nodes hold one more key per leaf, which gives 7 to 9.
 const TREE_KEYS_PER_LEAF: u64 = 8;
 
-/// The memory that a key uses in a snapshot's tree of old states.
+/// If a key changes before a snapshot has read it, the snapshot keeps the old value in a B-tree. This is the
+/// memory of one item in that tree, without the allocations of its key and value.
 const ASIDE_KEY_BYTES: u64 = tree_bytes(size_of::<(Key, Option<Stored>)>());
 
 /// The memory that an item of `bytes` bytes uses in a B-tree. A leaf has room for 11 items, a pointer and two

@@ -6,6 +6,7 @@ use quorate_protocol::{Index, Term, limits};
 
 use super::base::Base;
 use super::error::RecoveryError;
+use crate::log::inspect::check_order;
 use crate::log::{LogReader, Recovery};
 use crate::mutant::{Mutant, is_on};
 use crate::node::checkpoints::Checkpoints;
@@ -76,9 +77,7 @@ impl Replay {
         for found in entry::iterate(entries) {
             let wrong = |reason: String| RecoveryError::Entry { index: *next, reason };
             let found = found.map_err(|error| wrong(error.to_string()))?;
-            if found.index != *next || found.term < self.terms.last_term() {
-                return Err(wrong(format!("its header names entry {} of term {}", found.index, found.term)));
-            }
+            check_order(&found, *next, self.terms.last_term()).map_err(wrong)?;
             self.terms.push(found.index, found.term);
             self.members.set(found.index, found.membership_change());
             if found.index <= self.committed {

@@ -107,8 +107,8 @@ impl Check<'_> {
     }
 
     /// Checks the log. `whole` contains the intact checkpoints. If `must_reach` is true, a log that ends
-    /// before the newest of them is damaged. The changes of the members after this checkpoint are added to
-    /// `members`.
+    /// before the newest of them is damaged. The changes of the members after the newest checkpoint are
+    /// added to `members`.
     pub(super) fn log(
         &mut self,
         whole: &[CheckpointInfo],
