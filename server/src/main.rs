@@ -2,6 +2,10 @@
 
 #![deny(clippy::print_stderr, clippy::print_stdout)]
 
+// A server without its tools could not be backed up or restored.
+#[cfg(not(feature = "tools"))]
+compile_error!("the program quorate-server needs the feature `tools`: add --features tools");
+
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

@@ -227,8 +227,8 @@ fn aspects(case: &Case) -> Vec<Aspect> {
     let listed = |words: Vec<String>, none: &str| {
         setting(words.is_empty(), if words.is_empty() { none.to_owned() } else { words.join("; ") })
     };
-    // Actions that end a fault, such as a restart, are listed apart from the faults themselves. So the name
-    // of a row mentions these actions only if they differ between cases.
+    // A row's name shows only the properties in which the cases differ. Actions that end a fault, such as a
+    // restart, are a separate property, so that the name leaves them out if all cases have the same.
     let faults = |is_end| -> Vec<String> {
         let faults = case.faults.iter().filter(|fault| fault.action.is_end() == is_end);
         faults.map(Fault::in_words).collect()

@@ -139,7 +139,8 @@ fn announce(server: &ServerSettings, clients: SocketAddr) {
         ),
         None => tracing::info!(
             "node {node} of the cluster \"{cluster}\" listens for clients at {clients}, and keeps its data \
-             in {data}. A write is acknowledged when {n} of {m} replicas hold it ({durability}); {}; {}",
+             in {data}. A write is acknowledged when {n} of {m} replicas hold it (--durability {durability}); \
+             {}; {}",
             writes_stop(quorums),
             leader_lost(quorums, *leadership),
         ),
@@ -229,7 +230,7 @@ fn leader_lost(quorums: Quorums, leadership: Leadership) -> String {
              if {n} are reachable"
         ),
         Leadership::Elected => {
-            format!("{e} of {m} replicas can elect a leader, so {} may be dead", m - e)
+            format!("an election needs {e} of {m} replicas, so it still works with {} of them down", m - e)
         }
     }
 }

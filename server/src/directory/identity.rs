@@ -128,9 +128,8 @@ pub fn open_or_create(
         identity.check(directory, settings, is_decided)?;
         if is_decided {
             tracing::info!(
-                "this node ignores its settings ({} replicas, quorum {}), which only apply to a new cluster. It \
-                 uses the members and the quorum in its data directory: change those with 'quorate members' and \
-                 'quorate quorum'",
+                "the number of replicas ({}) and the quorum ({}) in the settings only apply to a new cluster. This \
+                 node uses those in its data directory: change them with 'quorate members' and 'quorate quorum'",
                 settings.quorums.replicas(),
                 settings.quorums.quorum()
             );

@@ -152,8 +152,8 @@ impl Effects for IoEffects {
                 Err(error) => {
                     tracing::error!(
                         to = %to.node, entry = from,
-                        "cannot read log entries that another node needs, so that node gets a checkpoint with them \
-                         as soon as there is one: check this node's disk ({error})"
+                        "cannot read log entries that another node needs: check this node's disk ({error}). The \
+                         other node gets a checkpoint instead, as soon as a checkpoint has these entries"
                     );
                     LogRead::Unreadable
                 }

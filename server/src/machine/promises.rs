@@ -56,8 +56,8 @@ fn of_disk(data: &Path, mount: &Mount) -> Option<String> {
     let is_local = !NOT_LOCAL.contains(&kind) && !kind.starts_with("fuse.");
     (!is_local).then(|| {
         format!(
-            "{data} is on {kind}, which is not a local file system: its locks may not keep two machines \
-             apart, and a full disk may stop this replica; use a local ext4 or XFS"
+            "{data} is on {kind}, which is not a local file system: its locks may let a second machine use \
+             this directory at the same time, and a full disk may stop this replica; use a local ext4 or XFS"
         )
     })
 }
@@ -75,8 +75,8 @@ fn upper_layer(mount: &Mount) -> Option<Mount> {
 fn of_boot_id(mount: &Mount) -> Option<String> {
     (mount.file_system != "proc").then(|| {
         "this container has its own boot id, so this node cannot tell a killed container from a power cut. \
-         After both it refuses to start, although a killed container loses no data: use --durability fsync \
-         here"
+         With --durability os, it therefore refuses to start after the container was killed, although no data \
+         is lost: use --durability fsync here"
             .to_owned()
     })
 }

@@ -156,7 +156,8 @@ impl Checkpoints {
         (self.made_room_at, self.parts_removed_at) = (0, 0);
     }
 
-    /// Restarts the count of bytes, because the newest checkpoint was loaded into the store.
+    /// Called after the newest checkpoint was loaded into the store. Resets the count of applied bytes that
+    /// decides when the next checkpoint is due.
     pub(super) fn restored(&mut self) {
         self.bytes_since = 0;
     }

@@ -69,7 +69,7 @@ impl Node {
         self.notice_removal();
         if self.removal.is_in_log && !was_in_log {
             tracing::info!(
-                "this node was removed from the cluster: stop it after the command that removed it has finished"
+                "this node was removed from the cluster: stop it once the command that removed it has succeeded"
             );
         }
     }

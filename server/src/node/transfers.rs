@@ -192,8 +192,8 @@ impl Node {
         for (node, checkpoint) in gone {
             tracing::info!(
                 %node, index = checkpoint.index, first,
-                "sending a newer checkpoint to a replica, because the log no longer has the entries that \
-                 follow the earlier one"
+                "a replica was receiving a checkpoint, but the log no longer has the entries after that \
+                 checkpoint: sending a newer one instead"
             );
             self.step(now, Input::CheckpointSuperseded(node));
         }

@@ -126,9 +126,9 @@ impl Replica {
         };
         let so_far = if answered.is_empty() { "none".into() } else { list(&answered) };
         self.note(format!(
-            "this node's log was damaged, and its repair needs a leader, or answers from {needed} of nodes \
-             {} (so far: {so_far}). If fewer than {needed} of these have an undamaged log, restore a backup \
-             as a new cluster",
+            "this node's log was damaged. Its repair needs a leader, or {needed} of the other nodes ({}) must \
+             say where their logs end (answered so far: {so_far}). If fewer than {needed} of these have an \
+             undamaged log, restore a backup as a new cluster",
             list(&others)
         ));
     }

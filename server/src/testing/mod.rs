@@ -97,7 +97,7 @@ pub enum TestError {
     #[error(transparent)]
     Quorum(#[from] QuorumError),
     /// The temporary directory for the nodes' data cannot be created.
-    #[error("cannot create a temporary directory: {0}; set TMPDIR to a writable directory")]
+    #[error("cannot create a temporary directory: {0}; give TMPDIR or `inside` a writable directory")]
     Directory(io::Error),
     /// The node cannot listen at its addresses.
     #[error(transparent)]
@@ -245,8 +245,9 @@ impl TestClusterBuilder {
 
     /// Like [`start`](Self::start), but calls `change` with the complete settings of each node first, for
     /// example to give one node a [slow disk](crate::disk::DelayedDisk). `identity.node` tells the nodes
-    /// apart. Do not change it, or any address. A node keeps its settings when it restarts, and a node that
-    /// [joins](TestCluster::join) gets those of a running node.
+    /// apart. Do not change it, or any address. A node keeps its settings when it restarts. A node that
+    /// [joins](TestCluster::join) copies those of the first running node, and shares its `disk`. A `data`
+    /// outside the cluster's [directory](TestCluster::directory) is not removed with it.
     ///
     /// # Errors
     ///

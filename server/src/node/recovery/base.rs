@@ -128,7 +128,8 @@ fn install_received(disk: &dyn Disk, directory: &Path, owner: Owner) -> Result<(
         Ok(Some(index)) => tracing::info!(index, "installed the checkpoint that the leader had sent"),
         Err(error) if error.is_no_room() => {
             tracing::warn!(
-                "no room to install the checkpoint that the leader had sent: free some disk space ({error})"
+                "cannot install the checkpoint that the leader had sent ({error}): free some disk space, or \
+                 raise the limits of this process"
             );
         }
         Err(error) => return Err(error),

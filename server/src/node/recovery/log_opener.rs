@@ -104,8 +104,8 @@ impl<'a> LogOpener<'a> {
             last = before.last,
             checkpoint = base,
             "the log ends before the newest checkpoint, so this node continues from the checkpoint with a \
-             new log. This is normal after a crash. Only if the quorum is 1 and this node was the last \
-             leader, it may have lost acknowledged writes"
+             new log. This is normal after a crash. No acknowledged write is lost, unless the quorum is 1 \
+             and this node was the last leader"
         );
         drop(log);
         // The older checkpoint is useless now, because the log lacks the entries after it. It must be removed

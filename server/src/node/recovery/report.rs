@@ -53,7 +53,7 @@ pub(super) fn recovered(
         log_first = first, log_last = last, rewritten_bytes,
         milliseconds = began.elapsed().as_millis() as u64,
         "this node has recovered its data from the disk, as at every start: {} keys, with all changes up to \
-         log entry {}. It has written the last 'rewritten_bytes' of its log again, to make them durable",
+         log entry {}",
         replay.store.keys(),
         replay.applied
     );
