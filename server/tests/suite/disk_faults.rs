@@ -62,6 +62,11 @@ impl Cluster {
         };
         (1..=m).for_each(|id| cluster.run(id));
         wait_for("a first write", || cluster.set("first").ok());
+        // The quorum does not wait for a slow follower. A fault would hit it while it still stores its vote.
+        for id in 2..=m {
+            cluster.wait_answers(id);
+            cluster.wait_caught_up(id);
+        }
         cluster
     }
 
