@@ -17,7 +17,7 @@
 //!
 //! # Invariants
 //!
-//! - The hash table and the tree contain the same keys.
+//! - The hash table and the tree contain the same keys, except while a checkpoint is restored.
 //! - No entry is applied twice.
 //! - A key's revision is the index of the entry that last wrote it.
 //! - A batch changes everything or nothing. Its conditions refer to the state before the batch.
@@ -27,6 +27,7 @@
 mod allocation;
 mod history;
 mod memory;
+mod restoring;
 mod sessions;
 mod snapshot;
 mod table;
@@ -41,6 +42,7 @@ use quorate_protocol::{Index, Member, MessageError, SessionId, parse, user};
 use smallvec::SmallVec;
 
 use allocation::{key_bytes, value_bytes};
+use restoring::Restoring;
 use sessions::Sessions;
 use snapshot::Snapshot;
 use table::Table;
@@ -103,9 +105,7 @@ enum Effect<'a> {
 pub struct Store {
     map: Table,
     order: BTreeSet<Key>,
-    /// The keys of a checkpoint that is being restored. [`Store::restored`] makes the tree `order` from all of
-    /// them at once, which takes less time and memory than inserting one after the other.
-    restored: Vec<Key>,
+    restoring: Restoring,
     sessions: Sessions,
     bytes: u64,
     /// The last applied entry.
@@ -238,9 +238,10 @@ impl Store {
     /// Executes a write. `hashes` are the hashes of its keys.
     fn execute(&mut self, index: Index, write: &Write<'_>, hashes: &Hashes) -> WriteResult {
         let mutations = || write.mutations().iter().zip(hashes);
-        for (at, (mutation, hash)) in (0..).zip(mutations()) {
+        for (at, (mutation, hash)) in mutations().enumerate() {
+            self.look_ahead_in_batch(hashes, at);
             if let Err(revision) = self.check(mutation, *hash) {
-                return WriteResult::ConditionFailed { mutation: at, revision };
+                return WriteResult::ConditionFailed { mutation: at as u32, revision };
             }
         }
         self.history.make_room(index, write);
@@ -263,13 +264,6 @@ impl Store {
             }
         }
         WriteResult::Applied { existed }
-    }
-
-    /// Completes the restore of a checkpoint. The next entry to apply is the one after `index`.
-    pub fn restored(&mut self, index: Index) {
-        self.order.append(&mut std::mem::take(&mut self.restored).into_iter().collect());
-        self.applied = index;
-        self.history.begin_after(index);
     }
 
     /// Keeps a history of later changes, for clients that watch keys, in up to `bytes_max` bytes; 0 disables
@@ -328,32 +322,10 @@ impl Store {
         }
     }
 
-    /// Adds a session from a checkpoint.
-    pub fn restore_session(&mut self, id: SessionId, session: Session) {
-        self.sessions.put(id, session);
-    }
-
     /// Every session, by its id.
     #[cfg(test)]
     pub(crate) fn all_sessions(&self) -> std::collections::BTreeMap<SessionId, &Session> {
         self.sessions.all()
-    }
-
-    /// Allocates room for the keys of a checkpoint, before they are added to an empty store.
-    pub fn make_room(&mut self, keys: u64) {
-        self.map.make_parts(keys as usize);
-        self.restored.reserve(keys as usize);
-    }
-
-    /// Adds a key from a checkpoint. Scans find it only after [`Store::restored`].
-    pub fn restore(&mut self, key: &[u8], revision: Index, value: &[u8]) {
-        let hash = self.map.hash(key);
-        if self.map.get(hash, key).is_some() {
-            self.put(hash, key, revision, value);
-        } else {
-            self.restored.push(Key::from_slice(key));
-            self.insert(hash, key, Stored { revision, value: value.into() });
-        }
     }
 
     /// The value and revision of a key.
@@ -388,6 +360,14 @@ impl Store {
         let keys = self.order.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         keys.take_while(move |key| end.includes(key))
             .map(|key| Item { key, versioned: self.map[key].versioned() })
+    }
+
+    /// Prefetches the next [`AHEAD`] keys of a batch, if the mutation at `at` is the first of them.
+    /// [`Store::look_ahead`] reaches only the first keys of its entries.
+    fn look_ahead_in_batch(&self, hashes: &Hashes, at: usize) {
+        if hashes.len() > 1 && at.is_multiple_of(AHEAD) {
+            self.map.look_ahead(hashes[at..].iter().copied());
+        }
     }
 
     fn check(&self, mutation: &Mutation<'_>, hash: u64) -> Result<(), Option<Index>> {

@@ -1,0 +1,95 @@
+//! Fills an empty store from a checkpoint.
+//!
+//! A node answers no client until its store is filled. The time for each key should therefore be the same in
+//! a small store and in a large one, which fits into no cache. So keys enter the hash table in batches whose
+//! memory is prefetched, and the tree of ordered keys is built from all keys at once.
+
+use std::mem;
+
+use quorate_protocol::{Index, SessionId};
+
+use super::{AHEAD, Key, Session, Store, Stored};
+
+/// The keys of a checkpoint that are not completely in the store yet.
+#[derive(Debug, Default)]
+pub(super) struct Restoring {
+    /// Fewer than [`AHEAD`] keys with their hashes, which are not in the hash table yet.
+    batch: Vec<(u64, Key, Stored)>,
+    /// The keys that are in the hash table, but not in the tree yet.
+    keys: Vec<Key>,
+}
+
+impl Store {
+    /// Allocates room for the keys of a checkpoint, before they are added to an empty store.
+    pub fn make_room(&mut self, keys: u64) {
+        self.map.make_parts(keys as usize);
+        self.restoring.keys.reserve(keys as usize);
+    }
+
+    /// Adds a session from a checkpoint.
+    pub fn restore_session(&mut self, id: SessionId, session: Session) {
+        self.sessions.put(id, session);
+    }
+
+    /// Adds a key from a checkpoint. The store may lack the key until [`Store::restored`] is called.
+    pub fn restore(&mut self, key: &[u8], revision: Index, value: &[u8]) {
+        let stored = Stored { revision, value: value.into() };
+        self.restoring.batch.push((self.map.hash(key), Key::from_slice(key), stored));
+        if self.restoring.batch.len() == AHEAD {
+            self.restore_batch();
+        }
+    }
+
+    /// Completes the restore of a checkpoint. The next entry to apply is the one after `index`.
+    pub fn restored(&mut self, index: Index) {
+        self.restore_batch();
+        let Restoring { keys, .. } = mem::take(&mut self.restoring);
+        self.order.append(&mut keys.into_iter().collect());
+        self.applied = index;
+        self.history.begin_after(index);
+    }
+
+    fn restore_batch(&mut self) {
+        let mut batch = mem::take(&mut self.restoring.batch);
+        self.map.look_ahead(batch.iter().map(|(hash, ..)| *hash));
+        for (hash, key, stored) in batch.drain(..) {
+            if self.map.get(hash, &key).is_some() {
+                self.put(hash, &key, stored.revision, &stored.value);
+            } else {
+                self.insert(hash, &key, stored);
+                self.restoring.keys.push(key);
+            }
+        }
+        self.restoring.batch = batch;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::request::{Mutation, Range, RangeEnd, Write};
+
+    use super::*;
+
+    fn everything(store: &Store) -> Vec<(Vec<u8>, Index, Vec<u8>)> {
+        let items = store.scan(&Range { start: b"", end: RangeEnd::Open });
+        items
+            .map(|item| (item.key.to_vec(), item.versioned.revision, item.versioned.value.to_vec()))
+            .collect()
+    }
+
+    #[test]
+    fn a_restored_store_has_every_key_whether_or_not_the_last_batch_is_full() {
+        for keys in [0, 1, AHEAD - 1, AHEAD, AHEAD + 1, 3 * AHEAD + 7] {
+            let (mut restored, mut written) = (Store::default(), Store::default());
+            restored.make_room(keys as u64);
+            for index in 1..=keys as Index {
+                let key = index.to_be_bytes();
+                restored.restore(&key, index, b"value");
+                written.apply(index, &Write::One(Mutation::Set { key: &key, value: b"value" }));
+            }
+            restored.restored(keys as Index);
+            assert_eq!(everything(&restored), everything(&written));
+            assert_eq!((restored.keys(), restored.memory_bytes()), (keys as u64, written.memory_bytes()));
+        }
+    }
+}
