@@ -10,7 +10,7 @@
 //! - [`node`]: joins the replica, the store and the disk, in synchronous steps.
 //! - [`server`]: sockets, threads and one event loop around a node.
 //! - `http`: metrics and health checks.
-//! - `offline`, behind the feature `tools`: checks, prints, backs up and restores a data directory.
+//! - `offline`: checks, prints, backs up and restores a data directory.
 //! - [`machine`]: the memory and other properties of the machine, from which default settings follow.
 //! - `certificates`, behind the feature `tls`: makes the certificates of nodes and clients.
 //! - [`cli`]: the command line.
@@ -22,7 +22,7 @@
 // `println!` and `eprintln!` are forbidden, because they panic when their output cannot be written.
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 // The storage modules have readers that only the tools call. The default build still finds unused code.
-#![cfg_attr(not(feature = "tools"), allow(dead_code, unused_imports))]
+#![cfg_attr(all(feature = "replica-only", not(feature = "tools")), allow(dead_code, unused_imports))]
 
 #[cfg(feature = "tls")]
 pub mod certificates;
@@ -42,7 +42,7 @@ mod mutant;
 mod net;
 #[cfg_attr(docsrs, doc(hidden))]
 pub mod node;
-#[cfg(feature = "tools")]
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
 pub mod offline;
 #[cfg_attr(docsrs, doc(hidden))]
 pub mod replica;

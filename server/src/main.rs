@@ -3,8 +3,10 @@
 #![deny(clippy::print_stderr, clippy::print_stdout)]
 
 // A server without its tools could not be backed up or restored.
-#[cfg(not(feature = "tools"))]
-compile_error!("the program quorate-server needs the feature `tools`: add --features tools");
+#[cfg(all(feature = "replica-only", not(feature = "tools")))]
+compile_error!(
+    "the program quorate-server cannot be built with the feature `replica-only`: add --features tools"
+);
 
 use std::process::ExitCode;
 

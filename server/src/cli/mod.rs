@@ -20,11 +20,11 @@ mod configuration;
 mod log_filter;
 mod log_output;
 mod notify;
-#[cfg(feature = "tools")]
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
 mod offline;
-#[cfg(feature = "tools")]
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
 mod report;
-#[cfg(feature = "tools")]
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
 mod schedule;
 mod serve;
 mod settings;
@@ -70,7 +70,7 @@ struct Command {
     #[command(flatten)]
     settings: Settings,
 
-    #[cfg(feature = "tools")]
+    #[cfg(any(feature = "tools", not(feature = "replica-only")))]
     #[command(subcommand)]
     tool: Option<offline::Tool>,
 }
@@ -132,7 +132,7 @@ pub fn run_with_disk(arguments: impl IntoIterator<Item = OsString>, disk: Arc<dy
         }
         Err(Refusal::Setting(error)) => return fail(&error, EXIT_WRONG_SETTING),
     };
-    #[cfg(feature = "tools")]
+    #[cfg(any(feature = "tools", not(feature = "replica-only")))]
     if let Some(tool) = command.tool {
         return offline::run(tool, &remarks, &configuration, &disk);
     }
@@ -189,7 +189,7 @@ fn read(arguments: &[OsString]) -> Result<(Command, Configuration, Vec<String>),
 impl Command {
     /// The configuration file, if the command uses settings.
     fn configuration(&self) -> Option<&Path> {
-        #[cfg(feature = "tools")]
+        #[cfg(any(feature = "tools", not(feature = "replica-only")))]
         if let Some(tool) = &self.tool {
             return tool.configuration();
         }
