@@ -40,7 +40,7 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
         // The file may be empty because of `quorate --token-file FILE users new-token NAME > FILE`: the shell
         // empties FILE before the command reads it.
         Ok(token) if token.trim().is_empty() => Err(wrong(format!(
-            "{} is empty: write your user's token into it, which 'quorate users add' or 'new-token' has printed",
+            "{} is empty: write your user's token into it. 'quorate users add' and 'new-token' print a token",
             path.display()
         ))),
         Ok(token) => Ok(Some(token)),

@@ -73,7 +73,7 @@ impl Formation {
         self.nodes.contains(node)
     }
 
-    /// The identity of this node, as it must be on disk.
+    /// This node's current identity. Whenever it changes, the caller must write it to disk.
     pub(super) fn identity(&self) -> &Identity {
         &self.identity
     }
