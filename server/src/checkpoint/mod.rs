@@ -89,6 +89,7 @@ mod format;
 mod outgoing;
 pub mod part;
 mod reader;
+mod restore;
 mod thread;
 mod writer;
 
@@ -107,6 +108,7 @@ pub use format::{BLOCK_BYTES, BlockProblem, Record, encode_record, encode_sessio
 pub use outgoing::Outgoing;
 pub(crate) use reader::read_intact;
 pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
+pub(crate) use restore::restore_all;
 pub(crate) use thread::CancelledCheckpoint;
 pub use thread::{CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
 pub use writer::CheckpointWriter;

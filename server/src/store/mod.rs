@@ -49,6 +49,7 @@ use table::Table;
 
 pub use history::{Cursor, History};
 pub use memory::Growth;
+pub(crate) use restoring::RestoredKey;
 pub use sessions::{Done, Session};
 pub use snapshot::EndedSnapshot;
 pub use table::AHEAD;
@@ -384,7 +385,7 @@ impl Store {
     fn put(&mut self, hash: u64, key: &[u8], revision: Index, value: &[u8]) -> bool {
         let Some(stored) = self.map.get_mut(hash, key) else {
             self.order.insert(Key::from_slice(key));
-            self.insert(hash, key, Stored { revision, value: value.into() });
+            self.insert(hash, Key::from_slice(key), Stored { revision, value: value.into() });
             self.set_aside(key, None);
             return false;
         };
@@ -403,9 +404,9 @@ impl Store {
     }
 
     /// Inserts a key that the table does not have.
-    fn insert(&mut self, hash: u64, key: &[u8], stored: Stored) {
+    fn insert(&mut self, hash: u64, key: Key, stored: Stored) {
         self.bytes += (key.len() + stored.value.len()) as u64;
-        self.allocated += 2 * key_bytes(key) + value_bytes(&stored.value);
+        self.allocated += 2 * key_bytes(&key) + value_bytes(&stored.value);
         self.map.insert(hash, key, stored);
         self.room = self.room.max(self.map.len());
     }

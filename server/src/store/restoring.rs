@@ -14,9 +14,24 @@ use super::{AHEAD, Key, Session, Store, Stored};
 #[derive(Debug, Default)]
 pub(super) struct Restoring {
     /// Fewer than [`AHEAD`] keys with their hashes, which are not in the hash table yet.
-    batch: Vec<(u64, Key, Stored)>,
+    batch: Vec<(u64, RestoredKey)>,
     /// The keys that are in the hash table, but not in the tree yet.
     keys: Vec<Key>,
+}
+
+/// A key of a checkpoint with its value, in the memory that the store will keep.
+#[derive(Debug)]
+pub(crate) struct RestoredKey {
+    in_table: Key,
+    in_tree: Key,
+    stored: Stored,
+}
+
+impl RestoredKey {
+    pub(crate) fn new(key: &[u8], revision: Index, value: &[u8]) -> Self {
+        let stored = Stored { revision, value: value.into() };
+        Self { in_table: Key::from_slice(key), in_tree: Key::from_slice(key), stored }
+    }
 }
 
 impl Store {
@@ -33,8 +48,12 @@ impl Store {
 
     /// Adds a key from a checkpoint. The store may lack the key until [`Store::restored`] is called.
     pub fn restore(&mut self, key: &[u8], revision: Index, value: &[u8]) {
-        let stored = Stored { revision, value: value.into() };
-        self.restoring.batch.push((self.map.hash(key), Key::from_slice(key), stored));
+        self.restore_key(RestoredKey::new(key, revision, value));
+    }
+
+    /// Like [`restore`](Self::restore), for a key whose memory another thread has allocated.
+    pub(crate) fn restore_key(&mut self, key: RestoredKey) {
+        self.restoring.batch.push((self.map.hash(&key.in_table), key));
         if self.restoring.batch.len() == AHEAD {
             self.restore_batch();
         }
@@ -51,13 +70,13 @@ impl Store {
 
     fn restore_batch(&mut self) {
         let mut batch = mem::take(&mut self.restoring.batch);
-        self.map.look_ahead(batch.iter().map(|(hash, ..)| *hash));
-        for (hash, key, stored) in batch.drain(..) {
-            if self.map.get(hash, &key).is_some() {
-                self.put(hash, &key, stored.revision, &stored.value);
+        self.map.look_ahead(batch.iter().map(|(hash, _)| *hash));
+        for (hash, RestoredKey { in_table, in_tree, stored }) in batch.drain(..) {
+            if self.map.get(hash, &in_table).is_some() {
+                self.put(hash, &in_table, stored.revision, &stored.value);
             } else {
-                self.insert(hash, &key, stored);
-                self.restoring.keys.push(key);
+                self.insert(hash, in_table, stored);
+                self.restoring.keys.push(in_tree);
             }
         }
         self.restoring.batch = batch;

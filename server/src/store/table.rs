@@ -109,11 +109,11 @@ impl Table {
     }
 
     /// Inserts a key. The caller has checked with [`get_mut`](Self::get_mut) that the key is absent.
-    pub(super) fn insert(&mut self, hash: u64, key: &[u8], stored: Stored) {
+    pub(super) fn insert(&mut self, hash: u64, key: Key, stored: Stored) {
         while self.parts[self.part(hash)].is_full() {
             self.make_room(hash);
         }
-        self.place(hash, (Key::from_slice(key), stored));
+        self.place(hash, (key, stored));
         self.len += 1;
     }
 

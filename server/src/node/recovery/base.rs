@@ -105,7 +105,8 @@ fn load_checkpoint(
     owner: Owner,
     store: &mut Store,
 ) -> Result<(Option<Loaded>, Vec<Skipped>), CheckpointError> {
-    match checkpoint::load_newest(disk, &directory.checkpoint(), owner, |item| item.restore(store)) {
+    let path = directory.checkpoint();
+    match checkpoint::restore_all(store, |on_item| checkpoint::load_newest(disk, &path, owner, on_item)) {
         Ok(mut loaded) => {
             let skipped = loaded.as_mut().map(|loaded| std::mem::take(&mut loaded.skipped));
             Ok((loaded, skipped.unwrap_or_default()))
@@ -128,8 +129,8 @@ fn install_received(disk: &dyn Disk, directory: &Path, owner: Owner) -> Result<(
         Ok(Some(index)) => tracing::info!(index, "installed the checkpoint that the leader had sent"),
         Err(error) if error.is_no_room() => {
             tracing::warn!(
-                "cannot install the checkpoint that the leader had sent ({error}): free some disk space, or \
-                 raise the limits of this process"
+                "cannot install the checkpoint that the leader had sent ({error}). Free some disk space, or \
+                 raise the process limit that this error names"
             );
         }
         Err(error) => return Err(error),

@@ -17,7 +17,7 @@ fn insert_new(table: &mut Table, key: u64) {
     let bytes = key.to_be_bytes();
     let hash = table.hash(&bytes);
     assert!(table.get_mut(hash, &bytes).is_none());
-    table.insert(hash, &bytes, stored(key));
+    table.insert(hash, Key::from_slice(&bytes), stored(key));
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_write_moves_few_keys_when_the_table_grows_and_all_are_found_meanwhile() {
             found.revision = step;
             model.insert(key, step);
         } else {
-            table.insert(hash, &bytes, stored(step));
+            table.insert(hash, Key::from_slice(&bytes), stored(step));
             model.insert(key, step);
         }
         let moved = table.moved - moved;

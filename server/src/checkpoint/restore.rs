@@ -1,0 +1,112 @@
+//! Restores a large checkpoint on two cores.
+//!
+//! About half of the time goes into reading the file and allocating the values. The other half goes into the
+//! hash table. A node that starts has nothing else to do, so a second thread takes that half.
+
+use std::mem;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Mutex, MutexGuard};
+use std::thread::{self, Scope};
+
+use super::block::Item;
+use super::format::Record;
+use crate::store::{RestoredKey, Store};
+
+/// A checkpoint with fewer keys is restored in a few milliseconds, so a second thread would not help.
+const SHARED_KEYS_MIN: u64 = 10_000;
+
+/// The second thread gets this many keys at a time, so that it is seldom woken.
+const BATCH_KEYS: usize = 4096;
+
+/// The number of batches that may wait for the second thread.
+const WAITING_BATCHES_MAX: usize = 8;
+
+/// Calls `read`, and adds to `store` all items that `read` passes to its argument. The caller must then call
+/// [`Store::restored`].
+pub(crate) fn restore_all<T>(store: &mut Store, read: impl FnOnce(&mut dyn FnMut(Item<'_>)) -> T) -> T {
+    let store = Mutex::new(store);
+    thread::scope(|scope| {
+        let mut inserter: Option<Inserter> = None;
+        let result = read(&mut |item| {
+            if matches!(item, Item::Keys(SHARED_KEYS_MIN..)) {
+                inserter = Inserter::start(scope, &store);
+            }
+            match (item, &mut inserter) {
+                (Item::Record(record), Some(inserter)) => inserter.push(record),
+                (item, _) => item.restore(&mut lock(&store)),
+            }
+        });
+        if let Some(mut inserter) = inserter {
+            inserter.send();
+        }
+        result
+    })
+}
+
+/// Passes keys to the second thread. That thread ends when this is dropped and all keys are inserted.
+struct Inserter {
+    sender: SyncSender<Vec<RestoredKey>>,
+    batch: Vec<RestoredKey>,
+}
+
+impl Inserter {
+    /// Starts the thread. `None` if the process may start no more threads.
+    fn start<'scope>(scope: &'scope Scope<'scope, '_>, store: &'scope Mutex<&mut Store>) -> Option<Self> {
+        let (sender, batches) = sync_channel::<Vec<RestoredKey>>(WAITING_BATCHES_MAX);
+        let insert = move || {
+            for batch in batches {
+                let mut store = lock(store);
+                batch.into_iter().for_each(|key| store.restore_key(key));
+            }
+        };
+        thread::Builder::new().name("restore".into()).spawn_scoped(scope, insert).ok()?;
+        Some(Self { sender, batch: Vec::with_capacity(BATCH_KEYS) })
+    }
+
+    fn push(&mut self, Record { key, revision, value }: Record<'_>) {
+        self.batch.push(RestoredKey::new(key, revision, value));
+        if self.batch.len() == BATCH_KEYS {
+            self.send();
+        }
+    }
+
+    fn send(&mut self) {
+        let batch = mem::replace(&mut self.batch, Vec::with_capacity(BATCH_KEYS));
+        self.sender.send(batch).expect("the thread runs until the sender is dropped");
+    }
+}
+
+fn lock<'a, 'store>(store: &'a Mutex<&'store mut Store>) -> MutexGuard<'a, &'store mut Store> {
+    store.lock().expect("nothing panics while it holds this lock")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::request::{Range, RangeEnd};
+
+    use super::*;
+
+    #[test]
+    fn a_store_gets_every_key_of_a_checkpoint_with_one_thread_and_with_two() {
+        let many_batches = (BATCH_KEYS * (WAITING_BATCHES_MAX + 2)) as u64;
+        for keys in [0, SHARED_KEYS_MIN - 1, SHARED_KEYS_MIN, many_batches, many_batches + 1] {
+            let mut store = Store::default();
+            restore_all(&mut store, |on_item| {
+                on_item(Item::Keys(keys));
+                for revision in 1..=keys {
+                    let (key, value) = (&revision.to_be_bytes(), &revision.to_le_bytes());
+                    on_item(Item::Record(Record { key, revision, value }));
+                }
+            });
+            store.restored(keys);
+            let found = store.scan(&Range { start: b"", end: RangeEnd::Open }).map(|item| {
+                let revision = item.versioned.revision;
+                assert_eq!(item.key, revision.to_be_bytes());
+                assert_eq!(item.versioned.value, revision.to_le_bytes());
+                revision
+            });
+            assert!(found.eq(1..=keys), "{keys} keys");
+            assert_eq!((store.keys(), store.bytes()), (keys, 16 * keys));
+        }
+    }
+}
