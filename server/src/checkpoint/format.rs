@@ -87,7 +87,7 @@ pub enum BlockProblem {
     /// has further items, or the previous block of the same kind ended too early.
     #[error("a block is too short or too long")]
     Boundary,
-    /// A session is malformed, or has impossible results.
+    /// A client session cannot be decoded, or it stores a result that no write could have had.
     #[error("a session is malformed")]
     Session,
     /// The ids of the sessions do not ascend, there are too many sessions, or sessions come after records.

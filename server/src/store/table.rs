@@ -25,9 +25,8 @@ use hashbrown::HashTable;
 
 use super::{Key, Stored};
 
-/// The data of this number of keys is loaded into the processor's caches at once. That is at least the number
-/// of memory accesses that a processor runs in parallel. It is small enough that the loaded data stays in the
-/// first-level cache (32 KiB or more) until it is used.
+/// The number of keys to prefetch at once. It is large enough to use all memory accesses that a processor runs
+/// in parallel, and small enough that the data stays in the L1 cache (32 KiB or more) until it is used.
 pub const AHEAD: usize = 32;
 
 /// The size of a cache line in bytes.
