@@ -12,8 +12,8 @@ use super::block::Item;
 use super::format::Record;
 use crate::store::{RestoredKey, Store};
 
-/// A checkpoint with fewer keys is restored in a few milliseconds, so a second thread would not help.
-const SHARED_KEYS_MIN: u64 = 10_000;
+/// A second thread is used from this number of keys on. A smaller checkpoint takes only a few milliseconds.
+const TWO_THREADS_KEYS_MIN: u64 = 10_000;
 
 /// The second thread gets this many keys at a time, so that it is seldom woken.
 const BATCH_KEYS: usize = 4096;
@@ -21,14 +21,15 @@ const BATCH_KEYS: usize = 4096;
 /// The number of batches that may wait for the second thread.
 const WAITING_BATCHES_MAX: usize = 8;
 
-/// Calls `read`, and adds to `store` all items that `read` passes to its argument. The caller must then call
+/// Calls `read` with a callback, which adds the items of one checkpoint to `store`. The caller must then call
 /// [`Store::restored`].
 pub(crate) fn restore_all<T>(store: &mut Store, read: impl FnOnce(&mut dyn FnMut(Item<'_>)) -> T) -> T {
     let store = Mutex::new(store);
     thread::scope(|scope| {
         let mut inserter: Option<Inserter> = None;
         let result = read(&mut |item| {
-            if matches!(item, Item::Keys(SHARED_KEYS_MIN..)) {
+            if matches!(item, Item::Keys(TWO_THREADS_KEYS_MIN..)) {
+                assert!(inserter.is_none(), "a store is restored from only one checkpoint");
                 inserter = Inserter::start(scope, &store);
             }
             match (item, &mut inserter) {
@@ -87,9 +88,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_error_in_the_middle_of_a_checkpoint_is_returned_and_the_second_thread_ends() {
+        let read = restore_all(&mut Store::default(), |on_item| {
+            on_item(Item::Keys(TWO_THREADS_KEYS_MIN));
+            on_item(Item::Record(Record { key: b"key", revision: 1, value: b"value" }));
+            Err::<(), _>("the disk has failed")
+        });
+        assert_eq!(read, Err("the disk has failed"));
+    }
+
+    #[test]
     fn a_store_gets_every_key_of_a_checkpoint_with_one_thread_and_with_two() {
         let many_batches = (BATCH_KEYS * (WAITING_BATCHES_MAX + 2)) as u64;
-        for keys in [0, SHARED_KEYS_MIN - 1, SHARED_KEYS_MIN, many_batches, many_batches + 1] {
+        for keys in [0, TWO_THREADS_KEYS_MIN - 1, TWO_THREADS_KEYS_MIN, many_batches, many_batches + 1] {
             let mut store = Store::default();
             restore_all(&mut store, |on_item| {
                 on_item(Item::Keys(keys));

@@ -73,7 +73,7 @@ impl Formation {
         self.nodes.contains(node)
     }
 
-    /// This node's current identity. Whenever it changes, the caller must write it to disk.
+    /// This node's current identity. If [`meet`](Self::meet) changes it, the node must write it to disk.
     pub(super) fn identity(&self) -> &Identity {
         &self.identity
     }

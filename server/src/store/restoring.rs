@@ -19,7 +19,8 @@ pub(super) struct Restoring {
     keys: Vec<Key>,
 }
 
-/// A key of a checkpoint with its value, in the memory that the store will keep.
+/// A key of a checkpoint with its value. Both are allocated already, so the store takes them without copying.
+/// The hash table and the tree each need their own copy of the key.
 #[derive(Debug)]
 pub(crate) struct RestoredKey {
     in_table: Key,
@@ -51,7 +52,7 @@ impl Store {
         self.restore_key(RestoredKey::new(key, revision, value));
     }
 
-    /// Like [`restore`](Self::restore), for a key whose memory another thread has allocated.
+    /// Like [`restore`](Self::restore), but the caller has done the allocations, perhaps in another thread.
     pub(crate) fn restore_key(&mut self, key: RestoredKey) {
         self.restoring.batch.push((self.map.hash(&key.in_table), key));
         if self.restoring.batch.len() == AHEAD {
