@@ -88,6 +88,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_second_thread_inserts_the_keys_so_the_reader_needs_no_lock() {
+        let mut store = Store::default();
+        let shared = Mutex::new(&mut store);
+        thread::scope(|scope| {
+            let mut inserter = Inserter::start(scope, &shared).unwrap();
+            let _held = lock(&shared);
+            inserter.push(Record { key: b"key", revision: 1, value: b"value" });
+            inserter.send();
+        });
+        store.restored(1);
+        assert_eq!(store.get(b"key").unwrap().value, b"value");
+    }
+
+    #[test]
     fn an_error_in_the_middle_of_a_checkpoint_is_returned_and_the_second_thread_ends() {
         let read = restore_all(&mut Store::default(), |on_item| {
             on_item(Item::Keys(TWO_THREADS_KEYS_MIN));

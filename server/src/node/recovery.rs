@@ -229,8 +229,8 @@ fn note_members_again(
     match directory::store_members(disk, directory, members.unwrap_or(&Membership::default())) {
         Err(error) if error.is_shortage() => {
             tracing::warn!(
-                "cannot store the list of members ({error}). Free some disk space, or raise the process \
-                 limit that this error names. Otherwise this node will stop when the members change"
+                "cannot store the list of members ({error}). Free some disk space, memory or file \
+                 descriptors. Otherwise this node will stop when the members change"
             );
             Ok(())
         }

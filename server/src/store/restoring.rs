@@ -1,8 +1,8 @@
 //! Fills an empty store from a checkpoint.
 //!
-//! A node answers no client until its store is filled. The time for each key should therefore be the same in
-//! a small store and in a large one, which fits into no cache. So keys enter the hash table in batches whose
-//! memory is prefetched, and the tree of ordered keys is built from all keys at once.
+//! A node answers no client until its store is filled, and a large store fits into no cache. So keys enter the
+//! hash table in batches whose memory is prefetched, and the tree of ordered keys is built from all keys at
+//! once.
 
 use std::mem;
 

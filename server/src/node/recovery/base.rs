@@ -129,8 +129,8 @@ fn install_received(disk: &dyn Disk, directory: &Path, owner: Owner) -> Result<(
         Ok(Some(index)) => tracing::info!(index, "installed the checkpoint that the leader had sent"),
         Err(error) if error.is_no_room() => {
             tracing::warn!(
-                "cannot install the checkpoint that the leader had sent ({error}). Free some disk space, or \
-                 raise the process limit that this error names"
+                "cannot install the checkpoint that the leader had sent ({error}). Free some disk space, \
+                 memory or file descriptors"
             );
         }
         Err(error) => return Err(error),
