@@ -110,7 +110,7 @@ pub(crate) use reader::read_intact;
 pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
 pub(crate) use restore::restore_all;
 pub(crate) use thread::CancelledCheckpoint;
-pub use thread::{CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
+pub use thread::{BlockPace, CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
 pub use writer::CheckpointWriter;
 
 /// The cluster id in a checkpoint that was restored from a backup. Such a checkpoint is written before the

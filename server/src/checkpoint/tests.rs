@@ -653,7 +653,7 @@ fn feed(thread: &CheckpointThread, events: &Receiver<CheckpointEvent>, state: &S
     loop {
         while !complete && thread.wants_block() {
             match blocks.next() {
-                Some(block) => thread.block(block),
+                Some(block) => thread.block(block, BlockPace::Limited),
                 None => {
                     thread.complete();
                     complete = true;
@@ -710,15 +710,26 @@ fn a_dropped_thread_neither_waits_for_its_rate_nor_leaves_a_file() {
     // not wait for the rate limit.
     let (thread, events) = start(RealDisk, directory.path(), 1);
     let mut blocks = blocks(&large_state(5000)).into_iter();
-    thread.block(blocks.next().unwrap());
+    thread.block(blocks.next().unwrap(), BlockPace::Limited);
     assert!(matches!(events.recv_timeout(DEADLINE).unwrap(), CheckpointEvent::WantsBlock));
-    thread.block(blocks.next().unwrap());
-    thread.block(blocks.next().unwrap());
+    thread.block(blocks.next().unwrap(), BlockPace::Limited);
+    thread.block(blocks.next().unwrap(), BlockPace::Limited);
     assert!(!thread.wants_block());
 
     drop(thread);
     assert!(events.recv_timeout(DEADLINE).is_err(), "a checkpoint that was given up reports nothing");
     assert_eq!(names(directory.path()), [""; 0]);
+}
+
+#[test]
+fn extra_blocks_wait_neither_for_room_nor_for_the_rate() {
+    let directory = TempDir::new().unwrap();
+    let state = large_state(5000);
+    let (thread, events) = start(RealDisk, directory.path(), 1);
+    blocks(&state).into_iter().for_each(|block| thread.block(block, BlockPace::Extra));
+    thread.complete();
+    while matches!(events.recv_timeout(DEADLINE).unwrap(), CheckpointEvent::WantsBlock) {}
+    assert_eq!(load(directory.path()).unwrap().unwrap().1, state);
 }
 
 #[test]
@@ -728,7 +739,7 @@ fn a_full_disk_ends_the_thread_and_gives_the_space_back() {
     let (thread, events) = start(disk.clone(), directory.path(), 0);
     // The thread creates the checkpoint's file before it takes the first block. So when it wants the next
     // block, only a write to this file can still find the disk full.
-    thread.block(blocks(&large_state(5000))[0].clone());
+    thread.block(blocks(&large_state(5000))[0].clone(), BlockPace::Limited);
     assert!(matches!(events.recv_timeout(DEADLINE).unwrap(), CheckpointEvent::WantsBlock));
     disk.fail("write 00000000000000000010.tmp", io::ErrorKind::StorageFull);
     thread.complete();
@@ -736,7 +747,7 @@ fn a_full_disk_ends_the_thread_and_gives_the_space_back() {
     let CheckpointEvent::Failed(CheckpointError::Io { source, .. }) = event else { panic!("{event:?}") };
     assert_eq!(source.kind(), io::ErrorKind::StorageFull);
     assert!(!thread.wants_block());
-    thread.block(Block::Records(Vec::new()));
+    thread.block(Block::Records(Vec::new()), BlockPace::Limited);
     assert_eq!(names(directory.path()), [""; 0]);
 }
 

@@ -6,7 +6,8 @@
 //! [`WantsBlock`](CheckpointEvent::WantsBlock) event. So the event loop never waits for the disk.
 //!
 //! The thread writes at a limited rate, and syncs after every [`SYNC_BYTES`]. Otherwise the checkpoint would
-//! slow down the syncs of the log.
+//! slow down the syncs of the log. A checkpoint that falls behind the log gets [extra](BlockPace::Extra)
+//! blocks, to which neither the rate nor the length of the queue applies. The node bounds their number.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -24,14 +25,23 @@ use super::{
     remove_parts,
 };
 
-/// The default limit for the rate at which a checkpoint is written, in bytes per second.
+/// The default rate at which a checkpoint is written, in bytes per second.
 pub const DEFAULT_BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// The maximum number of blocks that wait to be written.
+/// The thread wants another block while fewer than this many wait to be written.
 const BLOCKS_WAITING_MAX: usize = 2;
 
 /// The checkpoint's file is synced each time this many bytes have been written.
 const SYNC_BYTES: usize = 1 << 20;
+
+/// Whether the limits of the checkpoint thread apply to a block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BlockPace {
+    /// The block needs room in the queue, and counts towards the rate.
+    Limited,
+    /// The block is added right after a limited one, so that the checkpoint keeps up with the log.
+    Extra,
+}
 
 /// An event that the checkpoint thread reports.
 #[derive(Debug)]
@@ -61,7 +71,7 @@ struct Shared {
 
 #[derive(Default)]
 struct BlockQueue {
-    blocks: VecDeque<Block>,
+    blocks: VecDeque<(Block, BlockPace)>,
     /// Whether the event loop has added all blocks of the checkpoint.
     complete: bool,
     /// Whether the checkpoint is finished, cancelled or failed. The thread then takes no more blocks.
@@ -82,7 +92,7 @@ impl Drop for EndNotifier<'_> {
 }
 
 impl CheckpointThread {
-    /// Starts the checkpoint thread. It writes at most `bytes_per_second`, or without a limit if that is 0.
+    /// Starts the checkpoint thread. It writes limited blocks at `bytes_per_second`, or at once if that is 0.
     /// The thread calls `on_event`, which must not block.
     pub fn start(
         disk: Arc<dyn Disk>,
@@ -107,15 +117,16 @@ impl CheckpointThread {
     ///
     /// # Panics
     ///
-    /// Panics if the queue is full, or after [`complete`](Self::complete). Check
+    /// Panics after [`complete`](Self::complete), or if the queue is full and the block is limited. Check
     /// [`wants_block`](Self::wants_block) first.
-    pub fn block(&self, block: Block) {
+    pub fn block(&self, block: Block, pace: BlockPace) {
         let mut queue = self.shared.lock();
         if queue.ended {
             return;
         }
-        assert!(queue.wants_block(), "the queue is full, or the checkpoint is complete");
-        queue.blocks.push_back(block);
+        assert!(!queue.complete, "the checkpoint is complete");
+        assert!(pace == BlockPace::Extra || queue.wants_block(), "the queue is full");
+        queue.blocks.push_back((block, pace));
         self.shared.changed.notify_one();
     }
 
@@ -185,7 +196,7 @@ impl BlockQueue {
 
 /// The next step of the thread that writes the checkpoint.
 enum NextStep {
-    Block(Block),
+    Block(Block, BlockPace),
     Finish,
     GiveUp,
 }
@@ -210,7 +221,7 @@ impl Shared {
         if queue.ended {
             return NextStep::GiveUp;
         }
-        queue.blocks.pop_front().map_or(NextStep::Finish, NextStep::Block)
+        queue.blocks.pop_front().map_or(NextStep::Finish, |(block, pace)| NextStep::Block(block, pace))
     }
 
     /// Waits at most `patience` until the checkpoint thread has finished all its disk operations. Returns
@@ -312,8 +323,8 @@ impl<F: Fn(CheckpointEvent)> Task<F> {
         let mut pace = Pace { bytes_per_second: self.bytes_per_second, due: Instant::now() };
         let mut unsynced_bytes = 0;
         loop {
-            let block = match self.shared.next() {
-                NextStep::Block(block) => block,
+            let (block, block_pace) = match self.shared.next() {
+                NextStep::Block(block, pace) => (block, pace),
                 NextStep::Finish => return Ok(true),
                 NextStep::GiveUp => return Ok(false),
             };
@@ -324,7 +335,9 @@ impl<F: Fn(CheckpointEvent)> Task<F> {
                 writer.sync()?;
                 unsynced_bytes = 0;
             }
-            self.shared.wait_until(pace.after(block.bytes(), Instant::now()));
+            if block_pace == BlockPace::Limited {
+                self.shared.wait_until(pace.after(block.bytes(), Instant::now()));
+            }
         }
     }
 }

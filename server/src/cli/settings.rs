@@ -169,12 +169,13 @@ struct DiskSettings {
     /// Size of a log file in MiB
     #[arg(long, value_name = "MIB", env = "QUORATE_SEGMENT_MIB", default_value_t = Number::mib(DEFAULTS.segment_bytes))]
     segment_mib: Number,
-    /// MiB of log between two checkpoints. If the store is larger than this, its size counts instead
+    /// MiB of log between two checkpoints. If the store has been larger than this since the last one, its size counts instead
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB", default_value_t = Number::mib(DEFAULTS.node.checkpoint_interval_bytes))]
     checkpoint_mib: Number,
-    /// MiB a second at which a checkpoint is written; 0: no limit
-    #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB_PER_SECOND", default_value_t = Number::mib(DEFAULTS.checkpoint_bytes_per_second))]
-    checkpoint_mib_per_second: Number,
+    /// MiB a second at which a checkpoint is written; 0: no limit [default: 16, or up to twice as fast as
+    /// the log grows]
+    #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB_PER_SECOND")]
+    checkpoint_mib_per_second: Option<Number>,
     /// MiB a second at which a checkpoint is sent to a replica that needs older entries than the log has; 0:
     /// no limit
     #[arg(long, value_name = "MIB", env = "QUORATE_TRANSFER_MIB_PER_SECOND", default_value_t = Number::mib(DEFAULTS.node.transfer_bytes_per_second))]
@@ -485,7 +486,10 @@ impl DiskSettings {
             return wrong(format!("--segment-mib is {segment_mib}: give 1 to 1024"));
         }
         server.segment_bytes = segment_mib.as_mib();
-        server.checkpoint_bytes_per_second = self.checkpoint_mib_per_second.as_mib();
+        if let Some(limit) = self.checkpoint_mib_per_second {
+            server.checkpoint_bytes_per_second = limit.as_mib();
+            server.node.checkpoint_keeps_up = false;
+        }
         server.node = NodeSettings {
             disk_stall: stall.as_ms(),
             disk_timeout: timeout.as_ms(),

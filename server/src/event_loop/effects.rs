@@ -13,7 +13,8 @@ use quorate_protocol::{Index, NodeId, Term, frame};
 
 use super::{DirectoryWriter, Inbox};
 use crate::checkpoint::{
-    Block, CancelledCheckpoint, CheckpointError, CheckpointEvent, CheckpointHeader, CheckpointThread,
+    Block, BlockPace, CancelledCheckpoint, CheckpointError, CheckpointEvent, CheckpointHeader,
+    CheckpointThread,
 };
 use crate::directory::{self, DirectoryError, Identity};
 use crate::log::{LogCommand, ReadError, Stopped};
@@ -251,10 +252,10 @@ impl Effects for IoEffects {
         }
     }
 
-    fn checkpoint_block(&mut self, block: Block, is_last: bool) {
+    fn checkpoint_block(&mut self, block: Block, pace: BlockPace, is_last: bool) {
         let Some(thread) = &self.checkpoint else { return };
         if !block.is_empty() {
-            thread.block(block);
+            thread.block(block, pace);
         }
         if is_last {
             thread.complete();

@@ -172,8 +172,8 @@ impl EventLoop {
         Ok(if is_due { AfterTurn::Turn } else { AfterTurn::Event })
     }
 
-    /// Whether the thread that writes a checkpoint is ready for another block of it. Each turn produces at
-    /// most one block, so that requests do not wait long.
+    /// Whether the thread that writes a checkpoint is ready for another block of it. Each turn asks the
+    /// node only once, so that requests do not wait long.
     fn wants_block(&self) -> bool {
         self.effects.borrow().checkpoint.as_ref().is_some_and(CheckpointThread::wants_block)
     }

@@ -99,7 +99,7 @@ fn a_turn_passes_over_few_of_the_keys_that_came_since_a_checkpoint_began() {
     let event_loop = alone(&directory);
     // One turn applies all these writes, but the checkpoint has only the state after the first write. So the
     // node must skip the keys of all later writes while it writes the checkpoint.
-    write(&event_loop, Write::One(Mutation::Set { key: b"a", value: &[7; 50_000] }));
+    write(&event_loop, Write::One(Mutation::Set { key: b"z", value: &[7; 50_000] }));
     let keys: Vec<_> = (0..12_000).map(|key| format!("new {key}")).collect();
     for keys in keys.chunks(4000) {
         let new = keys.iter().map(|key| Mutation::Set { key: key.as_bytes(), value: b"" });

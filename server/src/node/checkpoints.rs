@@ -3,11 +3,19 @@
 use quorate_protocol::Index;
 
 use super::{Effects, Node, TransferCommand};
-use crate::checkpoint::{self, CheckpointEvent, CheckpointHeader};
+use crate::checkpoint::{self, BlockPace, CheckpointEvent, CheckpointHeader};
 use crate::directory::Identity;
 use crate::log::LogCommand;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Membership, Replica};
+
+/// A checkpoint that keeps up with the log grows by this many bytes for each byte of entries. So it is
+/// usually finished long before the next one is due. PostgreSQL paces its checkpoints by its log, too.
+const BYTES_PER_LOG_BYTE: u64 = 2;
+
+/// A checkpoint makes up at most this many bytes in one turn, so that requests do not wait long. If it falls
+/// further behind, it ends later.
+const BEHIND_BYTES_MAX: u64 = 4 << 20;
 
 /// Decides when a checkpoint is due. The decision depends only on the log. So all replicas take checkpoints
 /// at the same indexes, and the checkpoint files can be compared.
@@ -16,6 +24,10 @@ pub(super) struct Checkpoints {
     interval_bytes: u64,
     /// Bytes of entries applied since the last checkpoint was due.
     bytes_since: u64,
+    /// The size of the store in bytes when the last checkpoint was due.
+    store_bytes_then: u64,
+    /// The bytes that the checkpoint under way must get to keep up with the log.
+    behind_bytes: u64,
     taking: Option<Index>,
     /// Whether this node is loading a checkpoint from another replica. It takes none of its own meanwhile.
     is_held: bool,
@@ -32,13 +44,14 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// `newest` and `previous` are the indexes of the checkpoints on disk. The next checkpoint is due after
-    /// `interval_bytes` of entries, or after as many bytes as the store holds, whichever is more. So
-    /// checkpoints at most double the bytes that are written to disk.
-    pub(super) fn new(interval_bytes: u64, newest: Index, previous: Index) -> Self {
+    /// `newest` and `previous` are the indexes of the checkpoints on disk, and the newest holds `store_bytes`
+    /// of keys and values. At least `interval_bytes` of entries lie between two checkpoints.
+    pub(super) fn new(interval_bytes: u64, newest: Index, previous: Index, store_bytes: u64) -> Self {
         Self {
             interval_bytes,
             bytes_since: 0,
+            store_bytes_then: store_bytes,
+            behind_bytes: 0,
             taking: None,
             is_held: false,
             newest,
@@ -50,22 +63,38 @@ impl Checkpoints {
 
     /// Counts an applied entry. Returns whether the node must now begin a checkpoint, which ends with this
     /// entry.
+    ///
+    /// A checkpoint is due when the entries since the last one are as large as the store was then (Ongaro's
+    /// thesis, section 5.1.2), or as it is now if it has shrunk. The present size alone would not do: a store
+    /// that only grows would stay ahead of its log, and get no checkpoint.
     pub(super) fn applied(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) -> bool {
         self.bytes_since += entry_bytes as u64;
-        if self.bytes_since < self.interval_bytes.max(store_bytes) {
+        self.behind_bytes = BEHIND_BYTES_MAX.min(self.behind_bytes + BYTES_PER_LOG_BYTE * entry_bytes as u64);
+        if self.bytes_since < self.interval_bytes.max(store_bytes.min(self.store_bytes_then)) {
             return false;
         }
         // The count restarts even while an earlier checkpoint is being written. Otherwise the index of the
         // next checkpoint would depend on the speed of the disk.
-        self.bytes_since = 0;
+        self.count_from(store_bytes);
         // The newest checkpoint may come from the leader, and contain entries that are not applied here yet.
         // A checkpoint with a lower index would be useless, because the log may lack the entries after it.
         let is_covered = index <= self.newest && !is_on(Mutant::CheckpointBelowNewest);
         if self.taking.is_some() || self.is_held || is_covered {
             return false;
         }
-        self.taking = Some(index);
+        self.begin(index);
         true
+    }
+
+    fn begin(&mut self, index: Index) {
+        self.taking = Some(index);
+        self.behind_bytes = 0;
+    }
+
+    /// Counts a block of the checkpoint under way. Returns whether the checkpoint is still behind the log.
+    fn is_behind_after(&mut self, block_bytes: usize) -> bool {
+        self.behind_bytes = self.behind_bytes.saturating_sub(block_bytes as u64);
+        self.behind_bytes > 0
     }
 
     /// Begins a checkpoint before one is due, unless another is under way. Returns whether it has begun. The
@@ -76,7 +105,7 @@ impl Checkpoints {
         // the store in this turn of the event loop.
         let begins = self.is_idle() && index >= self.newest;
         if begins {
-            self.taking = Some(index);
+            self.begin(index);
         }
         begins
     }
@@ -156,10 +185,11 @@ impl Checkpoints {
         (self.made_room_at, self.parts_removed_at) = (0, 0);
     }
 
-    /// Called after the newest checkpoint was loaded into the store. Resets the count of applied bytes that
-    /// decides when the next checkpoint is due.
-    pub(super) fn restored(&mut self) {
+    /// Restarts the count of applied bytes that decides when the next checkpoint is due. `store_bytes` is the
+    /// size of the store at a checkpoint that is due now, or that was just loaded.
+    pub(super) fn count_from(&mut self, store_bytes: u64) {
         self.bytes_since = 0;
+        self.store_bytes_then = store_bytes;
     }
 
     /// Whether this node is neither taking a checkpoint nor loading one from another replica.
@@ -233,15 +263,30 @@ impl Node {
         effects.begin_checkpoint(CheckpointHeader { index, term, cluster, terms, members, configuration });
     }
 
+    /// Adds a block to the checkpoint under way, and more blocks while the checkpoint is behind the log.
+    fn continue_checkpoint(&mut self, effects: &mut impl Effects) {
+        let mut pace = BlockPace::Limited;
+        loop {
+            let (block, is_last) = checkpoint::next_block(&mut self.store);
+            if is_last {
+                effects.discard_snapshot(self.store.end_snapshot());
+            }
+            let is_behind = self.checkpoints.is_behind_after(block.bytes());
+            // For an empty block the store has skipped as many keys as one turn has time for.
+            let adds_more = is_behind && self.settings.checkpoint_keeps_up && !is_last && !block.is_empty();
+            effects.checkpoint_block(block, pace, is_last);
+            if !adds_more {
+                return;
+            }
+            pace = BlockPace::Extra;
+        }
+    }
+
     pub(super) fn checkpoint_event(&mut self, event: CheckpointEvent, effects: &mut impl Effects) {
         match event {
             CheckpointEvent::WantsBlock => {
                 if self.checkpoints.is_taking() {
-                    let (block, is_last) = checkpoint::next_block(&mut self.store);
-                    if is_last {
-                        effects.discard_snapshot(self.store.end_snapshot());
-                    }
-                    effects.checkpoint_block(block, is_last);
+                    self.continue_checkpoint(effects);
                 }
             }
             CheckpointEvent::Written(info) => {
@@ -290,7 +335,7 @@ mod tests {
     #[test]
     fn checkpoints_are_due_at_indexes_that_do_not_depend_on_how_fast_they_are_written() {
         let due = |slow: bool| {
-            let mut checkpoints = Checkpoints::new(100, 0, 0);
+            let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
             let taken = (1..=100).filter(|index| {
                 let begins = checkpoints.applied(*index, 10, 0);
                 if begins && !slow {
@@ -308,7 +353,7 @@ mod tests {
 
     #[test]
     fn a_checkpoint_out_of_turn_does_not_move_the_regular_ones() {
-        let mut checkpoints = Checkpoints::new(100, 0, 0);
+        let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
         let due = (1..=30).filter(|index| {
             let is_due = checkpoints.applied(*index, 10, 0);
             if is_due || *index == 15 && checkpoints.begin_early(*index) {
@@ -352,13 +397,41 @@ mod tests {
 
     #[test]
     fn a_large_store_is_checkpointed_less_often() {
-        let mut checkpoints = Checkpoints::new(100, 0, 0);
-        assert_eq!((1..=30).find(|index| checkpoints.applied(*index, 10, 250)), Some(25));
+        assert_eq!(due_at(250, |_| 250), [25, 50, 75, 100]);
+    }
+
+    #[test]
+    fn a_store_that_only_grows_gets_a_checkpoint_whenever_it_has_doubled() {
+        assert_eq!(due_at(0, |index| 10 * index), [10, 20, 40, 80]);
+    }
+
+    #[test]
+    fn a_store_that_has_shrunk_does_not_wait_for_as_much_log_as_it_once_held() {
+        assert_eq!(due_at(900, |_| 400), [40, 80]);
+    }
+
+    #[test]
+    fn a_node_that_starts_from_a_checkpoint_takes_the_next_ones_at_the_same_indexes_as_the_others() {
+        let mut checkpoints = Checkpoints::new(100, 20, 10, 200);
+        assert_eq!((21..=100).find(|index| checkpoints.applied(*index, 10, 10 * index)), Some(40));
+    }
+
+    /// The indexes at which checkpoints are due among 100 entries of 10 bytes.
+    fn due_at(first_store_bytes: u64, store_bytes: fn(Index) -> u64) -> Vec<Index> {
+        let mut checkpoints = Checkpoints::new(100, 0, 0, first_store_bytes);
+        let due = (1..=100).filter(|index| {
+            let is_due = checkpoints.applied(*index, 10, store_bytes(*index));
+            if is_due {
+                checkpoints.written(*index);
+            }
+            is_due
+        });
+        due.collect()
     }
 
     #[test]
     fn the_log_is_kept_from_the_older_of_two_checkpoints() {
-        let mut checkpoints = Checkpoints::new(100, 0, 0);
+        let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
         checkpoints.written(50);
         assert_eq!(checkpoints.covered(), 1);
         checkpoints.written(90);

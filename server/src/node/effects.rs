@@ -7,7 +7,7 @@ use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term};
 
-use crate::checkpoint::{Block, CheckpointHeader};
+use crate::checkpoint::{Block, BlockPace, CheckpointHeader};
 use crate::directory::{DirectoryError, Identity};
 use crate::log::LogCommand;
 use crate::replica::{Membership, Promise, ReadFor};
@@ -89,9 +89,9 @@ pub trait Effects {
     /// Begins to write a checkpoint. Progress comes back as [`Event::Checkpoint`](super::Event::Checkpoint).
     fn begin_checkpoint(&mut self, header: CheckpointHeader);
 
-    /// Adds the next block of data to the checkpoint that is being written. The block may be empty. `is_last`
-    /// marks the last one.
-    fn checkpoint_block(&mut self, block: Block, is_last: bool);
+    /// Adds the next block of data to the checkpoint that is being written. The block may be empty. `pace`
+    /// says whether it counts towards the checkpoint's rate, and `is_last` marks the last one.
+    fn checkpoint_block(&mut self, block: Block, pace: BlockPace, is_last: bool);
 
     /// Reports that a committed entry was applied. Only tests use it.
     fn applied(&mut self, _: &Entry<'_>) {}

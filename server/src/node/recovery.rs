@@ -175,8 +175,8 @@ impl Start<'_> {
         let reader = log.reader();
         let noted = directory::load_members(disk, path)?;
         let members = base.members(&identity, noted.as_ref());
-        let checkpoints =
-            Checkpoints::new(self.node.checkpoint_interval_bytes, base.index(), older.unwrap_or(0));
+        let interval_bytes = self.node.checkpoint_interval_bytes;
+        let checkpoints = Checkpoints::new(interval_bytes, base.index(), older.unwrap_or(0), store.bytes());
         let mut replay = Replay::run(&reader, &recovery, &base, store, members, checkpoints)?;
         replay.check_vote(directory.vote.promise().term)?;
 

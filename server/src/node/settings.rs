@@ -37,6 +37,9 @@ pub struct NodeSettings {
     pub tail_bytes_max: usize,
     /// Least number of bytes of entries between two checkpoints.
     pub checkpoint_interval_bytes: u64,
+    /// Whether a checkpoint exceeds its usual rate, up to twice the rate at which the log grows. Otherwise many
+    /// writes make the node skip checkpoints: its log then grows, and its starts are slow.
+    pub checkpoint_keeps_up: bool,
     /// Bytes of log kept for followers that still need it, beyond what the newest two checkpoints need.
     pub log_retention_bytes: u64,
     /// The limit in bytes per second for sending a checkpoint to a follower; 0 for no limit.
@@ -82,6 +85,7 @@ impl NodeSettings {
             window_bytes_max: 8 << 20,
             tail_bytes_max: 16 << 20,
             checkpoint_interval_bytes: 256 << 20,
+            checkpoint_keeps_up: true,
             log_retention_bytes: 4096 << 20,
             transfer_bytes_per_second: 64 << 20,
             memory_bytes_max: u64::MAX,

@@ -157,7 +157,7 @@ impl Node {
         self.answer_skipped(index, effects);
         self.memory.applied(index);
         self.ending.applied(index);
-        self.checkpoints.restored();
+        self.checkpoints.count_from(self.store.bytes());
         if let Some(generation) = generation {
             // The log also drops the entries after the checkpoint.
             self.memory.truncated(index);

@@ -98,7 +98,9 @@ pub struct ServerSettings {
     /// Bytes of one log segment, at most 1 GiB: a larger value is lowered to
     /// [`SEGMENT_BYTES_MAX`](crate::log::SEGMENT_BYTES_MAX).
     pub segment_bytes: u64,
-    /// Limit of the rate at which a checkpoint is written, in bytes per second; 0 for no limit.
+    /// The rate at which a checkpoint is written, in bytes per second; 0 for no limit. Any other value than the
+    /// default is a fixed limit. The default is exceeded to
+    /// [keep up with the log](NodeSettings::checkpoint_keeps_up).
     pub checkpoint_bytes_per_second: u64,
     /// Limit of simultaneous client connections. Connections of replicas do not count.
     pub connections_max: usize,
@@ -273,6 +275,8 @@ async fn serve(
     let (opened, election_seed, warnings) = opened?;
     settings.node.election_seed = election_seed;
     settings.node.warnings = warnings;
+    settings.node.checkpoint_keeps_up &=
+        settings.checkpoint_bytes_per_second == checkpoint::DEFAULT_BYTES_PER_SECOND;
     members::take_stored(&mut settings, &opened.state);
     listeners.need_peers(settings.node.nodes.len() > 1)?;
     let lock = opened.lock.place();

@@ -10,7 +10,7 @@ use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::response::Response;
 use quorate_protocol::{Durability, Incarnation, Index, Leadership, Member, NodeId, NodeSet, Quorums, Term};
 
-use crate::checkpoint::{Block, CheckpointEvent, CheckpointHeader};
+use crate::checkpoint::{Block, BlockPace, CheckpointEvent, CheckpointHeader};
 use crate::directory::{self, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile};
 use crate::disk::Disk;
 use crate::disk::simulated::SimDisk;
@@ -213,7 +213,7 @@ impl Effects for SimEffects {
         self.checkpoint = Some(CheckpointJob::new(header));
     }
 
-    fn checkpoint_block(&mut self, block: Block, is_last: bool) {
+    fn checkpoint_block(&mut self, block: Block, _: BlockPace, is_last: bool) {
         if let Some(checkpoint) = &mut self.checkpoint {
             checkpoint.give(block, is_last);
         }

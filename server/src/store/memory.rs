@@ -153,6 +153,8 @@ mod tests {
     #[test]
     fn the_sum_that_is_kept_is_the_sum_of_all_keys_whatever_happened() {
         let mut store = Store::default();
+        // A snapshot ends at its last key. With this one, it passes all others first.
+        set(&mut store, &[0xFF; 41], b"");
         let mut random = 7_u64;
         for step in 0..20_000_u64 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

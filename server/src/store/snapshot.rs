@@ -18,6 +18,9 @@ const KEYS_PASSED_MAX: usize = 1024;
 pub(super) struct Snapshot {
     /// The last key that was read. The snapshot has read all keys up to it.
     cursor: Option<Key>,
+    /// The number of keys that the snapshot has not read yet. When none is left, it ends without skipping the
+    /// new keys that follow. There are many of these if keys are added in ascending order.
+    keys_left: usize,
     /// The old states of the keys that have changed since the snapshot began, and that it has not read yet.
     /// `None` stands for a key that was absent.
     aside: BTreeMap<Key, Option<Stored>>,
@@ -71,7 +74,7 @@ pub struct EndedSnapshot(Option<Snapshot>, Option<sessions::Snapshot>);
 impl Store {
     /// Begins a snapshot of the current state. There is only one at a time: a running snapshot is discarded.
     pub fn begin_snapshot(&mut self) {
-        self.snapshot = Some(Snapshot::default());
+        self.snapshot = Some(Snapshot { keys_left: self.map.len(), ..Snapshot::default() });
         self.sessions.begin_snapshot();
     }
 
@@ -117,7 +120,7 @@ impl Store {
         let mut last: Option<&[u8]> = None;
         let mut more = false;
         let mut passed = 0;
-        while !more {
+        while !more && snapshot.keys_left > 0 {
             // The present keys and the saved ones are merged in order. If a key is present and also saved,
             // the snapshot gets its saved state.
             let (key, stored) = match (live.peek(), aside.peek()) {
@@ -131,7 +134,10 @@ impl Store {
             aside.next_if(|(old_key, _)| &**old_key == key);
             last = Some(key);
             more = match stored {
-                Some(stored) => !record(key, stored.revision, &stored.value),
+                Some(stored) => {
+                    snapshot.keys_left -= 1;
+                    !record(key, stored.revision, &stored.value)
+                }
                 None => {
                     passed += 1;
                     passed == passed_max
@@ -156,6 +162,23 @@ mod tests {
 
     fn everything(store: &Store) -> Vec<(Vec<u8>, Index)> {
         store.order.iter().map(|key| (key.to_vec(), store.map[key].revision)).collect()
+    }
+
+    #[test]
+    fn a_snapshot_ends_at_its_last_key_however_many_keys_were_added_after_it() {
+        let mut store = Store::default();
+        for index in 1..=3 * KEYS_PASSED_MAX as Index {
+            store.apply(index, &Write::One(Mutation::Set { key: &index.to_be_bytes(), value: b"" }));
+            if index == 2 {
+                store.begin_snapshot();
+            }
+        }
+        let mut revisions = Vec::new();
+        let more = store.read_snapshot(|_, revision, _| {
+            revisions.push(revision);
+            true
+        });
+        assert_eq!((revisions, more), (vec![1, 2], false));
     }
 
     proptest! {

@@ -47,6 +47,16 @@ fn a_server_that_was_started_to_outlive_its_terminal_does() {
 }
 
 #[test]
+fn a_server_whose_data_directory_is_deleted_ends_with_an_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = start(PROGRAM, &["--data", "data"], directory.path());
+    assert_serves(&client(server.announced_address()));
+    // The server may be creating a file at this moment, so that the directory is not empty in the end.
+    wait_for("the removal", || std::fs::remove_dir_all(directory.path().join("data")).ok());
+    assert_eq!(server.wait_end().code(), Some(5), "{}", server.log());
+}
+
+#[test]
 fn a_second_request_ends_a_server_that_waits_for_its_disk() {
     serve_if_told(Fault::Hung);
     let directory = tempfile::tempdir().unwrap();

@@ -24,6 +24,7 @@ fn new_keys_are_passed_over_in_many_steps_and_blocks_end_where_they_would_withou
         store.apply(index, &Write::One(Mutation::Set { key: key.as_bytes(), value: &[7; 100] }));
     };
     (0..1500).for_each(|key| set(&mut store, format!("key {key:04}")));
+    set(&mut store, "the last key".into());
     store.begin_snapshot();
     let (expected, steps) = read(&mut store);
     assert_eq!((expected.len(), steps), (3, 3));
@@ -38,7 +39,7 @@ fn new_keys_are_passed_over_in_many_steps_and_blocks_end_where_they_would_withou
 
 #[test]
 fn a_snapshot_comes_to_its_end_although_each_turn_brings_more_new_keys_than_few() {
-    let (mut store, mut index) = (Store::default(), 0);
+    let (mut store, mut index) = (Store::default(), 1);
     let mut turn = |store: &mut Store, keys: u32| {
         let first = index * 10_000;
         index += 1;
@@ -46,7 +47,7 @@ fn a_snapshot_comes_to_its_end_although_each_turn_brings_more_new_keys_than_few(
         let new = keys.iter().map(|key| Mutation::Set { key, value: &[] });
         store.apply(index, &Write::Batch(new.collect()));
     };
-    turn(&mut store, 1);
+    store.apply(1, &Write::One(Mutation::Set { key: b"after all new keys", value: &[] }));
     store.begin_snapshot();
     (0..5).for_each(|_| turn(&mut store, 4000));
     let ends = (0..100).any(|_| {

@@ -76,6 +76,16 @@ fn a_replica_polls_unless_a_control_group_limits_the_processor() {
 }
 
 #[test]
+fn a_checkpoint_keeps_up_with_the_log_unless_its_rate_is_given() {
+    let pace = |arguments: &str| {
+        let server = plan(arguments).unwrap().server;
+        (server.checkpoint_bytes_per_second >> 20, server.node.checkpoint_keeps_up)
+    };
+    assert_eq!(pace(""), (16, true));
+    assert_eq!(pace("--checkpoint-mib-per-second 16"), (16, false));
+}
+
+#[test]
 fn a_lease_of_0_is_not_the_same_as_no_setting() {
     let lease = |arguments: &str| plan(arguments).unwrap().server.node.lease;
     assert_eq!(lease(""), None);

@@ -5,7 +5,7 @@ use std::io;
 use quorate_protocol::entry::Payload;
 use quorate_protocol::peer::Append;
 
-use crate::checkpoint::CheckpointWriter;
+use crate::checkpoint::{BLOCK_BYTES, CheckpointWriter};
 
 use super::*;
 
@@ -201,6 +201,60 @@ fn leader_and_follower_take_the_same_checkpoint_at_the_same_index() {
     assert!(header.index < 8, "more was written since");
     let blocks: Vec<_> = world.ids().map(|id| take_checkpoint(&mut world, id, &header)).collect();
     assert!(!blocks[0].is_empty() && blocks.iter().all(|taken| *taken == blocks[0]));
+}
+
+/// Begins a checkpoint of 100 blocks, and writes a number of entries that are a little smaller than a block.
+/// Returns how many blocks the node then adds in each of two turns.
+fn blocks_of_two_turns(keeps_up: bool, entries: usize) -> [usize; 2] {
+    let mut world = World::with(1, 1, |settings| {
+        settings.checkpoint_interval_bytes = 100 * BLOCK_BYTES as u64;
+        settings.checkpoint_keeps_up = keeps_up;
+    });
+    world.settle();
+    let value = "v".repeat(BLOCK_BYTES);
+    for key in 0..100 {
+        world.ask(1, set(&key.to_string(), &value));
+    }
+    assert_eq!(world.machine(1).checkpoints.len(), 1);
+    for _ in 0..entries {
+        world.ask(1, set("0", &value[100..]));
+    }
+    [(); 2].map(|()| {
+        world.event(1, Event::Checkpoint(CheckpointEvent::WantsBlock));
+        world.machine(1).blocks.drain(..).count()
+    })
+}
+
+#[test]
+fn a_checkpoint_grows_twice_as_fast_as_the_log_but_by_at_most_4_mib_in_a_turn() {
+    assert_eq!(blocks_of_two_turns(true, 0), [1, 1]);
+    assert_eq!(blocks_of_two_turns(true, 10), [20, 1]);
+    assert_eq!(blocks_of_two_turns(true, 50), [64, 1]);
+}
+
+#[test]
+fn a_checkpoint_with_a_fixed_rate_gets_no_extra_blocks() {
+    assert_eq!(blocks_of_two_turns(false, 10), [1, 1]);
+}
+
+#[test]
+fn replicas_of_a_growing_store_take_the_same_checkpoints_although_one_starts_from_a_checkpoint() {
+    let mut world = checkpointing(5000);
+    let mut taken = [Vec::new(), Vec::new()];
+    for key in 0..50 {
+        world.ask(1, set(&key.to_string(), &"v".repeat(1000)));
+        for (id, taken) in (1..).zip(&mut taken) {
+            let Some(header) = world.machine(id).checkpoints.pop() else { continue };
+            take_checkpoint(&mut world, id, &header);
+            taken.push(header.index);
+        }
+        if key == 25 {
+            world.restart(2);
+            world.meet_all();
+            world.settle();
+        }
+    }
+    assert_eq!((taken[0].len(), &taken[0]), (4, &taken[1]));
 }
 
 #[test]

@@ -41,7 +41,7 @@ use serde::Serialize;
 use tempfile::TempDir;
 
 use super::*;
-use crate::checkpoint::{self, Block, CheckpointError, CheckpointEvent, CheckpointHeader};
+use crate::checkpoint::{self, Block, BlockPace, CheckpointError, CheckpointEvent, CheckpointHeader};
 use crate::directory::{BootId, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile};
 use crate::disk::{Disk, RealDisk};
 use crate::log::{Log, LogError, LogSettings, ReadError, SEGMENT_BYTES_MIN};
@@ -194,7 +194,7 @@ impl Effects for Recorder {
         self.acts.push_back(Act::BeginCheckpoint(header));
     }
 
-    fn checkpoint_block(&mut self, block: Block, is_last: bool) {
+    fn checkpoint_block(&mut self, block: Block, _: BlockPace, is_last: bool) {
         self.acts.push_back(Act::Block(block, is_last));
     }
 }

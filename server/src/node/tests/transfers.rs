@@ -379,7 +379,7 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
         configuration: None,
     };
     let node = &mut world.machine(3).node;
-    node.checkpoints = Checkpoints::new(0, 0, 0);
+    node.checkpoints = Checkpoints::new(0, 0, 0, 0);
     assert!(node.checkpoints.applied(header.index, 1, 0));
     node.store.begin_snapshot();
     catch_up(&mut world);

@@ -14,7 +14,7 @@ use super::machine::place_of;
 use super::plan::DiskPlan;
 use super::rounds::RoundSaid;
 use super::schedule::{Moment, Place};
-use crate::checkpoint::{Block, CheckpointHeader};
+use crate::checkpoint::{Block, BlockPace, CheckpointHeader};
 use crate::directory::{self, DirectoryError, Identity, VoteFile};
 use crate::disk::simulated::SimDisk;
 use crate::log::LogCommand;
@@ -218,7 +218,7 @@ impl Effects for SimEffects {
         self.effect(Effect::CheckpointBegins);
     }
 
-    fn checkpoint_block(&mut self, block: Block, is_last: bool) {
+    fn checkpoint_block(&mut self, block: Block, _: BlockPace, is_last: bool) {
         if let Some(checkpoint) = &mut self.checkpoint {
             checkpoint.give(block, is_last);
         }
