@@ -31,6 +31,12 @@ pub enum TextError {
         /// The number of the line, counted from 1.
         line: u64,
     },
+    /// A part of the text is UTF-16, and another part is not. Shells make such files when they append text.
+    #[error("line {line}: the text changes between UTF-16 and another encoding: save all of it as UTF-8")]
+    Mixed {
+        /// The number of the line, counted from 1.
+        line: u64,
+    },
     /// The text is neither UTF-8 nor UTF-16.
     #[error("line {line}: {error}")]
     NotUtf8 {
@@ -76,11 +82,17 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     let mut text = Vec::with_capacity(bytes.len());
     decoder.decode(bytes, &mut text)?;
     decoder.finish(&mut text)?;
+    let line_at =
+        |text: &[u8], at: usize| 1 + text[..at].iter().filter(|byte| **byte == b'\n').count() as u64;
+    // In UTF-16, a zero byte follows each ASCII character. Other text has no zero bytes.
+    if let Some(at) = text.windows(3).position(|three| matches!(three, [0, 1..=0x7F, 0])) {
+        return Err(TextError::Mixed { line: line_at(&text, at) });
+    }
     String::from_utf8(text).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
         let (valid, rest) = error.as_bytes().split_at(at);
         let line_start = valid.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let line = line_at(valid, at);
         TextError::NotUtf8 { line, error: NotUtf8 { column: at - line_start + 1, byte: rest[0] } }
     })
 }
@@ -137,6 +149,8 @@ pub struct Decoder {
     waiting: Vec<u8>,
     /// The first half of a UTF-16 character that has two halves (a surrogate pair).
     high_surrogate: Option<u16>,
+    /// The last two units of a UTF-16 text so far.
+    last_units: [u16; 2],
     was_return: bool,
     keeps_line_ends: bool,
     lines: u64,
@@ -180,13 +194,26 @@ impl Decoder {
     ///
     /// # Errors
     ///
-    /// Fails if the file ends within a UTF-16 character.
+    /// Fails if the file ends within a UTF-16 character, or if lines in another encoding follow UTF-16.
     pub fn finish(&mut self, text: &mut Vec<u8>) -> Result<(), TextError> {
         self.decode_waiting(text)?;
+        if self.ends_with_appended_line() {
+            return Err(TextError::Mixed { line: self.lines + 1 });
+        }
         match self.waiting.is_empty() && self.high_surrogate.is_none() {
             true => Ok(()),
             false => Err(self.damaged()),
         }
+    }
+
+    /// Whether a UTF-16 text ends with a newline of one byte. Read as UTF-16, that is either half a character,
+    /// or the upper half of a Gurmukhi or Gujarati letter. Such a letter is real if it follows a letter of
+    /// these scripts, or ASCII.
+    fn ends_with_appended_line(&self) -> bool {
+        let [before, last] = self.last_units.map(u16::to_le_bytes);
+        let is_letter = before[1] == b'\n' || before[1] == 0;
+        let ends_in_unit = last == *b"\r\n" || last[1] == b'\n' && !is_letter;
+        self.encoding == Some(Encoding::Utf16LittleEndian) && (self.waiting == b"\n" || ends_in_unit)
     }
 
     /// Whether the first bytes show that the file has no byte-order mark, and is not UTF-16. They are then
@@ -220,6 +247,9 @@ impl Decoder {
         self.waiting = rest.to_vec();
         let units = self.high_surrogate.take().into_iter().chain(pairs.iter().map(|pair| unit(*pair)));
         let mut units: Vec<u16> = units.collect();
+        for unit in &units[units.len().saturating_sub(2)..] {
+            self.last_units = [self.last_units[1], *unit];
+        }
         if let Some(0xD800..=0xDBFF) = units.last() {
             self.high_surrogate = units.pop();
         }
@@ -271,6 +301,7 @@ fn encoding(bytes: &[u8]) -> Result<(Encoding, usize), TextError> {
     match *bytes {
         [0xEF, 0xBB, 0xBF, ..] => Ok((Encoding::Utf8, 3)),
         [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(TextError::Utf32),
+        [1..=0x7F, 0, 0, 0, ..] | [0, 0, 0, 1..=0x7F, ..] => Err(TextError::Utf32),
         [0xFF, 0xFE, ..] => Ok((Encoding::Utf16LittleEndian, 2)),
         [0xFE, 0xFF, ..] => Ok((Encoding::Utf16BigEndian, 2)),
         // UTF-16 without a byte-order mark is recognised if it begins with two ASCII letters. Each of them
@@ -331,11 +362,30 @@ mod tests {
     #[test]
     fn utf32_and_damaged_utf16_are_refused_by_name() {
         assert!(matches!(decode(b"\xFF\xFE\0\0a\0\0\0"), Err(TextError::Utf32)));
+        assert!(matches!(decode(b"a\0\0\0b\0\0\0"), Err(TextError::Utf32)));
         let mut cut = utf16("\u{FEFF}a\nb🚲", u16::to_le_bytes);
         cut.pop();
         assert!(matches!(decode(&cut), Err(TextError::Utf16 { line: 2 })));
         cut.pop();
         assert!(matches!(decode(&cut), Err(TextError::Utf16 { line: 2 })));
+    }
+
+    #[test]
+    fn lines_that_were_appended_in_another_encoding_are_refused_with_their_line() {
+        let marked = |text| utf16(&format!("\u{FEFF}{text}"), u16::to_le_bytes);
+        for (first, appended, expected) in [
+            (marked("a\t1\r\n"), b"b\t22\r\n".to_vec(), 2),
+            (marked("a\t1\r\n"), b"b\t2\r\n".to_vec(), 2),
+            (marked("a\t1"), b"\r\nb\t2\n".to_vec(), 1),
+            (marked("id = 1\n# end"), b"\nmemory-mib = 512\n".to_vec(), 2),
+            (b"a = 1\r\n".to_vec(), utf16("b = 2\r\nc = 3\r\n", u16::to_le_bytes), 2),
+        ] {
+            let error = decode(&[first, appended].concat()).unwrap_err();
+            assert!(matches!(error, TextError::Mixed { line } if line == expected), "{error}");
+        }
+        for text in ["a\tਪੰਜਾਬੀ", "a\tગુજરાતી", "a\tਅ", "a\t上"] {
+            assert_eq!(decode(&marked(text)).unwrap(), text);
+        }
     }
 
     #[test]

@@ -6,6 +6,9 @@
 
 use super::lines::Pair;
 
+/// Titles are looked for in this many lines at the start of the input.
+const TITLE_LINES_MAX: usize = 5;
+
 /// A reason to suspect that a line does not say what the user meant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Doubt {
@@ -14,6 +17,7 @@ enum Doubt {
     Path,
     Spaces,
     Title,
+    SwappedColumns,
 }
 
 impl Doubt {
@@ -25,6 +29,7 @@ impl Doubt {
             Self::Path => r"has a tab or a line end in what looks like a path: write a backslash as \\",
             Self::Spaces => "has a space before or after its key: the key is written with it",
             Self::Title => "looks like the title of a table: it is written like all others",
+            Self::SwappedColumns => "names the value before the key: the first column is written as the key",
         }
     }
 }
@@ -35,25 +40,20 @@ impl Doubt {
 pub(super) struct Doubts {
     /// The kinds of remarks that the user has already got. Each comes only once.
     told: Vec<Doubt>,
-    has_begun: bool,
-    /// The number of the first line of the input if that line has no value, because it may then be a title.
-    /// `None` once the second line was seen.
+    /// The number of lines so far, not counting empty ones.
+    lines: usize,
+    /// The number of the first line, as long as no line has had a value. It may then be a title.
     title: Option<u64>,
 }
 
 impl Doubts {
-    /// Returns remarks on a line. Sometimes only the second line shows that the first one is a title. Its
+    /// Returns remarks on a line. Sometimes only a later line shows that the first one is a title. Its
     /// remarks then include one on the first line.
     pub(super) fn remarks(&mut self, number: u64, pair: &Pair) -> Vec<String> {
-        let is_first = !std::mem::replace(&mut self.has_begun, true);
-        let title = std::mem::replace(&mut self.title, (is_first && pair.value.is_empty()).then_some(number));
-        // If the second line has no value either, the file probably has only keys, and no title.
-        let title =
-            title.filter(|_| !pair.value.is_empty()).or((is_first && is_heading(pair)).then_some(number));
-        let title = title.map(|title| (title, Doubt::Title));
+        let titles = self.titles(number, pair);
         let own = doubt(pair).map(|doubt| (number, doubt));
         let mut remarks = Vec::new();
-        for (number, doubt) in title.into_iter().chain(own) {
+        for (number, doubt) in titles.into_iter().flatten().chain(own) {
             if !self.told.contains(&doubt) {
                 self.told.push(doubt);
                 remarks.push(format!("line {number} {}", doubt.text()));
@@ -61,10 +61,33 @@ impl Doubts {
         }
         remarks
     }
+
+    /// Returns the earlier title that this line reveals, and this line if it names the columns.
+    fn titles(&mut self, number: u64, pair: &Pair) -> [Option<(u64, Doubt)>; 2] {
+        self.lines += 1;
+        // If none of the first lines has a value, the file probably has only keys, and no title.
+        if self.lines > TITLE_LINES_MAX {
+            return [None, None];
+        }
+        if self.lines == 1 && pair.value.is_empty() {
+            self.title = Some(number);
+        }
+        let title = self.title.take_if(|_| !pair.value.is_empty());
+        [title.map(|title| (title, Doubt::Title)), heading(pair).map(|doubt| (number, doubt))]
+    }
 }
 
-fn is_heading(Pair { key, value }: &Pair) -> bool {
-    key.eq_ignore_ascii_case(b"key") && value.eq_ignore_ascii_case(b"value")
+/// Recognises a line that names the two columns, such as "Key" and "Value", or "# keys" and "values".
+fn heading(Pair { key, value }: &Pair) -> Option<Doubt> {
+    let word = |cell: &[u8]| {
+        let cell = String::from_utf8_lossy(cell).to_ascii_lowercase();
+        cell.trim_matches(|character: char| !character.is_alphanumeric()).trim_end_matches('s').to_owned()
+    };
+    match (word(key).as_str(), word(value).as_str()) {
+        ("key" | "name", "value") => Some(Doubt::Title),
+        ("value", "key" | "name") => Some(Doubt::SwappedColumns),
+        _ => None,
+    }
 }
 
 fn doubt(Pair { key, value }: &Pair) -> Option<Doubt> {
@@ -75,32 +98,38 @@ fn doubt(Pair { key, value }: &Pair) -> Option<Doubt> {
     if is_cell(key) || is_cell(value) {
         return Some(Doubt::CellQuotes);
     }
-    if is_escaped_path(value) {
+    if is_escaped_path(key) || is_escaped_path(value) {
         return Some(Doubt::Path);
     }
-    (key.starts_with(b" ") || key.ends_with(b" ")).then_some(Doubt::Spaces)
+    let key = str::from_utf8(key).ok()?;
+    (key.starts_with(is_space) || key.ends_with(is_space)).then_some(Doubt::Spaces)
 }
 
-/// Whether a value looks like a path of Windows in which a backslash was taken for an escape. Such a path
+/// Whether a character is a space, also one without a break or without a width, as web pages have them.
+fn is_space(character: char) -> bool {
+    character.is_whitespace() && !character.is_control() || character == '\u{200B}'
+}
+
+/// Whether a text looks like a path of Windows in which a backslash was taken for an escape. Such a path
 /// begins with a drive letter, or with the backslash before the name of a server.
-fn is_escaped_path(value: &[u8]) -> bool {
+fn is_escaped_path(text: &[u8]) -> bool {
     let is_escaped = |byte: &u8| b"\t\n\r".contains(byte);
-    match value {
+    match text {
         [b'A'..=b'Z' | b'a'..=b'z', b':', next, ..] => is_escaped(next),
         [b'\\', rest @ ..] => rest.iter().any(is_escaped),
         _ => false,
     }
 }
 
-/// Whether a text has quotes as spreadsheets write them: around a cell with a comma, a quote or a line end. A
-/// quote within the cell is doubled. After a line end, the cell continues on the next line, so this line lacks
-/// one of the quotes.
+/// Whether a text has quotes as spreadsheets write them: around a cell with a comma, a semicolon, a quote or a
+/// line end. A quote within the cell is doubled. After a line end, the cell continues on the next line, so
+/// this line lacks one of the quotes.
 fn is_cell(text: &[u8]) -> bool {
     let [b'"', rest @ ..] = text else { return false };
     let quotes = rest.iter().filter(|byte| **byte == b'"').count();
     match rest {
         [inner @ .., b'"'] if quotes % 2 == 1 => {
-            inner.contains(&b',') || inner.windows(2).any(|two| two == b"\"\"")
+            inner.iter().any(|byte| b",;".contains(byte)) || inner.windows(2).any(|two| two == b"\"\"")
         }
         _ => quotes % 2 == 0,
     }
@@ -160,7 +189,11 @@ mod tests {
             (("\"a,b\"", "1"), ("b", "2"), "has quotes as a spreadsheet adds them"),
             (("a", "C:\temp"), ("b", "D:\new"), "has a tab or a line end in what looks like a path"),
             (("a", "\\server\tmp"), ("b", "2"), "has a tab or a line end in what looks like a path"),
+            (("C:\temp", "1"), ("b", "2"), "has a tab or a line end in what looks like a path"),
+            (("a", "\"one; two\""), ("b", "2"), "has quotes as a spreadsheet adds them"),
             (("a ", "1"), (" b", "2"), "has a space before or after its key"),
+            (("a\u{A0}", "1"), ("b", "2"), "has a space before or after its key"),
+            (("\u{200B}a", "1"), ("b", "2"), "has a space before or after its key"),
         ] {
             let remarks = remarks(&[("first", "1"), first, second]);
             assert!(
@@ -175,13 +208,32 @@ mod tests {
         let title = ["line 1 looks like the title of a table: it is written like all others"];
         assert_eq!(remarks(&[("My keys", ""), ("a", "1"), ("b", "")]), title);
         assert_eq!(remarks(&[("Key", "Value"), ("a", "1")]), title);
+        assert_eq!(remarks(&[("# keys", "values:"), ("a", "1")]), title);
+        assert_eq!(remarks(&[("Report", ""), ("March", ""), ("key", "value"), ("a", "1")]), title);
+        let second = remarks(&[("Export", "2024-02-01"), ("key", "value"), ("a", "1")]);
+        assert_eq!(second, [title[0].replace("line 1", "line 2")]);
+    }
+
+    #[test]
+    fn columns_in_the_wrong_order_are_remarked_on() {
+        let swapped = ["line 1 names the value before the key: the first column is written as the key"];
+        assert_eq!(remarks(&[("value", "key"), ("1", "a")]), swapped);
+    }
+
+    #[test]
+    fn only_the_first_lines_can_be_titles() {
+        for value in ["", "1"] {
+            let mut lines = vec![("a", value); TITLE_LINES_MAX];
+            lines.push(("key", "value"));
+            assert_eq!(remarks(&lines), [""; 0]);
+        }
     }
 
     #[test]
     fn ordinary_lines_are_written_without_a_remark() {
         for lines in [
-            [("a", ""), ("b", ""), ("c", "1")],
-            [("a", "1"), ("b", ""), ("key", "value")],
+            [("a", ""), ("b", ""), ("c", "")],
+            [("a", "1"), ("b", ""), ("key", "2")],
             [("a", "\"json\""), ("b", "\"\""), ("c", r#""say \"ja\"""#)],
             [("a", "say \"ja\", or \"nein\""), ("b", "C:\\temp"), ("c", "one\ttwo\n")],
         ] {

@@ -145,7 +145,7 @@ fn either(name: &str, text: Option<String>, hex: Option<String>) -> Result<Vec<u
         (None, Some(hex)) => from_hex(hex.as_bytes())
             .ok_or_else(|| format!("\"{name}_hex\" is not hex: write two digits for each byte")),
         (Some(_), Some(_)) => Err(format!("it has both \"{name}\" and \"{name}_hex\": remove one of them")),
-        (None, None) => Err(format!("it has neither \"{name}\" nor \"{name}_hex\": add one of them")),
+        (None, None) => Err(format!("\"{name}\" is missing or null: give a string, or \"{name}_hex\"")),
     }
 }
 
@@ -291,8 +291,8 @@ mod tests {
             r#"{"key":"a","value":1}"#,
             "the JSON is wrong at column 20: invalid type: integer `1`",
         );
-        wrong(Format::Json, r#"{"key":"a"}"#, "neither \"value\" nor \"value_hex\"");
-        wrong(Format::Json, r#"{"key":"a","value":null}"#, "neither \"value\" nor \"value_hex\"");
+        wrong(Format::Json, r#"{"key":"a"}"#, "\"value\" is missing or null");
+        wrong(Format::Json, r#"{"key":"a","value":null}"#, "\"value\" is missing or null");
         wrong(Format::Json, r#"{"key":"a","key_hex":"61","value":"b"}"#, "remove one");
         wrong(Format::Json, r#"{"key":"a","value_hex":"fff"}"#, "not hex");
         wrong(Format::Json, r#"{"key":"a","value":"b","change":"set"}"#, "`quorate watch`");
