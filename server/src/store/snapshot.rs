@@ -113,9 +113,8 @@ impl Store {
             Some(cursor) => Bound::Excluded(&**cursor),
             None => Bound::Unbounded,
         };
-        let map = &self.map;
         let live = self.order.range::<[u8], _>((start, Bound::Unbounded));
-        let mut live = live.map(|key| (key, &map[key])).peekable();
+        let mut live = self.map.get_all(live).peekable();
         let mut aside = snapshot.aside.iter().peekable();
         let mut last: Option<&[u8]> = None;
         let mut more = false;

@@ -22,6 +22,7 @@ use std::hint::black_box;
 use std::ops::Index;
 
 use hashbrown::HashTable;
+use smallvec::SmallVec;
 
 use super::{Key, Stored};
 
@@ -105,6 +106,22 @@ impl Table {
         let part = self.part(hash);
         let found = self.parts[part].keys.find_mut(hash, |(present, _)| present[..] == *key);
         found.map(|(_, stored)| stored)
+    }
+
+    /// Looks up many keys, which must all exist. Their data is prefetched for [`AHEAD`] keys at a time.
+    pub(super) fn get_all<'a>(
+        &'a self,
+        mut keys: impl Iterator<Item = &'a Key>,
+    ) -> impl Iterator<Item = (&'a Key, &'a Stored)> {
+        let batches = std::iter::from_fn(move || {
+            let batch: SmallVec<[_; AHEAD]> =
+                keys.by_ref().take(AHEAD).map(|key| (self.hash(key), key)).collect();
+            self.look_ahead(batch.iter().map(|(hash, _)| *hash));
+            (!batch.is_empty()).then_some(batch)
+        });
+        batches
+            .flatten()
+            .map(|(hash, key)| (key, self.get(hash, key).expect("the caller knows that the key exists")))
     }
 
     /// Inserts a key. The caller has checked with [`get_mut`](Self::get_mut) that the key is absent.
