@@ -1,7 +1,10 @@
 //! Handles Ctrl-C, SIGTERM and SIGHUP for commands that must print something before they end.
 
 use std::future::{Future, pending};
-use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use std::{io, thread};
 
 use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt, future};
@@ -11,16 +14,23 @@ use signal_hook::low_level::emulate_default_handler;
 
 use super::exit::{Failure, say};
 
+/// How long a signal may go unnoticed before it ends the process as if it had not been caught.
+const NOTICE_TIME_MAX: Duration = Duration::from_secs(2);
+
 /// The signals that ask the command to stop.
-pub(super) struct StopSignals(Signals);
+pub(super) struct StopSignals {
+    signals: Signals,
+    /// The number of signals that the command has noticed.
+    noticed: Arc<AtomicUsize>,
+}
 
 impl StopSignals {
-    /// Catches the signals. After this call, they no longer end the process by themselves.
+    /// Catches the signals. After this call, they end the process only if the command does not notice them.
     pub(super) fn new() -> io::Result<Self> {
-        // Do not catch SIGHUP if `nohup` has started the command. The command then continues without its
-        // terminal.
-        let hangup = (!hangup::is_ignored()).then_some(Signal::Hup);
-        Signals::new([Signal::Int, Signal::Term].into_iter().chain(hangup)).map(Self)
+        let (noticed, watched) = (Arc::new(AtomicUsize::new(0)), catch()?);
+        let count = noticed.clone();
+        thread::Builder::new().name("signals".into()).spawn(move || end_if_unnoticed(watched, &count))?;
+        Ok(Self { signals: catch()?, noticed })
     }
 
     /// Waits for the next signal.
@@ -29,10 +39,36 @@ impl StopSignals {
     }
 
     async fn signal(&mut self) -> i32 {
-        match self.0.next().await {
-            Some(Ok(Signal::Hup)) => SIGHUP,
-            Some(Ok(Signal::Term)) => SIGTERM,
-            _ => SIGINT,
+        let signal = next(&mut self.signals).await;
+        self.noticed.fetch_add(1, Ordering::Relaxed);
+        signal
+    }
+}
+
+fn catch() -> io::Result<Signals> {
+    // Do not catch SIGHUP if `nohup` has started the command. The command then continues without its
+    // terminal.
+    let hangup = (!hangup::is_ignored()).then_some(Signal::Hup);
+    Signals::new([Signal::Int, Signal::Term].into_iter().chain(hangup))
+}
+
+async fn next(signals: &mut Signals) -> i32 {
+    match signals.next().await {
+        Some(Ok(Signal::Hup)) => SIGHUP,
+        Some(Ok(Signal::Term)) => SIGTERM,
+        _ => SIGINT,
+    }
+}
+
+/// Ends the process if the command does not notice a signal in time. It notices none while it writes to a
+/// pipe that nobody reads, such as that of a pager.
+fn end_if_unnoticed(mut signals: Signals, noticed: &AtomicUsize) {
+    for received in 1.. {
+        let signal = smol::block_on(next(&mut signals));
+        thread::sleep(NOTICE_TIME_MAX);
+        if noticed.load(Ordering::Relaxed) < received {
+            // This fails only for signals that the library does not know.
+            let _ = emulate_default_handler(signal);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
+use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
 use crate::commands::{end, error, quorate, start};
@@ -95,6 +96,19 @@ fn a_watch_that_is_interrupted_ends_well_and_says_where_it_was() {
             (Some(0), "quorate: to continue from here, use --after q1-3-e\n")
         );
     }
+}
+
+#[test]
+fn a_signal_ends_a_watch_whose_reader_does_not_read() {
+    let server = Fake::start();
+    let mut watch = start(&server.address, &["watch"]);
+    let (mut peer, id, _) = take_watch(&server);
+    // The escaped value fits into no pipe, so the watch waits in the middle of its line.
+    let value = vec![0xFF; 500_000];
+    peer.answer(id, Outcome::Changes { through: token(11), changes: vec![changed(11, b"a", Some(&value))] });
+    watch.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    kill_process(Pid::from_child(&watch), Signal::TERM).unwrap();
+    assert_eq!(watch.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
 }
 
 #[test]
