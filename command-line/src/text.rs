@@ -166,6 +166,12 @@ enum Encoding {
 /// The number of bytes that are needed to recognise the encoding.
 const MARK_BYTES: usize = 4;
 
+/// The bytes of `\r\n`, read as UTF-16. Unicode has no such character.
+const NARROW_LINE_END: char = '\u{0A0D}';
+
+/// The full stops of Indian scripts. In UTF-16, their bytes look like a letter and a tab.
+const DANDAS: [u16; 2] = [0x0964, 0x0965];
+
 impl Decoder {
     /// Creates a decoder that does not change line ends. Its caller decides what ends a line.
     pub fn keeping_line_ends() -> Self {
@@ -176,7 +182,7 @@ impl Decoder {
     ///
     /// # Errors
     ///
-    /// Fails if the file is UTF-32 or invalid UTF-16. The decoder cannot be used after that.
+    /// Fails if the file is UTF-32, invalid UTF-16, or a mix of encodings. The decoder cannot be used after that.
     pub fn decode(&mut self, bytes: &[u8], text: &mut Vec<u8>) -> Result<(), TextError> {
         if self.encoding == Some(Encoding::Utf8) {
             self.utf8(bytes, text);
@@ -207,12 +213,12 @@ impl Decoder {
     }
 
     /// Whether a UTF-16 text ends with a newline of one byte. Read as UTF-16, that is either half a character,
-    /// or the upper half of a Gurmukhi or Gujarati letter. Such a letter is real if it follows a letter of
-    /// these scripts, or ASCII.
+    /// or the upper half of a Gurmukhi or Gujarati letter. Such a letter counts as real, unless the two bytes
+    /// before it are ASCII text.
     fn ends_with_appended_line(&self) -> bool {
-        let [before, last] = self.last_units.map(u16::to_le_bytes);
-        let is_letter = before[1] == b'\n' || before[1] == 0;
-        let ends_in_unit = last == *b"\r\n" || last[1] == b'\n' && !is_letter;
+        let [before, last] = self.last_units;
+        let is_ascii = before.to_le_bytes().iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'));
+        let ends_in_unit = last.to_le_bytes()[1] == b'\n' && is_ascii && !DANDAS.contains(&before);
         self.encoding == Some(Encoding::Utf16LittleEndian) && (self.waiting == b"\n" || ends_in_unit)
     }
 
@@ -255,6 +261,9 @@ impl Decoder {
         }
         for character in char::decode_utf16(units) {
             let character = character.map_err(|_| self.damaged())?;
+            if character == NARROW_LINE_END {
+                return Err(TextError::Mixed { line: self.lines + 1 });
+            }
             self.utf8(character.encode_utf8(&mut [0; 4]).as_bytes(), text);
         }
         Ok(())
@@ -376,6 +385,8 @@ mod tests {
         for (first, appended, expected) in [
             (marked("a\t1\r\n"), b"b\t22\r\n".to_vec(), 2),
             (marked("a\t1\r\n"), b"b\t2\r\n".to_vec(), 2),
+            (marked("a\t1\r\n"), [b"b\t22\r\n", &marked("c\t3\r\n")[2..]].concat(), 2),
+            (marked("a\t1\r\n"), b"b\t2\n".to_vec(), 2),
             (marked("a\t1"), b"\r\nb\t2\n".to_vec(), 1),
             (marked("id = 1\n# end"), b"\nmemory-mib = 512\n".to_vec(), 2),
             (b"a = 1\r\n".to_vec(), utf16("b = 2\r\nc = 3\r\n", u16::to_le_bytes), 2),
@@ -383,7 +394,8 @@ mod tests {
             let error = decode(&[first, appended].concat()).unwrap_err();
             assert!(matches!(error, TextError::Mixed { line } if line == expected), "{error}");
         }
-        for text in ["a\tਪੰਜਾਬੀ", "a\tગુજરાતી", "a\tਅ", "a\t上"] {
+        for text in ["a\tਪੰਜਾਬੀ", "a\tગુજરાતી", "a\tਅ", "a\t₹૫", "a\t।ਅ", "a\t\u{200D}ਅ", "a\t上"]
+        {
             assert_eq!(decode(&marked(text)).unwrap(), text);
         }
     }

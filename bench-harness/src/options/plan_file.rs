@@ -44,7 +44,11 @@ fn not_a_plan(text: &str, error: &serde_json::Error) -> String {
     // otherwise seem to belong to the last words of the reason.
     let reason = reason.rsplit_once(" at line ").map_or(reason.as_str(), |(reason, _)| reason);
     let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
-    let cause = text::stray(line).or_else(|| hint(line, error).map(str::to_owned));
+    let has_begun = text.trim_start().starts_with(['{', '[']) || !text.contains('{');
+    let cause = hint(line, error).map(str::to_owned).or_else(|| match has_begun {
+        true => text::stray(line).or_else(|| not_a_value(line, error).map(str::to_owned)),
+        false => Some("a plan begins with '{', so remove all text before that".to_owned()),
+    });
     let cause = cause.map_or_else(String::new, |cause| format!("; {cause}"));
     format!(
         "the file is not a plan: error at line {} column {}: {reason}{cause}",
@@ -61,14 +65,15 @@ fn hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
         ["u8", "u16", "u32", "u64", "f64"].iter().any(|kind| reason.contains(&format!("expected {kind}")));
     if reason.starts_with("invalid type: string") && expects_number {
         let is_number = reason.split('"').nth(1).is_some_and(|text| text.parse::<f64>().is_ok());
-        return is_number.then_some("write the number without quotes");
+        return Some(if is_number {
+            "write the number without quotes"
+        } else {
+            "write only digits, without quotes"
+        });
     }
     let (before, after) = line.split_at_checked(error.column().saturating_sub(1))?;
     if error.is_syntax() && after.starts_with(['/', '#']) {
         return Some("JSON has no comments, so remove this one");
-    }
-    if reason.starts_with("expected value") || reason.starts_with("expected ident") {
-        return Some(not_a_value(before, after));
     }
     let (left, right) = (before.trim_end_matches(SEPARATORS), after.trim_start_matches(SEPARATORS));
     let is_in_number = left.ends_with(char::is_numeric) && right.starts_with(char::is_numeric);
@@ -76,16 +81,20 @@ fn hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
     is_separated.then_some("write the number without thousands separators, and decimals after a point")
 }
 
-/// Says what to write instead of something that JSON does not know as a value. The error lies between `before`
-/// and `after` in their line.
-fn not_a_value(before: &str, after: &str) -> &'static str {
-    if !before.contains(':') && !before.starts_with(char::is_whitespace) {
-        "a plan begins with '{', so remove all text before that"
-    } else if after.starts_with("null") {
+/// Says what to write instead of a value that JSON does not know, or that its field does not take.
+fn not_a_value(line: &str, error: &serde_json::Error) -> Option<&'static str> {
+    let reason = error.to_string();
+    if !reason.starts_with("expected value") && !reason.starts_with("expected ident") {
+        return None;
+    }
+    let value = line.get(error.column().saturating_sub(1)..)?;
+    Some(if value.starts_with("null") {
         "this field cannot be null"
+    } else if value.starts_with("true") || value.starts_with("false") || value.starts_with(char::is_numeric) {
+        "this field takes a text in double quotes"
     } else {
         "write a number in digits, a text in double quotes, or true or false in lower case"
-    }
+    })
 }
 
 /// Returns an error message if the case's share of reads is not between 0 and 1. `Plan::check` also finds
@@ -200,7 +209,10 @@ mod tests {
             ("\"fsync\"", "'fsync'", "a text in double quotes"),
             ("\"quorate\"", "null", "this field cannot be null"),
             ("{", "```json\n{", "remove all text before that"),
-            (keys, "\"keys\": \"many\"", "string \"many\", expected u64; name a file"),
+            (keys, "\"keys\": \"many\"", "write only digits"),
+            (keys, "// many – really\n\"keys\": 100000", "JSON has no comments"),
+            ("{", "  My plan – March\n{", "remove all text before that"),
+            ("\"quorate\"", "false", "this field takes a text in double quotes"),
             ("\"reads\": 0.0", "\"reads\": 50", "\"reads\": 50 is out of range: the file takes 0 to 1"),
         ] {
             std::fs::write(&file, json.replacen(right, wrong, 1)).unwrap();
