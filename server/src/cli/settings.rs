@@ -169,7 +169,8 @@ struct DiskSettings {
     /// Size of a log file in MiB
     #[arg(long, value_name = "MIB", env = "QUORATE_SEGMENT_MIB", default_value_t = Number::mib(DEFAULTS.segment_bytes))]
     segment_mib: Number,
-    /// MiB of log between two checkpoints. If the store has been larger than this since the last one, its size counts instead
+    /// MiB of log between two checkpoints. If the store's size is more, both now and at the last checkpoint,
+    /// the smaller of these sizes counts instead
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB", default_value_t = Number::mib(DEFAULTS.node.checkpoint_interval_bytes))]
     checkpoint_mib: Number,
     /// MiB a second at which a checkpoint is written; 0: no limit [default: 16, or up to twice as fast as
