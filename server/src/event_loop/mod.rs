@@ -48,7 +48,7 @@ use crate::directory;
 use crate::log::Stopped;
 use crate::net::guard::Guard;
 use crate::net::reactor::Reactor;
-use crate::net::stream::{Stream, shared_buffer};
+use crate::net::stream::{SharedBuffers, Stream};
 use crate::net::tls::TlsSettings;
 use crate::node::{Calls, ClientId, Credentials, Event, Node, NodeError};
 use crate::replica::Time;
@@ -97,7 +97,7 @@ pub(crate) struct EventLoop {
     pulse: Arc<Pulse>,
     pub(crate) reactor: Rc<Reactor>,
     pub(crate) guard: Rc<Guard>,
-    pub(crate) buffer: Rc<RefCell<Box<[u8]>>>,
+    pub(crate) buffer: Rc<RefCell<SharedBuffers>>,
     in_flight_max: u32,
 }
 
@@ -125,7 +125,7 @@ impl EventLoop {
             pulse,
             reactor,
             guard: Rc::new(Guard::new(connections_max)),
-            buffer: shared_buffer(),
+            buffer: SharedBuffers::new(),
             in_flight_max,
         })
     }

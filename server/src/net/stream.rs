@@ -96,18 +96,26 @@ impl From<TlsError> for StreamError {
     }
 }
 
-/// The received bytes of an unfinished frame, and the event loop's receive buffer.
+/// The received bytes of an unfinished frame, and the event loop's receive buffers.
 pub(crate) struct Receiver {
-    shared: Rc<RefCell<Box<[u8]>>>,
+    shared: Rc<RefCell<SharedBuffers>>,
     partial: Vec<u8>,
     /// Whether `partial` may contain complete frames, because the caller has paused before taking all of
     /// them.
     is_paused: bool,
 }
 
-/// Creates the receive buffer that all connections of a loop share.
-pub(crate) fn shared_buffer() -> Rc<RefCell<Box<[u8]>>> {
-    Rc::new(RefCell::new(vec![0; RECEIVE_BYTES].into_boxed_slice()))
+/// The receive buffers that all connections of a loop share, so that they stay in the processor's cache.
+pub(crate) struct SharedBuffers {
+    input: Box<[u8]>,
+    /// With TLS, the bytes that were decrypted from `input`.
+    decrypted: Vec<u8>,
+}
+
+impl SharedBuffers {
+    pub(crate) fn new() -> Rc<RefCell<Self>> {
+        Rc::new(RefCell::new(Self { input: vec![0; RECEIVE_BYTES].into(), decrypted: Vec::new() }))
+    }
 }
 
 impl Stream {
@@ -272,9 +280,10 @@ impl Stream {
         }
         let shared = receiver.shared.clone();
         let mut shared = shared.borrow_mut();
-        let received = match self.socket.receive(&mut shared) {
+        let SharedBuffers { input, decrypted } = &mut *shared;
+        let mut received = match self.socket.receive(input) {
             Ok(0) => return Err(StreamError::Closed),
-            Ok(received) => &mut shared[..received],
+            Ok(received) => &mut input[..received],
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 return Ok(());
             }
@@ -282,14 +291,13 @@ impl Stream {
         };
         let now = now();
         if let Some(tls) = &self.tls {
-            let kept = receiver.partial.len();
-            let decrypted = tls.borrow_mut().receive(received, &mut receiver.partial);
+            decrypted.clear();
+            let result = tls.borrow_mut().receive(received, decrypted);
             if tls.borrow().has_output() {
                 self.flush(now); // Sends the next message of the TLS handshake, or an alert.
             }
-            decrypted?;
-            let received = receiver.partial.len() - kept;
-            return self.take_kept(receiver, received, limit, now, take);
+            result?;
+            received = decrypted;
         }
         if !receiver.partial.is_empty() {
             receiver.partial.extend_from_slice(received);
@@ -347,7 +355,7 @@ impl Stream {
 }
 
 impl Receiver {
-    pub(crate) fn new(shared: Rc<RefCell<Box<[u8]>>>) -> Self {
+    pub(crate) fn new(shared: Rc<RefCell<SharedBuffers>>) -> Self {
         Self { shared, partial: Vec::new(), is_paused: false }
     }
 }

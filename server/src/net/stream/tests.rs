@@ -29,7 +29,7 @@ fn a_frame_that_is_left_for_later_has_no_deadline() {
     frames.extend(&unfinished[..unfinished.len() - 1]);
     other.write_all(&frames).unwrap();
 
-    let mut receiver = Receiver::new(shared_buffer());
+    let mut receiver = Receiver::new(SharedBuffers::new());
     let mut taken = Vec::new();
     let mut receive = |second, count: usize| {
         let now = || Time::from_secs(second);
@@ -54,7 +54,7 @@ fn an_unfinished_frame_has_no_deadline_while_its_node_waits_for_the_client_to_ta
     let (mut other, stream) = connected(&reactor);
     let frame = frame_of(1);
     other.write_all(&frame[..frame.len() - 1]).unwrap();
-    let mut receiver = Receiver::new(shared_buffer());
+    let mut receiver = Receiver::new(SharedBuffers::new());
     let begin = stream.receive(&mut receiver, 100, || Time::from_secs(1), |_, _| true);
     reactor.block_on(&LocalExecutor::new(), begin).unwrap().unwrap();
     assert_eq!(stream.frame_began(), Some(Time::from_secs(1)));
