@@ -33,6 +33,7 @@ mod clock;
 #[cfg_attr(docsrs, doc(hidden))]
 pub mod directory;
 pub mod disk;
+mod disk_work;
 mod event_loop;
 mod http;
 #[cfg_attr(docsrs, doc(hidden))]

@@ -140,13 +140,14 @@ use std::thread::JoinHandle;
 
 use quorate_protocol::{Durability, Index, Term};
 
+pub use crate::disk_work::{Durable, LogCommand};
 use error::Failure;
 pub use error::LogError;
 pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
 pub use scan::TornTail;
 pub use thread::{LogThread, LogThreadSettings, Stopped};
-pub use worker::{LogCommand, LogCounters, LogEvent, LogWorker};
+pub use worker::{LogCounters, LogEvent, LogWorker};
 
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};

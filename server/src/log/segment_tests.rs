@@ -226,7 +226,7 @@ fn a_mark_does_not_wait_for_room_while_the_next_segment_has_some() {
         LogCommand::Append { generation: 1, first: next, last: next, commit: 0, entries },
     );
     let event = worker.step(Instant::now).unwrap();
-    assert!(matches!(event, Some(LogEvent::Durable { index, .. }) if index == next), "{event:?}");
+    assert!(matches!(event, Some(LogEvent::Durable(Durable { index, .. })) if index == next), "{event:?}");
     drop(worker);
     assert_eq!(open(directory.path()).1.last, next);
 }

@@ -12,8 +12,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::worker::{LogCommand, LogCounters, LogEvent, LogWorker};
-use super::{Log, LogError};
+use super::worker::{LogCounters, LogEvent, LogWorker};
+use super::{Log, LogCommand, LogError};
 
 /// The maximum time for which a drop of [`LogThread`] waits for the thread to end.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);

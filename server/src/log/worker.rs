@@ -19,66 +19,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_protocol::Index;
 
-use super::{Log, LogError, LogReader};
-
-/// A command for the log. Commands are executed in order, except that [`DropBefore`](Self::DropBefore) comes
-/// first, because it frees space. But `DropBefore` leaves the entries that a queued `Truncate` will remove,
-/// because the log cannot be truncated at a point before its first segment.
-#[derive(Debug)]
-pub enum LogCommand {
-    /// Append entries.
-    Append {
-        /// A number that the resulting event repeats. The replica raises it with each truncation. So the
-        /// replica can ignore events about entries that were truncated meanwhile (R12).
-        generation: u64,
-        /// The index of the first entry.
-        first: Index,
-        /// The index of the last entry.
-        last: Index,
-        /// The highest known commit index.
-        commit: Index,
-        /// The entries, without gaps.
-        entries: Bytes,
-    },
-    /// Remove every entry after `after`.
-    Truncate {
-        /// The number that the resulting event repeats.
-        generation: u64,
-        /// The last entry that remains.
-        after: Index,
-    },
-    /// Remove the segments that contain only entries before this index.
-    DropBefore(Index),
-    /// Replace the log with an empty one that begins after `after`. A durable checkpoint contains all earlier
-    /// entries. Other commands that are still in the queue are discarded.
-    Restart {
-        /// The event [`LogEvent::Truncated`] repeats this number, so that the node knows which command has
-        /// been executed.
-        generation: u64,
-        /// The last entry in the checkpoint.
-        after: Index,
-    },
-}
+use super::{Durable, Log, LogCommand, LogError, LogReader};
 
 /// An event that the log reports.
 #[derive(Debug)]
 pub enum LogEvent {
-    /// All entries up to `index` are durable. With the durability setting `os`, they are only written.
-    Durable {
-        /// The `generation` in the append commands. The replica ignores this event if it has truncated the
-        /// log after these commands (R12).
-        generation: u64,
-        /// The index of the batch's last entry.
-        index: Index,
-        /// The time from the submission of the batch's oldest append to the end of the batch's sync.
-        queued: Duration,
-        /// The time that the write and the sync took.
-        sync: Duration,
-        /// The number of entries in the batch.
-        entries: u64,
-        /// The size of the batch's entries in bytes.
-        bytes: u64,
-    },
+    /// A batch of entries is durable.
+    Durable(Durable),
     /// The log was truncated durably, and now ends at `after`.
     Truncated {
         /// The `generation` in the command that has truncated or replaced the log.
@@ -287,7 +234,14 @@ impl LogWorker {
         counters.entries.fetch_add(entries, Ordering::Relaxed);
         counters.bytes.fetch_add(bytes, Ordering::Relaxed);
         counters.busy_ns.fetch_add(sync.as_nanos() as u64, Ordering::Relaxed);
-        Ok(Some(LogEvent::Durable { generation, index: last, queued: now - oldest, sync, entries, bytes }))
+        Ok(Some(LogEvent::Durable(Durable {
+            generation,
+            index: last,
+            disk: now - oldest,
+            sync,
+            entries,
+            bytes,
+        })))
     }
 
     /// Executes the next command in the queue, if it truncates or replaces the log.

@@ -1,10 +1,9 @@
 //! Measures the batches that this node's log thread has written.
 
-use std::time::Duration;
-
 use hdrhistogram::Histogram;
 
 use super::histograms::{self, Serialiser, micros};
+use crate::log::Durable;
 
 /// Histograms of the batches written since the node started, with one value per batch.
 #[derive(Debug)]
@@ -32,10 +31,10 @@ impl Batches {
     }
 
     /// Records a batch: how long its write and sync took, and how many entries and bytes it contained.
-    pub(super) fn written(&mut self, sync: Duration, entries: u64, bytes: u64) {
-        self.sync_us.saturating_record(micros(sync));
-        self.entries.saturating_record(entries);
-        self.bytes.saturating_record(bytes);
+    pub(super) fn written(&mut self, batch: &Durable) {
+        self.sync_us.saturating_record(micros(batch.sync));
+        self.entries.saturating_record(batch.entries);
+        self.bytes.saturating_record(batch.bytes);
     }
 
     pub(super) fn serialised(&self, serialiser: &mut Serialiser) -> BatchesSerialised {

@@ -10,7 +10,7 @@
 use quorate_protocol::Index;
 use quorate_protocol::response::Obstacle;
 
-use crate::log::{LogCommand, LogEvent};
+use crate::log::{Durable, LogCommand, LogEvent};
 use crate::replica::Time;
 
 /// How long the disk may stay full before the node removes older checkpoints. By then, the log has tried
@@ -59,7 +59,7 @@ impl DiskWatch {
     pub(super) fn answered(&mut self, event: &LogEvent) {
         self.silent = Time::ZERO;
         let done = match event {
-            LogEvent::Durable { generation, index, .. } => (*generation, *index),
+            LogEvent::Durable(Durable { generation, index, .. }) => (*generation, *index),
             LogEvent::Truncated { generation, after } => (*generation, *after),
             LogEvent::Blocked(error) => {
                 (self.is_blocked, self.is_full) = (true, error.is_disk_full());

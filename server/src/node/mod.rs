@@ -63,7 +63,7 @@ use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, Term};
 
 use crate::log::{LogCommand, LogCounters, LogEvent, LogReader};
 use crate::mutant::{Mutant, is_on};
-use crate::replica::{Input, LogRead, Output, Recovered, Replica, Time};
+use crate::replica::{Input, LogRead, Output, PieceCommand, Recovered, Replica, Time};
 use crate::store::{AHEAD, Store};
 
 use acknowledge::Acknowledgements;
@@ -542,9 +542,9 @@ impl Node {
     fn log_event(&mut self, now: Time, event: LogEvent) {
         self.disk_watch.answered(&event);
         match event {
-            LogEvent::Durable { generation, index, queued, sync, entries, bytes } => {
-                self.batches.written(sync, entries, bytes);
-                self.step(now, Input::Durable { generation, index, disk: queued, sync });
+            LogEvent::Durable(durable) => {
+                self.batches.written(&durable);
+                self.step(now, Input::Durable(durable));
             }
             LogEvent::Truncated { .. } | LogEvent::Dropped { .. } => {}
             LogEvent::Blocked(error) => {
@@ -573,25 +573,7 @@ impl Node {
                 self.announce_removal();
                 self.lag.follow(self.replica.iter().flat_map(Replica::followers).map(|(node, _)| node));
             }
-            Output::Append { generation, first, last, commit, entries } => {
-                self.lag.appended(first, last, now);
-                let command = LogCommand::Append { generation, first, last, commit, entries };
-                self.disk_watch.asked(&command);
-                effects.log(command);
-            }
-            Output::Truncate { generation, after } => {
-                tracing::info!(
-                    after,
-                    "removing uncommitted entries that the new leader does not have: this is normal after a \
-                     change of leader"
-                );
-                self.memory.truncated(after);
-                self.answer_truncated(after, effects);
-                self.find_users_in_log();
-                let command = LogCommand::Truncate { generation, after };
-                self.disk_watch.asked(&command);
-                effects.log(command);
-            }
+            Output::Log(command) => self.write_log(now, command, effects),
             Output::Send { to, message } => {
                 if let Some(first) = message.first_entry() {
                     self.lag.sent(to, first, now);
@@ -608,19 +590,15 @@ impl Node {
                 effects.read_log(to, from, through, bytes_max);
             }
             Output::OpenCheckpoint { to, verify } => self.open_checkpoint(to, verify, effects),
-            Output::ReadCheckpoint { to, index, offset, bytes_max } => {
-                effects.transfer(TransferCommand::Read { to, index, offset, bytes_max });
-            }
-            Output::OpenPart { index, total_bytes } => {
-                tracing::info!(
-                    index,
-                    total_bytes,
-                    "receiving a checkpoint: the leader's log no longer has the entries that this node lacks"
-                );
-                effects.transfer(TransferCommand::OpenPart { index, total_bytes });
-            }
-            Output::StorePart { index, offset, bytes } => {
-                effects.transfer(TransferCommand::StorePart { index, offset, bytes });
+            Output::Piece(command) => {
+                if let PieceCommand::OpenPart { index, total_bytes } = command {
+                    tracing::info!(
+                        index,
+                        total_bytes,
+                        "receiving a checkpoint: the leader's log no longer has the entries that this node lacks"
+                    );
+                }
+                effects.transfer(TransferCommand::Piece(command));
             }
             Output::InstallPart { index } => self.install_part(index, effects),
             Output::Restore { index, generation } => self.restore(index, generation, effects),
@@ -634,6 +612,28 @@ impl Node {
             Output::Stop(reason) => return Err(NodeError::Rule(reason)),
         }
         Ok(())
+    }
+
+    /// Passes a command of the replica on to the log.
+    fn write_log(&mut self, now: Time, command: LogCommand, effects: &mut impl Effects) {
+        match command {
+            LogCommand::Append { first, last, .. } => self.lag.appended(first, last, now),
+            LogCommand::Truncate { after, .. } => {
+                tracing::info!(
+                    after,
+                    "removing uncommitted entries that the new leader does not have: this is normal after a \
+                     change of leader"
+                );
+                self.memory.truncated(after);
+                self.answer_truncated(after, effects);
+                self.find_users_in_log();
+            }
+            LogCommand::DropBefore(_) | LogCommand::Restart { .. } => {
+                unreachable!("only the node asks for this")
+            }
+        }
+        self.disk_watch.asked(&command);
+        effects.log(command);
     }
 
     fn apply(&mut self, now: Time, entries: &[u8], effects: &mut impl Effects) -> Result<(), NodeError> {

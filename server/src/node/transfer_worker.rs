@@ -15,7 +15,8 @@ use quorate_protocol::{Index, NodeId};
 use crate::checkpoint::part::{self, InstallError};
 use crate::checkpoint::{self, CheckpointError, CheckpointHeader, CheckpointInfo, Damage, Outgoing, Owner};
 use crate::disk::{Disk, is_shortage, is_unreadable};
-use crate::replica::{Checkpoint, ReadFor};
+use crate::disk_work::{PieceCommand, PieceEvent, ReadFor};
+use crate::replica::Checkpoint;
 use crate::store::Store;
 
 /// A command for the files of checkpoints.
@@ -31,35 +32,10 @@ pub enum TransferCommand {
         /// Whether to check the whole file for damage first.
         verify: bool,
     },
-    /// Reads a piece of the checkpoint that is open for a follower.
-    Read {
-        /// The follower.
-        to: ReadFor,
-        /// The checkpoint's index.
-        index: Index,
-        /// Offset of the piece in the file.
-        offset: u64,
-        /// The greatest size of the piece in bytes.
-        bytes_max: usize,
-    },
+    /// Reads or writes a piece of a checkpoint.
+    Piece(PieceCommand),
     /// Closes the checkpoint that is open for a follower. No event follows.
     Close(NodeId),
-    /// Finds out how much of a checkpoint has been received.
-    OpenPart {
-        /// The checkpoint's index.
-        index: Index,
-        /// Size of the whole file in bytes.
-        total_bytes: u64,
-    },
-    /// Writes the next received piece of a checkpoint.
-    StorePart {
-        /// The checkpoint's index.
-        index: Index,
-        /// Offset of the piece in the file.
-        offset: u64,
-        /// The bytes of the piece.
-        bytes: Bytes,
-    },
     /// Checks and loads a received checkpoint, and removes all others. Meanwhile this node must not write a
     /// checkpoint of its own.
     InstallPart {
@@ -91,24 +67,8 @@ pub enum TransferEvent {
         /// The checkpoint that was opened; `None` if no checkpoint can be sent.
         checkpoint: Option<Checkpoint>,
     },
-    /// Result of [`TransferCommand::Read`].
-    Read {
-        /// The follower.
-        to: ReadFor,
-        /// The checkpoint's index.
-        index: Index,
-        /// Offset of the piece in the file.
-        offset: u64,
-        /// The bytes of the piece; `None` if it cannot be read.
-        bytes: Option<Bytes>,
-    },
-    /// Result of [`TransferCommand::OpenPart`] and [`TransferCommand::StorePart`].
-    Stored {
-        /// The checkpoint's index.
-        index: Index,
-        /// The number of bytes that are stored, from the beginning of the file.
-        bytes: u64,
-    },
+    /// Result of [`TransferCommand::Piece`].
+    Piece(PieceEvent),
     /// A command for a received checkpoint has failed, because the disk is full or file descriptors ran out.
     NoRoom {
         /// The checkpoint's index.
@@ -200,8 +160,9 @@ impl TransferWorker {
             TransferCommand::Open { to, at_least, verify } => {
                 TransferEvent::Opened { to, checkpoint: self.open(to.node, at_least, verify) }
             }
-            TransferCommand::Read { to, index, offset, bytes_max } => {
-                TransferEvent::Read { to, index, offset, bytes: self.read(to.node, index, offset, bytes_max) }
+            TransferCommand::Piece(PieceCommand::Read { to, index, offset, bytes_max }) => {
+                let bytes = self.read(to.node, index, offset, bytes_max);
+                TransferEvent::Piece(PieceEvent::Read { to, index, offset, bytes })
             }
             TransferCommand::Close(to) => {
                 // The file is closed after the lock is released. Closing a file that was removed from the
@@ -210,11 +171,11 @@ impl TransferWorker {
                 drop(closed);
                 return None;
             }
-            TransferCommand::OpenPart { index, total_bytes } => {
+            TransferCommand::Piece(PieceCommand::OpenPart { index, total_bytes }) => {
                 let _change = self.change()?;
                 stored(index, part::open(disk, directory, index, total_bytes))
             }
-            TransferCommand::StorePart { index, offset, bytes } => {
+            TransferCommand::Piece(PieceCommand::StorePart { index, offset, bytes }) => {
                 let _change = self.change()?;
                 let end = offset + bytes.len() as u64;
                 stored(index, part::store(disk, directory, index, offset, &bytes).map(|()| end))
@@ -335,7 +296,7 @@ impl TransferWorker {
 
 fn stored(index: Index, done: Result<u64, CheckpointError>) -> TransferEvent {
     match done {
-        Ok(bytes) => TransferEvent::Stored { index, bytes },
+        Ok(bytes) => TransferEvent::Piece(PieceEvent::Stored { index, bytes }),
         Err(error) => not_done(index, error),
     }
 }

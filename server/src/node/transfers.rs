@@ -84,10 +84,7 @@ impl Node {
                 }
                 self.step(now, Input::CheckpointOpened { to, checkpoint });
             }
-            TransferEvent::Read { to, index, offset, bytes } => {
-                self.step(now, Input::CheckpointRead { to, index, offset, bytes });
-            }
-            TransferEvent::Stored { index, bytes } => self.step(now, Input::PartStored { index, bytes }),
+            TransferEvent::Piece(event) => self.step(now, Input::Piece(event)),
             TransferEvent::NoRoom { index, error } => {
                 self.checkpoints.resume();
                 tracing::error!(

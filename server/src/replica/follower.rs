@@ -9,7 +9,7 @@ use quorate_protocol::{Index, NodeId, Term};
 
 use super::election::RequestedPreVote;
 use super::repair::LogEndQuestion;
-use super::{Output, Replica, Role, Time};
+use super::{Durable, LogCommand, Output, Replica, Role, Time};
 use crate::mutant::{Mutant, is_on};
 
 /// While a long message from the leader arrives, each part of it counts as a heartbeat, but only for this
@@ -261,12 +261,12 @@ impl Replica {
             follower.matched = follower.matched.min(after);
         }
         self.elections.truncations += 1;
-        self.outputs.push(Output::Truncate { generation: self.generation, after });
+        self.outputs.push(Output::Log(LogCommand::Truncate { generation: self.generation, after }));
     }
 
     /// Records that the log has made the entries up to `index` durable. A follower then owes its leader an
     /// acknowledgement.
-    pub(super) fn synced(&mut self, generation: u64, index: Index, disk: Duration, sync: Duration) {
+    pub(super) fn synced(&mut self, Durable { generation, index, disk, sync, .. }: Durable) {
         if generation != self.generation && !is_on(Mutant::StaleSyncCounted) {
             return; // The synced entries have been truncated since (R12).
         }

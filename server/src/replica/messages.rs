@@ -1,7 +1,5 @@
 //! What a replica is told ([`Input`]), and what it asks its caller to do ([`Output`]).
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_protocol::peer::{Append, CheckpointChunk, PeerMessage};
 use quorate_protocol::response::Obstacle;
@@ -9,17 +7,7 @@ use quorate_protocol::{Index, Member, NodeId, Term};
 use thiserror::Error;
 
 use super::{Checkpoint, Membership, Promise, Terms, Time};
-
-/// Identifies a read of the leader's log or checkpoint for a follower. If this node has stopped leading since
-/// it asked for the read, the data that was read is dropped.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct ReadFor {
-    /// The follower.
-    pub node: NodeId,
-    /// The number of times that this replica had become leader, since its start, when it asked for the read.
-    /// If it has become leader again since, the read is outdated.
-    pub leadership: u64,
-}
+use crate::disk_work::{Durable, LogCommand, PieceCommand, PieceEvent, ReadFor};
 
 /// An event that the replica handles.
 #[derive(Clone, Debug)]
@@ -46,17 +34,7 @@ pub enum Input<'a> {
         began: Time,
     },
     /// The log has made entries durable.
-    Durable {
-        /// The value from [`Output::Append`]. It shows whether these entries were truncated before the sync
-        /// ended.
-        generation: u64,
-        /// The last durable entry.
-        index: Index,
-        /// How long the oldest of these entries took from its arrival until it was durable.
-        disk: Duration,
-        /// How long the write and the sync took. This is a part of `disk`.
-        sync: Duration,
-    },
+    Durable(Durable),
     /// The log was read for a follower, as [`Output::ReadLog`] asked.
     LogRead {
         /// The follower for which the log was read.
@@ -71,30 +49,12 @@ pub enum Input<'a> {
         /// The newest checkpoint; `None` if there is none that can be sent.
         checkpoint: Option<Checkpoint>,
     },
-    /// A checkpoint was read for a follower, as [`Output::ReadCheckpoint`] asked.
-    CheckpointRead {
-        /// The follower for which the checkpoint was read.
-        to: ReadFor,
-        /// The checkpoint's index.
-        index: Index,
-        /// The offset at which `bytes` begin in the checkpoint's file.
-        offset: u64,
-        /// At least one byte; `None` if the bytes cannot be read.
-        bytes: Option<Bytes>,
-    },
+    /// An [`Output::Piece`] was carried out.
+    Piece(PieceEvent),
     /// The leader's log no longer has all entries after the checkpoint that is being sent to this follower.
     /// So the leader must send a newer checkpoint.
     CheckpointSuperseded(NodeId),
-    /// The file of a checkpoint that this node receives was opened or extended. This answers
-    /// [`Output::OpenPart`] and [`Output::StorePart`].
-    PartStored {
-        /// The checkpoint's index.
-        index: Index,
-        /// How many bytes of the checkpoint this node has stored.
-        bytes: u64,
-    },
-    /// This node has no room for the checkpoint that it receives. This answers [`Output::OpenPart`] and
-    /// [`Output::StorePart`].
+    /// This node has no room for the checkpoint that it receives. This answers [`Output::Piece`].
     PartBlocked {
         /// The checkpoint's index.
         index: Index,
@@ -138,29 +98,8 @@ pub enum Output {
     Held(Option<(Term, Index)>),
     /// Store the voting members durably before carrying out any later output (R26).
     Members(Membership),
-    /// Append entries to the log. The answer is [`Input::Durable`].
-    Append {
-        /// A number that rises with each truncation of the log. [`Input::Durable`] returns it, so that the
-        /// sync of an entry that was truncated meanwhile does not count.
-        generation: u64,
-        /// The index of the first entry.
-        first: Index,
-        /// The index of the last entry.
-        last: Index,
-        /// The commit index.
-        commit: Index,
-        /// Whole entries.
-        entries: Bytes,
-    },
-    /// Remove the entries after `after` from the log, once all earlier appends are done.
-    Truncate {
-        /// A number that rises with each truncation. Later [`Output::Append`]s carry it, and
-        /// [`Input::Durable`] returns it. So a late sync of removed entries is recognised, and does not
-        /// count.
-        generation: u64,
-        /// The last entry that remains.
-        after: Index,
-    },
+    /// Append entries to the log, or truncate it. The answer to an append is [`Input::Durable`].
+    Log(LogCommand),
     /// Send a message. The message may get lost.
     Send {
         /// The receiver.
@@ -189,36 +128,8 @@ pub enum Output {
         /// one.
         verify: bool,
     },
-    /// Read from the checkpoint that was opened for a follower. The answer is [`Input::CheckpointRead`].
-    ReadCheckpoint {
-        /// The follower that needs the bytes.
-        to: ReadFor,
-        /// The checkpoint's index.
-        index: Index,
-        /// The offset of the first byte to read.
-        offset: u64,
-        /// The maximum number of bytes to read.
-        bytes_max: usize,
-    },
-    /// Find out how much of this checkpoint an interrupted transfer has stored on this node. Remove the
-    /// unfinished files of all other checkpoints. The answer is [`Input::PartStored`] or
-    /// [`Input::PartBlocked`].
-    OpenPart {
-        /// The checkpoint's index.
-        index: Index,
-        /// The size of the whole checkpoint in bytes.
-        total_bytes: u64,
-    },
-    /// Write the next piece of a checkpoint to its unfinished file. The answer is [`Input::PartStored`] or
-    /// [`Input::PartBlocked`].
-    StorePart {
-        /// The checkpoint's index.
-        index: Index,
-        /// The offset of the piece in the file.
-        offset: u64,
-        /// The bytes of the piece.
-        bytes: Bytes,
-    },
+    /// Read or write a piece of a checkpoint. The answer is [`Input::Piece`], or [`Input::PartBlocked`].
+    Piece(PieceCommand),
     /// Check a checkpoint that has arrived completely, make it durable, and load it into memory, without
     /// replacing the current data yet. The answer is [`Input::PartInstalled`] or [`Input::PartDamaged`].
     InstallPart {
@@ -230,7 +141,7 @@ pub enum Output {
         /// The index of the loaded checkpoint.
         index: Index,
         /// `None` if the current log continues after the checkpoint. `Some` means that an empty log must
-        /// replace the current one. The number is the `generation` of later [`Output::Append`]s, so that late
+        /// replace the current one. The number is the `generation` of later appends, so that late
         /// syncs of the old log do not count.
         generation: Option<u64>,
     },

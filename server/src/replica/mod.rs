@@ -65,11 +65,12 @@ use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
 
+pub use crate::disk_work::{Durable, LogCommand, PieceCommand, PieceEvent, ReadFor};
 pub(crate) use configure::UNCOMMITTED_CHANGES_MAX;
 pub use counting::nth_highest;
 pub use hand_over::HandOverError;
 pub use membership::{Membership, Standing};
-pub use messages::{AdmitError, ConfigureError, Input, LogRead, Message, Output, ProposeError, ReadFor};
+pub use messages::{AdmitError, ConfigureError, Input, LogRead, Message, Output, ProposeError};
 pub use progress::{Flow, Progress};
 pub use reads::{ReadError, ReadState, ReadTicket};
 pub use roster::Roster;
@@ -233,7 +234,7 @@ impl Replica {
             // This node has stopped leading since it asked for this read, so the result is dropped.
             Input::LogRead { to, .. }
             | Input::CheckpointOpened { to, .. }
-            | Input::CheckpointRead { to, .. }
+            | Input::Piece(PieceEvent::Read { to, .. })
                 if to.leadership != self.leaderships && !is_on(Mutant::UncommittedLogSent) => {}
             Input::Tick => self.tick(now),
             Input::Connected(member) => self.connected(member),
@@ -243,14 +244,14 @@ impl Replica {
             }
             Input::Message { from, message } => self.receive(now, from, message),
             Input::Receiving { from, began } => self.hear_part(now, from, began),
-            Input::Durable { generation, index, disk, sync } => self.synced(generation, index, disk, sync),
+            Input::Durable(durable) => self.synced(durable),
             Input::LogRead { to, read } => self.log_read(to.node, read),
             Input::CheckpointOpened { to, checkpoint } => self.checkpoint_opened(to.node, checkpoint),
-            Input::CheckpointRead { to, index, offset, bytes } => {
+            Input::Piece(PieceEvent::Read { to, index, offset, bytes }) => {
                 self.checkpoint_read(to.node, index, offset, bytes);
             }
+            Input::Piece(PieceEvent::Stored { index, bytes }) => self.part_stored(index, bytes),
             Input::CheckpointSuperseded(to) => self.checkpoint_superseded(to),
-            Input::PartStored { index, bytes } => self.part_stored(index, bytes),
             Input::PartBlocked { index, obstacle } => self.part_blocked(index, obstacle),
             Input::PartInstalled { terms, members } => self.installed(terms, members),
             Input::PartDamaged(index) => self.part_damaged(index),
@@ -588,7 +589,7 @@ impl Replica {
             self.batch_first = last + 1;
             self.tail.push(first, last, entries.clone());
             let (generation, commit) = (self.generation, self.commit);
-            outputs.push(Output::Append { generation, first, last, commit, entries });
+            outputs.push(Output::Log(LogCommand::Append { generation, first, last, commit, entries }));
         }
         outputs
     }

@@ -19,7 +19,7 @@ use crate::mutant::{Mutant, is_on};
 
 use super::sending::CHECKPOINT_WINDOW_BYTES;
 use super::voting::KnownMembers;
-use super::{Membership, Output, Replica, Role, Tail, Terms, Time};
+use super::{Membership, Output, PieceCommand, Replica, Role, Tail, Terms, Time};
 
 /// The state of the checkpoint that this follower receives.
 #[derive(Clone, Debug, Default)]
@@ -157,7 +157,7 @@ impl Replica {
             asked: Some((term, round)),
             has_written: false,
         });
-        self.outputs.push(Output::OpenPart { index, total_bytes });
+        self.outputs.push(Output::Piece(PieceCommand::OpenPart { index, total_bytes }));
     }
 
     /// Records that the file of the checkpoint at `index` now has this many bytes.
@@ -267,7 +267,7 @@ impl Replica {
         let output = if !incoming.waiting.is_empty() {
             let bytes = Bytes::from(std::mem::take(&mut incoming.waiting));
             incoming.storing = bytes.len() as u64;
-            Output::StorePart { index, offset: written, bytes }
+            Output::Piece(PieceCommand::StorePart { index, offset: written, bytes })
         } else if written == total_bytes {
             incoming.is_installing = true;
             Output::InstallPart { index }

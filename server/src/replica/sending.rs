@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate_protocol::peer::{CheckpointAck, CheckpointChunk, CheckpointState, PeerMessage};
 use quorate_protocol::{Index, Member, NodeId, Term, limits};
 
-use super::{Flow, Message, Output, Progress, ReadFor, Replica, Role, Time};
+use super::{Flow, Message, Output, PieceCommand, Progress, ReadFor, Replica, Role, Time};
 
 /// The maximum number of checkpoint bytes that the leader has sent to a follower and that the follower has
 /// not reported as written. A transfer needs this much memory on the leader, and up to twice as much on the
@@ -153,7 +153,7 @@ impl Sender {
             }
         } else if let Some((index, offset, bytes_max)) = transfer.next_read(self.now, self.bytes_per_second) {
             let to = ReadFor { node: to, leadership: self.leadership };
-            outputs.push(Output::ReadCheckpoint { to, index, offset, bytes_max });
+            outputs.push(Output::Piece(PieceCommand::Read { to, index, offset, bytes_max }));
         }
     }
 }

@@ -15,7 +15,7 @@ use quorate_protocol::response::WriteResult;
 use quorate_protocol::{Incarnation, Index};
 
 use crate::directory::Identity;
-use crate::log::{LogCommand, LogEvent};
+use crate::log::{Durable, LogCommand, LogEvent};
 use crate::replica::Promise;
 use crate::store::Store;
 
@@ -171,7 +171,7 @@ impl History {
             return;
         }
         match event {
-            Some(LogEvent::Durable { index, .. }) => {
+            Some(LogEvent::Durable(Durable { index, .. })) => {
                 let log = Arc::make_mut(&mut self.now.log);
                 while (log.len() as Index) < *index {
                     let Some(LogCommand::Append { entries, .. }) = self.queue.pop_front() else {

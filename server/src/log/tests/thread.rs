@@ -38,7 +38,7 @@ fn appends_queued_during_a_sync_become_one_batch() {
     let directory = tempfile::tempdir().unwrap();
     let (mut thread, events, go_on) = held_thread(directory.path());
     thread.submit(append_command(1, 1..=1));
-    assert!(matches!(events.recv().unwrap(), LogEvent::Durable { index: 1, .. }));
+    assert!(matches!(events.recv().unwrap(), LogEvent::Durable(Durable { index: 1, .. })));
     for index in 2..=50 {
         thread.submit(append_command(1, index..=index));
     }
@@ -52,10 +52,10 @@ fn appends_queued_during_a_sync_become_one_batch() {
     let events: Vec<LogEvent> = events.iter().collect();
     let [
         LogEvent::Dropped { first: 1 },
-        LogEvent::Durable { generation: 1, index: 50, entries: 49, .. },
-        LogEvent::Durable { generation: 2, index: 51, entries: 1, .. },
+        LogEvent::Durable(Durable { generation: 1, index: 50, entries: 49, .. }),
+        LogEvent::Durable(Durable { generation: 2, index: 51, entries: 1, .. }),
         LogEvent::Truncated { generation: 3, after: 40 },
-        LogEvent::Durable { generation: 3, index: 42, entries: 2, .. },
+        LogEvent::Durable(Durable { generation: 3, index: 42, entries: 2, .. }),
     ] = events.as_slice()
     else {
         panic!("{events:?}")
@@ -120,8 +120,8 @@ fn a_thread_without_room_goes_on_when_there_is_some_and_drops_old_segments_meanw
     assert!(reader.first() > first);
     disk.fail(None);
     assert!(matches!(received.recv().unwrap(), LogEvent::Resumed));
-    assert!(matches!(received.recv().unwrap(), LogEvent::Durable { index: 601, .. }));
-    assert!(matches!(received.recv().unwrap(), LogEvent::Durable { index: 602, .. }));
+    assert!(matches!(received.recv().unwrap(), LogEvent::Durable(Durable { index: 601, .. })));
+    assert!(matches!(received.recv().unwrap(), LogEvent::Durable(Durable { index: 602, .. })));
     thread.stop(DEADLINE);
     let (log, _) = Log::open(Arc::new(SimDisk::with(disk.images())), "/log".into(), SETTINGS, 499).unwrap();
     assert_eq!(log.last(), 602);
@@ -137,7 +137,7 @@ fn a_log_tells_while_it_uses_the_disk() {
         assert!(counters.is_working(), "the write begins and ends");
         Instant::now()
     };
-    assert!(matches!(worker.step(clock).unwrap(), Some(LogEvent::Durable { .. })));
+    assert!(matches!(worker.step(clock).unwrap(), Some(LogEvent::Durable(Durable { .. }))));
     assert!(!counters.is_working());
 }
 

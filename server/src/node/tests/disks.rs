@@ -8,6 +8,7 @@ use quorate_protocol::peer::Append;
 use crate::checkpoint::{BLOCK_BYTES, CheckpointWriter};
 
 use super::*;
+use crate::log::Durable;
 
 /// Lets a node handle one event in a turn of the event loop. Returns the node's actions, before any of them
 /// takes effect.
@@ -136,14 +137,14 @@ fn a_failed_sync_stops_the_node_before_anything_more_is_answered() {
     let (from, bytes) = world.machine(1).inbox.pop_back().unwrap();
     let now = world.now;
     let machine = world.machine(1);
-    let durable = LogEvent::Durable {
+    let durable = LogEvent::Durable(Durable {
         generation: 0,
         index: 2,
-        queued: Duration::ZERO,
+        disk: Duration::ZERO,
         sync: Duration::ZERO,
         entries: 1,
         bytes: 1,
-    };
+    });
     // The node handles all these events in one turn of the event loop. Without the failed sync, this turn
     // would commit the write.
     for event in [

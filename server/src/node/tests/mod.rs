@@ -44,7 +44,7 @@ use super::*;
 use crate::checkpoint::{self, Block, BlockPace, CheckpointError, CheckpointEvent, CheckpointHeader};
 use crate::directory::{BootId, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile};
 use crate::disk::{Disk, RealDisk};
-use crate::log::{Log, LogError, LogSettings, ReadError, SEGMENT_BYTES_MIN};
+use crate::log::{Durable, Log, LogError, LogSettings, ReadError, SEGMENT_BYTES_MIN};
 use crate::replica::{Membership, Promise, ReadFor};
 use crate::store::EndedSnapshot;
 
@@ -488,9 +488,9 @@ impl World {
                 LogCommand::Append { generation, first, last, commit, entries } => {
                     let bytes = entries.len() as u64;
                     log.append([entries], first, last, commit).unwrap();
-                    let (queued, sync) = (Duration::from_millis(2), Duration::from_millis(1));
+                    let (disk, sync) = (Duration::from_millis(2), Duration::from_millis(1));
                     let entries = last - first + 1;
-                    LogEvent::Durable { generation, index: last, queued, sync, entries, bytes }
+                    LogEvent::Durable(Durable { generation, index: last, disk, sync, entries, bytes })
                 }
                 LogCommand::Truncate { generation, after } => {
                     log.truncate(after).unwrap();

@@ -36,14 +36,16 @@ fn file_of_another() -> Bytes {
 
 /// Receives the checkpoint as a replica does: bytes that are on the disk already are not sent again.
 fn receive(worker: &TransferWorker, file: &Bytes) {
-    let open = TransferCommand::OpenPart { index: INDEX, total_bytes: file.len() as u64 };
-    let Some(TransferEvent::Stored { bytes, .. }) = worker.carry_out(open) else {
+    let open =
+        TransferCommand::Piece(PieceCommand::OpenPart { index: INDEX, total_bytes: file.len() as u64 });
+    let Some(TransferEvent::Piece(PieceEvent::Stored { bytes, .. })) = worker.carry_out(open) else {
         panic!("it is not opened")
     };
     let bytes = file.slice(bytes as usize..);
     let offset = (file.len() - bytes.len()) as u64;
-    let stored = worker.carry_out(TransferCommand::StorePart { index: INDEX, offset, bytes });
-    assert!(matches!(stored, Some(TransferEvent::Stored { .. })), "{stored:?}");
+    let stored =
+        worker.carry_out(TransferCommand::Piece(PieceCommand::StorePart { index: INDEX, offset, bytes }));
+    assert!(matches!(stored, Some(TransferEvent::Piece(PieceEvent::Stored { .. }))), "{stored:?}");
 }
 
 #[test]

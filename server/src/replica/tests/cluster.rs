@@ -10,10 +10,10 @@ use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Index, Leadership, Member as NodeIdentity, NodeId, Term};
 
 use super::super::{
-    Checkpoint, Input, LogRead, Membership, Message, Output, Promise, ProposeError, ReadFor, Recovered,
-    Replica, Settings, Tail, Terms, Time, led_since,
+    Checkpoint, Input, LogCommand, LogRead, Membership, Message, Output, PieceCommand, PieceEvent, Promise,
+    ProposeError, ReadFor, Recovered, Replica, Settings, Tail, Terms, Time, led_since,
 };
-use super::{entry, founders, node, set, settings};
+use super::{durable, entry, founders, node, set, settings};
 
 /// The size of a checkpoint piece. Checkpoints are small in these tests.
 const PIECE_BYTES: usize = 100;
@@ -202,8 +202,9 @@ fn describe(id: u8, output: &Output) -> String {
             format!("{id}: promises term {term} to {node}")
         }
         Output::Promise(Promise { term, voted_for: None }) => format!("{id}: promises term {term}"),
-        Output::Append { first, last, .. } => format!("{id}: appends {first}..={last}"),
-        Output::Truncate { after, .. } => format!("{id}: truncates after {after}"),
+        Output::Log(LogCommand::Append { first, last, .. }) => format!("{id}: appends {first}..={last}"),
+        Output::Log(LogCommand::Truncate { after, .. }) => format!("{id}: truncates after {after}"),
+        Output::Log(other) => panic!("only a node asks for {other:?}"),
         Output::Send { to, message } => format!("{id} → {to}: {}", super::scripts::describe(message)),
         Output::ReadLog { to, from, .. } => format!("{id}: reads its log from {from} on for {}", to.node),
         Output::Apply(entries) => format!("{id}: applies {}", run(entries)),
@@ -220,13 +221,13 @@ fn describe(id: u8, output: &Output) -> String {
             let checked = if *verify { ", and checks it" } else { "" };
             format!("{id}: opens its checkpoint for {}{checked}", to.node)
         }
-        Output::ReadCheckpoint { to, index, offset, .. } => {
+        Output::Piece(PieceCommand::Read { to, index, offset, .. }) => {
             format!("{id}: reads checkpoint {index} from byte {offset} on for {}", to.node)
         }
-        Output::OpenPart { index, total_bytes } => {
+        Output::Piece(PieceCommand::OpenPart { index, total_bytes }) => {
             format!("{id}: looks what it has of checkpoint {index}, of {total_bytes} bytes")
         }
-        Output::StorePart { index, offset, bytes } => {
+        Output::Piece(PieceCommand::StorePart { index, offset, bytes }) => {
             format!("{id}: writes bytes {offset}..{} of checkpoint {index}", offset + bytes.len() as u64)
         }
         Output::InstallPart { index } => format!("{id}: checks checkpoint {index}, and loads it"),
@@ -459,13 +460,14 @@ impl Cluster {
                 }
                 Output::Held(held) => member.disk.held = held,
                 Output::Members(members) => member.disk.members = Some(members),
-                Output::Append { generation, first, commit, entries, .. } => {
+                Output::Log(LogCommand::Append { generation, first, commit, entries, .. }) => {
                     let append = Operation::Append { generation, first, commit, entries };
                     member.disk.submitted.push_back(append);
                 }
-                Output::Truncate { after, .. } => {
+                Output::Log(LogCommand::Truncate { after, .. }) => {
                     member.disk.submitted.push_back(Operation::Truncate { after });
                 }
+                Output::Log(other) => panic!("only a node asks for {other:?}"),
                 Output::Send { to, message } => {
                     has_sent = true;
                     let link = self.link(id, to.get());
@@ -477,11 +479,9 @@ impl Cluster {
                     let entries = member.disk.read(from, through);
                     member.reads.push_back(PendingRead { to, from, entries });
                 }
-                Output::OpenCheckpoint { .. }
-                | Output::ReadCheckpoint { .. }
-                | Output::OpenPart { .. }
-                | Output::StorePart { .. }
-                | Output::InstallPart { .. } => member.transfers.push_back(output),
+                Output::OpenCheckpoint { .. } | Output::Piece(_) | Output::InstallPart { .. } => {
+                    member.transfers.push_back(output)
+                }
                 Output::Restore { index, generation } => {
                     member.applied = member.loaded.take().expect("what is restored was just loaded");
                     assert_eq!(member.applied.len() as Index, index);
@@ -565,7 +565,7 @@ impl Cluster {
         self.turn(id, |replica, now| {
             for (generation, index) in completed {
                 let (disk, sync) = (Duration::from_millis(2), Duration::from_millis(1));
-                replica.step(now, Input::Durable { generation, index, disk, sync });
+                replica.step(now, durable(generation, index, disk, sync));
             }
         });
     }
@@ -618,24 +618,24 @@ impl Cluster {
                 let bytes = member.file(index).len() as u64;
                 Input::CheckpointOpened { to, checkpoint: Some(Checkpoint { index, bytes }) }
             }
-            Output::ReadCheckpoint { to, index, offset, bytes_max } => {
+            Output::Piece(PieceCommand::Read { to, index, offset, bytes_max }) => {
                 let is_open = member.outgoing.get(&to.node) == Some(&index);
                 let bytes = is_open.then(|| {
                     let file = member.file(index).split_off(offset as usize);
                     Bytes::copy_from_slice(&file[..file.len().min(bytes_max).min(PIECE_BYTES)])
                 });
-                Input::CheckpointRead { to, index, offset, bytes }
+                Input::Piece(PieceEvent::Read { to, index, offset, bytes })
             }
-            Output::OpenPart { index, .. } => {
+            Output::Piece(PieceCommand::OpenPart { index, .. }) => {
                 if member.disk.part.0 != index {
                     member.disk.part = (index, Vec::new());
                 }
-                Input::PartStored { index, bytes: member.disk.part.1.len() as u64 }
+                Input::Piece(PieceEvent::Stored { index, bytes: member.disk.part.1.len() as u64 })
             }
-            Output::StorePart { index, offset, bytes } => {
+            Output::Piece(PieceCommand::StorePart { index, offset, bytes }) => {
                 assert_eq!((member.disk.part.0, member.disk.part.1.len() as u64), (index, offset));
                 member.disk.part.1.extend_from_slice(&bytes);
-                Input::PartStored { index, bytes: offset + bytes.len() as u64 }
+                Input::Piece(PieceEvent::Stored { index, bytes: offset + bytes.len() as u64 })
             }
             Output::InstallPart { index } => member.install(index),
             other => panic!("not about checkpoints: {other:?}"),

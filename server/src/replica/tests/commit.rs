@@ -3,7 +3,7 @@
 use quorate_protocol::limits;
 use quorate_protocol::peer::{Ack, PeerMessage};
 
-use super::super::{Message, Promise, ProposeError, ReadState, Recovered, Tail, Terms};
+use super::super::{LogCommand, Message, Promise, ProposeError, ReadState, Recovered, Tail, Terms};
 use super::cluster::Cluster;
 use super::*;
 
@@ -123,7 +123,10 @@ fn a_leader_that_restarts_takes_a_new_term_and_votes_for_itself_in_it() {
     let outputs = finish(&mut leader, Time::ZERO);
     let promise = Promise { term: 1, voted_for: Some(node(1)) };
     assert_eq!(outputs[0], Output::Promise(promise));
-    assert!(matches!(outputs[1], Output::Append { first: 1, last: 1, .. }), "R15: its no-op");
+    assert!(
+        matches!(outputs[1], Output::Log(LogCommand::Append { first: 1, last: 1, .. })),
+        "R15: its no-op"
+    );
     let mut cluster = Cluster::settled(3, 2);
     for term in 2..5 {
         cluster.crash(1);
@@ -254,7 +257,7 @@ fn a_turn_with_more_than_a_message_holds_is_several_batches() {
     let last = replica.propose(Duration::ZERO, &set(&too_large)).unwrap();
     let mut next = indexes[0];
     for output in finish(&mut replica, Duration::ZERO) {
-        let Output::Append { first, last, entries, .. } = output else { continue };
+        let Output::Log(LogCommand::Append { first, last, entries, .. }) = output else { continue };
         assert_eq!(first, next);
         assert!(entries.len() <= limits::APPEND_BYTES_MAX || first == last, "{} bytes", entries.len());
         assert_eq!(entry::iterate(&entries).map(|entry| entry.unwrap().index).last(), Some(last));
@@ -271,7 +274,7 @@ fn what_is_committed_at_once_is_applied_in_turns_of_a_bounded_size() {
     let last = (0..12).map(|_| replica.propose(Duration::ZERO, &set(&value)).unwrap()).last().unwrap();
     finish(&mut replica, Duration::ZERO);
     let (disk, sync) = (Duration::ZERO, Duration::ZERO);
-    replica.step(Duration::ZERO, Input::Durable { generation: 0, index: last, disk, sync });
+    replica.step(Duration::ZERO, durable(0, last, disk, sync));
     let mut applied = Vec::new();
     while replica.applied() < last {
         for output in finish(&mut replica, Duration::ZERO) {
@@ -384,7 +387,7 @@ fn what_is_committed_and_not_applied_has_a_bound() {
         cluster.turn(1, |replica, now| {
             for (generation, index) in completed {
                 let (disk, sync) = (Duration::ZERO, Duration::ZERO);
-                replica.step(now, Input::Durable { generation, index, disk, sync });
+                replica.step(now, durable(generation, index, disk, sync));
             }
             (0..9).find_map(|_| replica.propose(now, &set(&value)).err())
         })

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_protocol::peer::{Ack, Append, PeerMessage, Reject, RejectReason, RequestVote, Vote};
 
-use super::super::{Message, Promise, Recovered, Tail, Terms};
+use super::super::{LogCommand, Message, Promise, Recovered, Tail, Terms};
 use super::*;
 
 const NOW: Time = Duration::ZERO;
@@ -41,7 +41,7 @@ fn receive(replica: &mut Replica, from: u8, append: &Append<'_>) -> Vec<Output> 
 }
 
 fn synced(replica: &mut Replica, generation: u64, index: Index) -> Vec<Output> {
-    turn(replica, NOW, Input::Durable { generation, index, disk: Duration::ZERO, sync: Duration::ZERO })
+    turn(replica, NOW, durable(generation, index, Duration::ZERO, Duration::ZERO))
 }
 
 fn sent(outputs: &[Output]) -> Vec<PeerMessage<'static>> {
@@ -75,12 +75,7 @@ fn state(replica: &Replica) -> impl PartialEq + std::fmt::Debug + use<> {
 }
 
 fn stores_nothing(outputs: &[Output]) -> bool {
-    !outputs.iter().any(|output| {
-        matches!(
-            output,
-            Output::Promise(_) | Output::Append { .. } | Output::Truncate { .. } | Output::Apply(_)
-        )
-    })
+    !outputs.iter().any(|output| matches!(output, Output::Promise(_) | Output::Log(_) | Output::Apply(_)))
 }
 
 #[test]
@@ -116,7 +111,7 @@ fn a_sync_of_entries_that_were_cut_since_does_not_count() {
     let mut replica = follower(&[1], 1);
     receive(&mut replica, 1, &append(1, (1, 1), 1, &entries(1, 2..=4)));
     let outputs = receive(&mut replica, 1, &append(2, (1, 1), 1, &entries(2, 2..=4)));
-    assert!(outputs.contains(&Output::Truncate { generation: 1, after: 1 }));
+    assert!(outputs.contains(&Output::Log(LogCommand::Truncate { generation: 1, after: 1 })));
     assert_eq!(acked(&synced(&mut replica, 0, 4)), None, "R12: of the old entries");
     assert_eq!(replica.durable(), 1);
     assert_eq!(acked(&synced(&mut replica, 1, 4)), Some(4));
@@ -133,8 +128,10 @@ fn entries_replaced_within_one_turn_go_to_the_log_in_order() {
     let log: Vec<_> = outputs
         .iter()
         .filter_map(|output| match output {
-            Output::Append { generation, first, last, .. } => Some((*generation, *first, *last)),
-            Output::Truncate { generation, after } => Some((*generation, *after, 0)),
+            Output::Log(LogCommand::Append { generation, first, last, .. }) => {
+                Some((*generation, *first, *last))
+            }
+            Output::Log(LogCommand::Truncate { generation, after }) => Some((*generation, *after, 0)),
             _ => None,
         })
         .collect();
@@ -324,7 +321,13 @@ fn an_append_that_asks_for_no_answer_gets_none_until_something_is_synced() {
     assert_eq!(receive(&mut replica, 1, &silent), []);
     let run = entries(1, [2]);
     let outputs = receive(&mut replica, 1, &Append { entries: &run, ..silent });
-    let expected = Output::Append { generation: 0, first: 2, last: 2, commit: 1, entries: Bytes::from(run) };
+    let expected = Output::Log(LogCommand::Append {
+        generation: 0,
+        first: 2,
+        last: 2,
+        commit: 1,
+        entries: Bytes::from(run),
+    });
     assert_eq!(outputs, [expected]);
     assert_eq!(acked(&synced(&mut replica, 0, 2)), Some(2));
 }
@@ -361,7 +364,7 @@ fn an_ack_of_several_batches_tells_the_disk_time_of_the_oldest_entry() {
     let ms = Time::from_millis;
     let mut replica = follower(&[1], 1);
     receive(&mut replica, 1, &append(1, (1, 1), 1, &entries(1, 2..=5)));
-    let batch = |index, disk, sync| Input::Durable { generation: 0, index, disk: ms(disk), sync: ms(sync) };
+    let batch = |index, disk, sync| durable(0, index, ms(disk), ms(sync));
     let told = |outputs: &[Output]| (ack(outputs).durable, ack(outputs).disk_us, ack(outputs).sync_us);
     assert_eq!(told(&turn(&mut replica, NOW, batch(2, 9, 4))), (2, 9000, 4000));
     replica.step(NOW, batch(3, 7, 2));

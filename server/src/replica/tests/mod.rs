@@ -30,7 +30,7 @@ use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Quorums, Term};
 
-use super::{Input, Membership, Output, ReadState, Recovered, Replica, Settings, Time};
+use super::{Durable, Input, Membership, Output, ReadState, Recovered, Replica, Settings, Time};
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -46,6 +46,11 @@ fn incarnation(id: u8) -> Incarnation {
 
 fn member(id: u8) -> Member {
     Member { node: node(id), incarnation: incarnation(id) }
+}
+
+/// The log's report of a sync. The replica does not look at the size of the batch.
+fn durable(generation: u64, index: Index, disk: Duration, sync: Duration) -> Input<'static> {
+    Input::Durable(Durable { generation, index, disk, sync, entries: 0, bytes: 0 })
 }
 
 /// The members that formed the cluster.

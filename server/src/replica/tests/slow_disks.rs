@@ -3,7 +3,7 @@
 use quorate_protocol::peer::{PeerMessage, Position, RequestVote, Vote};
 use quorate_protocol::response::Obstacle;
 
-use super::super::{Message, Promise, ProposeError};
+use super::super::{LogCommand, Message, Promise, ProposeError};
 use super::cluster::{Cluster, LONG};
 use super::*;
 use crate::mutant::{Mutant, shows};
@@ -153,7 +153,7 @@ impl Waiting {
             node.replica.step(now, Input::Message { from: member(from), message: &message });
         }
         for (_, generation, index) in node.syncing.extract_if(.., |(at, ..)| *at <= now) {
-            node.replica.step(now, Input::Durable { generation, index, disk: self.sync, sync: self.sync });
+            node.replica.step(now, durable(generation, index, self.sync, self.sync));
         }
         let mut outputs = Vec::new();
         node.replica.finish_turn(now, &mut outputs);
@@ -161,7 +161,7 @@ impl Waiting {
         for output in outputs {
             match output {
                 Output::Promise(_) => at += 2 * self.sync,
-                Output::Append { generation, last, .. } => {
+                Output::Log(LogCommand::Append { generation, last, .. }) => {
                     self.nodes[usize::from(id) - 1].syncing.push((at + self.sync, generation, last));
                 }
                 Output::Send { to, message } => {

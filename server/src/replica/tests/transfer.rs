@@ -3,7 +3,9 @@
 use quorate_protocol::peer::{CheckpointAck, CheckpointChunk, CheckpointState, PeerMessage};
 use quorate_protocol::response::Obstacle;
 
-use super::super::{Flow, Message, Progress, Promise, ProposeError, Recovered, Tail, Terms};
+use super::super::{
+    Flow, Message, PieceCommand, PieceEvent, Progress, Promise, ProposeError, Recovered, Tail, Terms,
+};
 use super::cluster::Cluster;
 use super::*;
 
@@ -299,7 +301,7 @@ fn a_log_that_differs_from_the_checkpoint_goes_and_its_syncs_no_longer_count() {
     assert_eq!(indexes(&replica), [3; 4]);
     assert_eq!(replica.terms(), &terms(&[1, 1, 3]));
     let (disk, sync) = (Duration::ZERO, Duration::ZERO);
-    turn(&mut replica, NOW, Input::Durable { generation: 0, index: 4, disk, sync });
+    turn(&mut replica, NOW, durable(0, 4, disk, sync));
     assert_eq!(indexes(&replica), [3; 4], "R12");
 }
 
@@ -329,23 +331,28 @@ fn pieces_are_taken_in_order_from_the_leader_of_the_promised_term_alone() {
     let mut replica = follower(&[1, 1, 2]);
     for (from, term) in [(1, 1), (3, 2), (3, 3)] {
         let outputs = receive(&mut replica, from, &chunk(term, 9, 0, 1, &[]));
-        assert!(!outputs.iter().any(|output| matches!(output, Output::OpenPart { .. })), "R7");
+        assert!(
+            !outputs.iter().any(|output| matches!(output, Output::Piece(PieceCommand::OpenPart { .. }))),
+            "R7"
+        );
         assert_eq!(reports(&outputs), 1);
     }
     let outputs = receive(&mut replica, 1, &chunk(2, 9, 0, 1, &[]));
-    assert_eq!(outputs, [Output::OpenPart { index: 9, total_bytes: 10 }]);
+    assert_eq!(outputs, [Output::Piece(PieceCommand::OpenPart { index: 9, total_bytes: 10 })]);
     let outputs = receive(&mut replica, 1, &chunk(2, 9, 0, 0, b"early"));
     assert_eq!(outputs, [], "what is there is not known yet");
-    let outputs = turn(&mut replica, NOW, Input::PartStored { index: 9, bytes: 4 });
+    let outputs = turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 4 }));
     assert_eq!(answers(&outputs), [CheckpointState::Received(4)]);
     for (offset, bytes) in [(3, &b"12345"[..]), (5, b"12345"), (4, b"1234567")] {
         let outputs = receive(&mut replica, 1, &chunk(2, 9, offset, 0, bytes));
         assert_eq!(outputs, [], "twice, out of order, or beyond the end");
     }
     let outputs = receive(&mut replica, 1, &chunk(2, 9, 4, 0, b"123456"));
-    let [Output::StorePart { index: 9, offset: 4, bytes }] = &outputs[..] else { panic!("{outputs:?}") };
+    let [Output::Piece(PieceCommand::StorePart { index: 9, offset: 4, bytes })] = &outputs[..] else {
+        panic!("{outputs:?}")
+    };
     assert_eq!(&bytes[..], b"123456");
-    let outputs = turn(&mut replica, NOW, Input::PartStored { index: 9, bytes: 10 });
+    let outputs = turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 10 }));
     assert_eq!(answers(&outputs), [CheckpointState::Received(10)]);
     assert!(outputs.contains(&Output::InstallPart { index: 9 }), "{outputs:?}");
 }
@@ -354,15 +361,19 @@ fn pieces_are_taken_in_order_from_the_leader_of_the_promised_term_alone() {
 fn a_piece_is_taken_also_while_the_disk_writes_the_one_before() {
     let mut replica = follower(&[1, 1, 2]);
     receive(&mut replica, 1, &chunk(2, 9, 0, 1, &[]));
-    turn(&mut replica, NOW, Input::PartStored { index: 9, bytes: 0 });
+    turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 0 }));
     receive(&mut replica, 1, &chunk(2, 9, 0, 0, b"1234"));
     assert_eq!(receive(&mut replica, 1, &chunk(2, 9, 4, 0, b"56")), []);
     assert_eq!(receive(&mut replica, 1, &chunk(2, 9, 6, 0, b"7")), []);
-    let outputs = turn(&mut replica, NOW, Input::PartStored { index: 9, bytes: 4 });
+    let outputs = turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 4 }));
     assert_eq!(answers(&outputs), [CheckpointState::Received(4)]);
-    assert!(outputs.contains(&Output::StorePart { index: 9, offset: 4, bytes: b"567"[..].into() }));
+    assert!(outputs.contains(&Output::Piece(PieceCommand::StorePart {
+        index: 9,
+        offset: 4,
+        bytes: b"567"[..].into()
+    })));
     receive(&mut replica, 1, &chunk(2, 9, 7, 0, b"890"));
-    let outputs = turn(&mut replica, NOW, Input::PartStored { index: 9, bytes: 5 });
+    let outputs = turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 5 }));
     assert_eq!(answers(&outputs), [CheckpointState::Received(5)], "what follows does not fit any more");
     assert_eq!(outputs.len(), 1);
 }
@@ -372,7 +383,10 @@ fn a_chunk_of_a_newer_leader_is_promised_first() {
     let mut replica = follower(&[1, 1, 2]);
     let outputs = receive(&mut replica, 1, &chunk(5, 9, 0, 1, &[]));
     let promise = Promise { term: 5, voted_for: None };
-    assert_eq!(outputs, [Output::Promise(promise), Output::OpenPart { index: 9, total_bytes: 10 }]);
+    assert_eq!(
+        outputs,
+        [Output::Promise(promise), Output::Piece(PieceCommand::OpenPart { index: 9, total_bytes: 10 })]
+    );
 }
 
 #[test]

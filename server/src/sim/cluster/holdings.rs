@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use quorate_protocol::{Index, Term, entry};
 
-use crate::log::{LogCommand, LogEvent};
+use crate::log::{Durable, LogCommand, LogEvent};
 use crate::sim::history::checksum_of;
 
 /// An entry's term and checksum, which stand for its bytes.
@@ -133,7 +133,7 @@ impl Holdings {
     /// Records that a step of the log has completed.
     pub(super) fn done(&mut self, event: &LogEvent) {
         match event {
-            LogEvent::Durable { index, .. } => {
+            LogEvent::Durable(Durable { index, .. }) => {
                 while (self.log.len() as Index) < *index {
                     let Some(Asked::Append { last, marks }) = self.queue.pop_front() else {
                         panic!("the log calls entry {index} durable, which it was not asked to append");

@@ -84,7 +84,7 @@ use quorate_protocol::Index;
 use quorate_protocol::entry::{Entry, Payload};
 
 use crate::checkpoint::CheckpointEvent;
-use crate::log::{LogCommand, LogError, LogEvent};
+use crate::log::{Durable, LogCommand, LogError, LogEvent};
 use crate::node::NodeError;
 use crate::sim::Random;
 
@@ -527,7 +527,7 @@ impl Cluster {
         if let Some(event) = event {
             let now = self.schedule.now;
             match &event {
-                LogEvent::Durable { index, .. } => {
+                LogEvent::Durable(Durable { index, .. }) => {
                     if self.members[place].holdings.is_cut_below(*index) {
                         self.counts.add(Happened::SyncsOvertaken);
                     }

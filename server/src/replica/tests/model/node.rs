@@ -10,8 +10,8 @@ use quorate_protocol::peer::{Ack, PeerMessage, Vote};
 
 use super::super::super::election::Timeouts;
 use super::super::super::{
-    Input, LogRead, Membership, Message, Output, ReadState, ReadTicket, Recovered, Replica, Role, Settings,
-    Time,
+    Input, LogCommand, LogRead, Membership, Message, Output, ReadState, ReadTicket, Recovered, Replica, Role,
+    Settings, Time,
 };
 use super::digest::{Marks, hash_of};
 use super::disk::{Disk, Operation, split};
@@ -319,7 +319,7 @@ impl Node {
                 let done = if carried.manner.is_prompt { self.disk.sync_batch() } else { self.disk.sync() };
                 if let Some((generation, index)) = done {
                     let (disk, sync) = (Time::ZERO, Time::ZERO);
-                    self.replica.step(self.clock, Input::Durable { generation, index, disk, sync });
+                    self.replica.step(self.clock, durable(generation, index, disk, sync));
                 }
             }
             Event::Reconnect { to } => {
@@ -442,10 +442,10 @@ impl Node {
                 }
                 self.disk.promise = promise;
             }
-            Output::Append { generation, first, commit, entries, .. } => {
+            Output::Log(LogCommand::Append { generation, first, commit, entries, .. }) => {
                 self.disk.submitted.push_back(Operation::Append { generation, first, commit, entries });
             }
-            Output::Truncate { after, .. } => {
+            Output::Log(LogCommand::Truncate { after, .. }) => {
                 self.disk.submitted.push_back(Operation::Truncate { after });
             }
             // A node may campaign at any time anyway.
