@@ -70,6 +70,68 @@ fn an_unfinished_frame_has_no_deadline_while_its_node_waits_for_the_client_to_ta
     assert_eq!(stream.frame_began(), Some(Time::from_secs(100)), "now it has to come");
 }
 
+#[cfg(feature = "tls")]
+#[test]
+fn connections_with_tls_share_their_buffers_and_each_gets_only_its_own_frames() {
+    let (reactor, shared) = (Reactor::new(Duration::ZERO).unwrap(), SharedBuffers::new());
+    let mut connections = [(); 2].map(|()| {
+        let (other, stream) = connected(&reactor);
+        let (client, node) = sessions();
+        (other, client, stream.secured(Some(node.into())), Receiver::new(shared.clone()))
+    });
+    let mut records_of = |at: usize, plain: &[u8]| {
+        let mut records = Vec::new();
+        connections[at].1.send(plain, &mut records).unwrap();
+        records
+    };
+    let frames = |numbers: [u8; 3]| numbers.map(frame_of).concat();
+    let (first, second) = (records_of(0, &frames([1, 2, 3])), frames([4, 5, 6]));
+    let (whole, last_byte) = second.split_at(second.len() - 1);
+    let (whole, last_byte) = (records_of(1, whole), records_of(1, last_byte));
+
+    // Sends `bytes` on a connection, and returns the frames that it then delivers, `count` at most.
+    let mut deliver = |at: usize, bytes: &[u8], count: usize| {
+        let (other, _, stream, receiver) = &mut connections[at];
+        other.write_all(bytes).unwrap();
+        let mut taken = Vec::new();
+        let take = |_, body: &[u8]| {
+            taken.extend_from_slice(body);
+            taken.len() < count
+        };
+        let receive = stream.receive(receiver, 100, || Time::ZERO, take);
+        reactor.block_on(&LocalExecutor::new(), receive).unwrap().unwrap();
+        taken
+    };
+    assert_eq!(deliver(0, &first[..10], 9), [0; 0], "the record is unfinished");
+    assert_eq!(deliver(1, &whole, 9), [4, 5], "the last frame is unfinished");
+    assert_eq!(deliver(0, &first[10..], 1), [1]);
+    assert_eq!(deliver(1, &last_byte, 9), [6]);
+    assert_eq!(deliver(0, &[], 9), [2, 3], "these frames were left for later");
+}
+
+/// The two sides of a TLS connection after their handshake.
+#[cfg(feature = "tls")]
+fn sessions() -> (quorate_tls::Session, quorate_tls::Session) {
+    use quorate_tls::{Identity, Owner, Tls};
+
+    use crate::certificates::{Authority, Validity, save};
+
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new("orders", Validity::days(1)).unwrap();
+    save(&authority.issue(&Identity::Node(1), Validity::days(1)).unwrap(), directory.path()).unwrap();
+    let tls = Tls::load(directory.path(), Owner::Node(1)).unwrap();
+    let (mut client, mut node) = (tls.connect().unwrap(), tls.accept_client().unwrap());
+    let pass = |from: &mut quorate_tls::Session, to: &mut quorate_tls::Session| {
+        let mut records = Vec::new();
+        from.send(&[], &mut records).unwrap();
+        to.receive(&mut records, &mut Vec::new()).unwrap();
+    };
+    pass(&mut client, &mut node);
+    pass(&mut node, &mut client);
+    pass(&mut client, &mut node);
+    (client, node)
+}
+
 fn frame_of(byte: u8) -> Vec<u8> {
     let mut bytes = Vec::new();
     frame::encode(&byte, &mut bytes);
