@@ -2,7 +2,8 @@
 //! and one that ends them all when the client is closed.
 //!
 //! Each task has its own waker, and the driver polls only the tasks that were woken. Usually most tasks have
-//! nothing to do, because calls go to one or a few servers.
+//! nothing to do, because calls go to one or a few servers. An executor of smol could do the same, but a write
+//! then took about 5 % more of the client's processor time.
 
 use std::future::{Future, pending};
 use std::panic::catch_unwind;
