@@ -1,7 +1,7 @@
-//! The work that a replica gives to the disk, and its results.
+//! Commands for the log and for the files of checkpoints, and their results.
 //!
-//! The replica decides on this work, the node passes it on, and other threads carry it out. All three use the
-//! types here, so a command keeps its form on its way. They are plain data, so the replica stays pure.
+//! The replica decides on most commands, the node passes them on, and other threads carry them out. All three
+//! use the types here, so a command keeps its form on its way. They are plain data, so the replica stays pure.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub enum LogCommand {
     },
     /// Remove every entry after `after`.
     Truncate {
-        /// The number that the resulting event repeats.
+        /// The new `generation`, which later appends carry and the resulting event repeats (R12).
         generation: u64,
         /// The last entry that remains.
         after: Index,

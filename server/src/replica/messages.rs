@@ -54,7 +54,8 @@ pub enum Input<'a> {
     /// The leader's log no longer has all entries after the checkpoint that is being sent to this follower.
     /// So the leader must send a newer checkpoint.
     CheckpointSuperseded(NodeId),
-    /// This node has no room for the checkpoint that it receives. This answers [`Output::Piece`].
+    /// This node has no room for the checkpoint that it receives. This answers [`PieceCommand::OpenPart`] and
+    /// [`PieceCommand::StorePart`].
     PartBlocked {
         /// The checkpoint's index.
         index: Index,
@@ -98,7 +99,8 @@ pub enum Output {
     Held(Option<(Term, Index)>),
     /// Store the voting members durably before carrying out any later output (R26).
     Members(Membership),
-    /// Append entries to the log, or truncate it. The answer to an append is [`Input::Durable`].
+    /// Append entries to the log, or truncate it; only the node gives the log other commands. The answer to an
+    /// append is [`Input::Durable`].
     Log(LogCommand),
     /// Send a message. The message may get lost.
     Send {
@@ -128,7 +130,8 @@ pub enum Output {
         /// one.
         verify: bool,
     },
-    /// Read or write a piece of a checkpoint. The answer is [`Input::Piece`], or [`Input::PartBlocked`].
+    /// Read or write a piece of a checkpoint. The answer is [`Input::Piece`]. A write that finds no room gets
+    /// [`Input::PartBlocked`].
     Piece(PieceCommand),
     /// Check a checkpoint that has arrived completely, make it durable, and load it into memory, without
     /// replacing the current data yet. The answer is [`Input::PartInstalled`] or [`Input::PartDamaged`].
