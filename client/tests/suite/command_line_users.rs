@@ -57,7 +57,9 @@ fn a_token_is_exchanged_without_a_pause() {
         assert_eq!(quorate_as(token, &servers, &["get", "a"]).printed(), "1\n");
     }
     assert!(refused(root, &servers, &new_token).contains("--drop-old"));
-    quorate_as(root, &servers, &[&new_token[..], &["--drop-old"]].concat()).printed();
+    let drop_old = [&new_token[..], &["--drop-old"]].concat();
+    quorate_as(root, &servers, &drop_old).printed();
+    assert!(refused(root, &servers, &drop_old).contains("none was ended"), "the only token stays valid");
     assert_eq!(quorate_as(&new, &servers, &["get", "a"]).printed(), "1\n");
     assert!(refused(old, &servers, &["get", "a"]).contains("'quorate users new-token app'"));
 

@@ -68,11 +68,7 @@ pub(super) async fn make(client: &Client, change: &UsersChange) -> Result<Change
             .await
         }
         UsersChange::NewToken { name, drop_old: true, .. } => {
-            update(client, name, |user| {
-                user.tokens = user.tokens.pop().into_iter().collect();
-                Ok(())
-            })
-            .await
+            update(client, name, |user| drop_old_token(name, user)).await
         }
         UsersChange::NewToken { name, drop_new: true, .. } => {
             update(client, name, |user| drop_newest_token(name, user)).await
@@ -207,6 +203,18 @@ fn add_token(name: &str, user: &mut User, token: TokenHash) -> Result<(), Failur
         ));
     }
     user.tokens.push(token);
+    Ok(())
+}
+
+fn drop_old_token(name: &str, user: &mut User) -> Result<(), Failure> {
+    // A success would let an operator believe that a stolen token has ended.
+    if user.tokens.len() < 2 {
+        return refused(format!(
+            "user \"{name}\" has no second token, so none was ended: first make a new one with 'quorate users \
+             new-token {name}'"
+        ));
+    }
+    user.tokens.drain(..user.tokens.len() - 1);
     Ok(())
 }
 
