@@ -152,6 +152,11 @@ fn requests(text: &mut Exposition, calls: &CallFigures) {
         "The time from the arrival of a write to its answer, unless it was refused.",
     )
     .distribution(&[], &calls.write_us);
+    text.histogram(
+        "quorate_read_duration_seconds",
+        "The time from the arrival of a read to its answer, unless it was refused.",
+    )
+    .distribution(&[], &calls.read_us);
 }
 
 fn log(text: &mut Exposition, status: &Status<'_>) {

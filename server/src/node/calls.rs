@@ -1,8 +1,8 @@
-//! Counts the answers to clients, and measures how long writes take.
+//! Counts the answers to clients, and measures how long writes and reads take.
 //!
-//! Each answer raises a counter, and the answer to a write also adds a value to a histogram. Neither is a
-//! part of the [status](quorate_protocol::response::Status), because the protocol fixes which fields a status
-//! has.
+//! Each answer raises a counter, and the answer to a write or a read also adds a value to a histogram.
+//! Neither is a part of the [status](quorate_protocol::response::Status), because the protocol fixes which
+//! fields a status has.
 
 use hdrhistogram::Histogram;
 use quorate_protocol::Index;
@@ -38,13 +38,15 @@ enum Ending {
     Refused,
 }
 
-/// The number of answers and the latency of writes since the node started.
+/// The number of answers and the latency of writes and reads since the node started.
 #[derive(Clone, Debug)]
 pub(crate) struct CallFigures {
     /// The number of answers, by [`CallGroup`] and [`Ending`].
     pub(crate) answers: [[u64; Ending::ALL.len()]; 3],
     /// The microseconds from the arrival of a write to its answer. Writes that were refused do not count.
     pub(crate) write_us: Histogram<u64>,
+    /// The same for reads of a key and for the pages of scans.
+    pub(crate) read_us: Histogram<u64>,
 }
 
 /// The counters and latencies of requests, and the log of slow ones.
@@ -69,7 +71,11 @@ impl CallKind {
 
 impl CallFigures {
     fn new() -> Self {
-        Self { answers: Default::default(), write_us: histograms::of_micros() }
+        Self {
+            answers: Default::default(),
+            write_us: histograms::of_micros(),
+            read_us: histograms::of_micros(),
+        }
     }
 
     /// How many requests of a group have ended in each way.
@@ -121,8 +127,10 @@ impl Calls {
         let ending = Ending::of(outcome);
         self.figures.answers[call.kind.group() as usize][ending as usize] += 1;
         let took = self.now.saturating_sub(call.arrived);
-        if call.kind == CallKind::Write && !matches!(outcome, Outcome::Refused(_)) {
-            self.figures.write_us.saturating_record(micros(took));
+        match (call.kind.group(), outcome) {
+            (CallGroup::Others, _) | (_, Outcome::Refused(_)) => {}
+            (CallGroup::Writes, _) => self.figures.write_us.saturating_record(micros(took)),
+            (CallGroup::Reads, _) => self.figures.read_us.saturating_record(micros(took)),
         }
         if let Some(slow) = &mut self.slow
             && call.kind != CallKind::Watch
@@ -205,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn each_answer_is_counted_by_its_outcome_and_only_writes_that_were_tried_are_measured() {
+    fn each_answer_is_counted_by_its_outcome_and_only_calls_that_were_tried_are_measured() {
         let mut calls = Calls::new(Time::ZERO);
         calls.begin_event(ms(30));
         calls.answered(&write(ms(10)), &Outcome::Unknown { index: 1, copies: 1 });
@@ -219,5 +227,7 @@ mod tests {
         assert!(counted(CallGroup::Others).is_empty());
         assert_eq!(figures.write_us.len(), 1);
         assert!((figures.write_us.min()..=figures.write_us.max()).contains(&20_000));
+        assert_eq!(figures.read_us.len(), 1);
+        assert!((figures.read_us.min()..=figures.read_us.max()).contains(&30_000));
     }
 }

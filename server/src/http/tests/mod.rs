@@ -130,6 +130,7 @@ fn metrics_of_leader() -> String {
     let mut calls = Figures::of(&status, None).calls;
     calls.answers.iter_mut().flatten().zip(1..).for_each(|(answers, count)| *answers = count);
     calls.write_us.saturating_record(100);
+    calls.read_us.saturating_record(400);
     let clients =
         ClientFigures { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
     metrics(&status, &calls, &clients, Some(1_800_000_000))
