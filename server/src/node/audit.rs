@@ -1,16 +1,16 @@
-//! Log lines about refused requests. A client may send thousands of them in a second, so most are only
-//! counted.
+//! Log lines about refused requests, and about the requests of administrators. A client may send thousands of
+//! them in a second, so most are only counted.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::replica::Time;
 
-/// The greatest number of refused requests that are logged in each [`PERIOD`].
+/// The greatest number of requests of one kind that are logged in each [`PERIOD`].
 const LINES_MAX: u32 = 10;
 
-/// The length of a period in which only a few refused requests are logged. Further ones are counted, and
-/// their number is logged when the period ends.
+/// The length of a period in which only a few requests are logged. Further ones are counted, and their
+/// number is logged when the period ends.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a request was refused.
@@ -22,15 +22,23 @@ pub(super) enum Cause {
     NoRight,
 }
 
-/// The requests that were refused in the current [`PERIOD`].
+/// Logs who has asked for what. Each kind of line has its own limit, so that a flood of refusals cannot hide
+/// what an administrator does.
 #[derive(Debug, Default)]
-pub(super) struct RefusalLog {
+pub(super) struct AuditLog {
+    refusals: Period,
+    allowed: Period,
+}
+
+/// The requests of one kind in the current [`PERIOD`].
+#[derive(Debug, Default)]
+struct Period {
     began: Time,
     lines: u32,
     left_out: u64,
 }
 
-impl RefusalLog {
+impl AuditLog {
     /// Logs that a request was refused, or only counts it if too many were logged lately. The log line
     /// contains neither the requested key nor the client's token.
     pub(super) fn refused(
@@ -40,7 +48,7 @@ impl RefusalLog {
         operation: &'static str,
         remote: Option<SocketAddr>,
     ) {
-        if self.has_room() {
+        if self.refusals.has_room() {
             let why = match cause {
                 Cause::NoRight => "the user lacks the right for it",
                 Cause::NoUser => "the client has no valid token or certificate of this user",
@@ -49,18 +57,40 @@ impl RefusalLog {
         }
     }
 
-    /// Ends the period if it is over, and logs how many refusals were only counted in it.
+    /// Logs that a user was allowed to ask for a change of the leader, the members or n. The change may still
+    /// fail.
+    pub(super) fn allowed(&mut self, user: &str, operation: &'static str, remote: Option<SocketAddr>) {
+        if self.allowed.has_room() {
+            tracing::info!(
+                user,
+                operation,
+                remote = shown(remote),
+                "an administrator asks for a change of the cluster"
+            );
+        }
+    }
+
+    /// Ends the period if it is over, and logs how many requests were only counted in it.
     pub(super) fn tick(&mut self, now: Time) {
-        if let Some(refusals) = self.end_period(now) {
+        if let Some(refusals) = self.refusals.end(now) {
             tracing::warn!(
                 refusals,
                 "more requests were refused for lack of a user or a right: the log shows only the first \
                  {LINES_MAX} in each second"
             );
         }
+        if let Some(requests) = self.allowed.end(now) {
+            tracing::warn!(
+                requests,
+                "administrators have asked for more changes of the cluster: the log shows only the first \
+                 {LINES_MAX} in each second"
+            );
+        }
     }
+}
 
-    /// Whether another refusal may be logged. Otherwise, the refusal is counted.
+impl Period {
+    /// Whether another request may be logged. Otherwise, the request is counted.
     fn has_room(&mut self) -> bool {
         let has_room = self.lines < LINES_MAX;
         match has_room {
@@ -70,8 +100,8 @@ impl RefusalLog {
         has_room
     }
 
-    /// Returns how many refusals were only counted, if there are any and the period is over.
-    fn end_period(&mut self, now: Time) -> Option<u64> {
+    /// Returns how many requests were only counted, if there are any and the period is over.
+    fn end(&mut self, now: Time) -> Option<u64> {
         if now.saturating_sub(self.began) < PERIOD {
             return None;
         }
@@ -92,13 +122,13 @@ mod tests {
 
     #[test]
     fn ten_refusals_a_second_are_logged_and_the_others_are_counted() {
-        let mut log = RefusalLog::default();
-        let logged = |log: &mut RefusalLog| (0..25).filter(|_| log.has_room()).count();
+        let mut log = Period::default();
+        let logged = |log: &mut Period| (0..25).filter(|_| log.has_room()).count();
         assert_eq!(logged(&mut log), 10);
-        assert_eq!(log.end_period(PERIOD / 2), None);
+        assert_eq!(log.end(PERIOD / 2), None);
         assert_eq!(logged(&mut log), 0, "the second is not over");
-        assert_eq!(log.end_period(PERIOD), Some(40));
+        assert_eq!(log.end(PERIOD), Some(40));
         assert_eq!(logged(&mut log), 10);
-        assert_eq!((log.end_period(2 * PERIOD), log.end_period(3 * PERIOD)), (Some(15), None));
+        assert_eq!((log.end(2 * PERIOD), log.end(3 * PERIOD)), (Some(15), None));
     }
 }

@@ -29,7 +29,7 @@ use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
 use quorate_protocol::{Index, NodeId, SessionId, Term};
 
 use super::ack_level::AckLevel;
-use super::audit::{Cause, RefusalLog, shown};
+use super::audit::{AuditLog, Cause, shown};
 use super::rights::{self, MissingRight};
 use super::session_owners::SessionOwners;
 use super::user_changes::{UsersInLog, change};
@@ -161,7 +161,7 @@ pub(super) struct Users {
     /// The last change that this node has appended as a leader.
     change: Option<Change>,
     owners: SessionOwners,
-    refusals: RefusalLog,
+    audit: AuditLog,
 }
 
 impl Users {
@@ -186,9 +186,9 @@ impl Users {
         self.owners = SessionOwners::default();
     }
 
-    /// Logs the number of refusals that got no log message of their own.
+    /// Logs the number of requests that got no log message of their own.
     pub(super) fn tick(&mut self, now: Time) {
-        self.refusals.tick(now);
+        self.audit.tick(now);
     }
 
     /// Reads all users from the store. Returns the names of those that have changed, each with what has
@@ -245,7 +245,7 @@ impl Users {
             true => (Cause::NoUser, client.credentials.unknown()),
             false => (Cause::NoRight, missing.told_to(name)),
         };
-        self.refusals.refused(cause, name, rights::name(operation), client.remote);
+        self.audit.refused(cause, name, rights::name(operation), client.remote);
         Some(told)
     }
 
@@ -271,7 +271,7 @@ impl Users {
         if self.owners.may_use(session, name, store, applied) || user.is_some_and(User::administers) {
             return false;
         }
-        self.refusals.refused(Cause::NoRight, name, rights::name(operation), remote);
+        self.audit.refused(Cause::NoRight, name, rights::name(operation), remote);
         true
     }
 
@@ -363,7 +363,15 @@ impl Node {
     fn judge(&mut self, now: Time, client: ClientId, operation: &Operation<'_>) -> Result<(), Refusal> {
         self.check_user(client, operation)?;
         self.check_settled(now, operation)?;
-        self.check_session(client, operation)
+        self.check_session(client, operation)?;
+        // Other nodes only name the leader, which then gets the same request.
+        if matches!(operation, Operation::Admit { .. } | Operation::HandOver { .. } | Operation::Configure(_))
+            && self.replica.as_ref().is_some_and(Replica::is_leader)
+            && let Some(Client { credentials, remote, .. }) = self.users.clients.get(&client)
+        {
+            self.users.audit.allowed(credentials.name(), rights::name(operation), *remote);
+        }
+        Ok(())
     }
 
     /// Refuses an operation for which the client's user lacks the right now.
