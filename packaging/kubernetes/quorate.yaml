@@ -97,6 +97,7 @@ spec:
             - --advertise=$(POD).quorate-nodes.$(NAMESPACE).svc:7401
             - --http=0.0.0.0:7409
             - --data=/var/lib/quorate
+            - --memory-mib=400
           env:
             - name: POD
               valueFrom:
@@ -127,8 +128,9 @@ spec:
               port: http
             periodSeconds: 2
             timeoutSeconds: 2
-          # All keys and values are in memory, and take at most three quarters of the limit. Where a limit allows less
-          # than two processors, a node does not poll for traffic: it is slower then.
+          # All keys and values are in memory. Keep --memory-mib below half of the limit: a node that catches up loads
+          # a checkpoint beside its old data. Where a limit allows less than two processors, a node does not poll for
+          # traffic: it is slower then.
           resources:
             requests:
               cpu: 500m
