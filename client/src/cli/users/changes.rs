@@ -210,8 +210,8 @@ fn drop_old_token(name: &str, user: &mut User) -> Result<(), Failure> {
     // A success would let an operator believe that a stolen token has ended.
     if user.tokens.len() < 2 {
         return refused(format!(
-            "user \"{name}\" has no second token, so none was ended: first make a new one with 'quorate users \
-             new-token {name}'"
+            "user \"{name}\" has no second token, so none was ended. If its only token must end, first \
+             make another with 'quorate users new-token {name}'"
         ));
     }
     user.tokens.drain(..user.tokens.len() - 1);
