@@ -27,7 +27,7 @@ pub(super) enum Cause {
 #[derive(Debug, Default)]
 pub(super) struct AuditLog {
     refusals: Period,
-    allowed: Period,
+    changes: Period,
 }
 
 /// The requests of one kind in the current [`PERIOD`].
@@ -57,15 +57,14 @@ impl AuditLog {
         }
     }
 
-    /// Logs that a user was allowed to ask for a change of the leader, the members or n. The change may still
-    /// fail.
-    pub(super) fn allowed(&mut self, user: &str, operation: &'static str, remote: Option<SocketAddr>) {
-        if self.allowed.has_room() {
+    /// Logs that this leader has begun a change of the leader, the members or n. The change may still fail.
+    pub(super) fn changing(&mut self, user: &str, operation: &'static str, remote: Option<SocketAddr>) {
+        if self.changes.has_room() {
             tracing::info!(
                 user,
                 operation,
                 remote = shown(remote),
-                "an administrator asks for a change of the cluster"
+                "an administrator has begun a change of the cluster"
             );
         }
     }
@@ -79,10 +78,10 @@ impl AuditLog {
                  {LINES_MAX} in each second"
             );
         }
-        if let Some(requests) = self.allowed.end(now) {
+        if let Some(requests) = self.changes.end(now) {
             tracing::warn!(
                 requests,
-                "administrators have asked for more changes of the cluster: the log shows only the first \
+                "administrators have begun more changes of the cluster: the log shows only the first \
                  {LINES_MAX} in each second"
             );
         }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use quorate_protocol::handshake::ReplicaIdentity;
+use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{
     Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, Index, MemberRole, Members,
@@ -146,6 +147,7 @@ impl Node {
         let removes_this = self.is_removed_by(change);
         match self.begin_to_configure(now, change) {
             Ok((index, confirmation)) => {
+                self.audit_change(requester.client, &Operation::Configure(change.clone()));
                 self.configuring.push(Configuring { requester, index, removes_this, confirmation });
             }
             Err(refusal) => requester.tell(Outcome::Refused(refusal), effects),

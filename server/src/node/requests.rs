@@ -102,6 +102,9 @@ impl Node {
             Operation::Scan { .. } => self.read(now, requester, &request.operation, effects),
             Operation::Admit { node } => {
                 let appended = self.admit(now, *node);
+                if appended.is_ok() {
+                    self.audit_change(client, &request.operation);
+                }
                 self.wait_for(now, requester, appended.map(|index| (index, AckLevel::COMMIT)), effects);
             }
             Operation::OpenSession => {
@@ -118,6 +121,7 @@ impl Node {
             }
             Operation::HandOver { to } => match self.begin_leadership_transfer(now, *to) {
                 Ok(()) => {
+                    self.audit_change(client, &request.operation);
                     let until = now + TRANSFER_TIMEOUTS * self.settings.election_timeout;
                     self.transfer_requests.push(TransferRequest { requester, to: *to, until });
                 }

@@ -363,15 +363,17 @@ impl Node {
     fn judge(&mut self, now: Time, client: ClientId, operation: &Operation<'_>) -> Result<(), Refusal> {
         self.check_user(client, operation)?;
         self.check_settled(now, operation)?;
-        self.check_session(client, operation)?;
-        // Other nodes only name the leader, which then gets the same request.
-        if matches!(operation, Operation::Admit { .. } | Operation::HandOver { .. } | Operation::Configure(_))
-            && self.replica.as_ref().is_some_and(Replica::is_leader)
+        self.check_session(client, operation)
+    }
+
+    /// Logs who has asked for a change of the leader, the members or n that this node has just begun. A cluster
+    /// without users has no audit lines.
+    pub(super) fn audit_change(&mut self, client: ClientId, operation: &Operation<'_>) {
+        if self.has_users()
             && let Some(Client { credentials, remote, .. }) = self.users.clients.get(&client)
         {
-            self.users.audit.allowed(credentials.name(), rights::name(operation), *remote);
+            self.users.audit.changing(credentials.name(), rights::name(operation), *remote);
         }
-        Ok(())
     }
 
     /// Refuses an operation for which the client's user lacks the right now.

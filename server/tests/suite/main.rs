@@ -1,6 +1,7 @@
 //! All tests of the server's public side: one program, as each program takes long to build.
 
 mod alone;
+mod audit;
 mod backups;
 mod boot;
 mod certificates;

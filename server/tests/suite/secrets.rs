@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use crate::support::http::get;
 use crate::support::{Cluster, PATIENCE, PROGRAM, Server, client, command, wait_for};
 use quorate_client::{Client, Mutation};
-use quorate_protocol::NodeId;
 use quorate_protocol::user::{ANONYMOUS, Right, User, key_of};
 use quorate_server::certificates::{self, Authority, Validity};
 use quorate_server::offline::hex;
@@ -71,7 +70,6 @@ fn no_log_status_or_page_has_a_token_a_private_key_or_data() {
     let administrator = connect(1, Some(&root));
     block_on(administrator.delete(key_of(ANONYMOUS))).unwrap();
     block_on(administrator.set("hidden/key", "hidden value")).unwrap();
-    block_on(administrator.admit(NodeId::try_from(2).unwrap())).expect_err("it is a member already");
     for refused in [anyone, connect(1, Some(&app)), connect(1, Some(&wrong))] {
         block_on(refused.set("hidden/key", "hidden value")).unwrap_err();
         block_on(refused.get("hidden/key")).unwrap_err();
@@ -101,9 +99,6 @@ fn no_log_status_or_page_has_a_token_a_private_key_or_data() {
         let is_logged = output.lines().any(|line| line.contains(cause) && line.contains("user=\"app\""));
         assert!(is_logged, "no refusal of the user app says that {cause}");
     }
-    let asked: Vec<_> = output.lines().filter(|line| line.contains("an administrator asks")).collect();
-    let names_all = |line: &&str| line.contains("user=\"root\" operation=\"admit\" remote=\"127.0.0.1:");
-    assert!(!asked.is_empty() && asked.iter().all(names_all), "{asked:?}");
     let secrets = tokens.into_iter().map(|(_, secret)| secret).chain(private_keys(&cluster));
     for secret in secrets.chain(["hidden".into()]) {
         let numbers = format!("{:?}", secret.as_bytes());
