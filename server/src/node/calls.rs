@@ -45,7 +45,8 @@ pub(crate) struct CallFigures {
     pub(crate) answers: [[u64; Ending::ALL.len()]; 3],
     /// The microseconds from the arrival of a write to its answer. Writes that were refused do not count.
     pub(crate) write_us: Histogram<u64>,
-    /// The same for reads of a key and for the pages of scans.
+    /// The same for reads of a key and for the pages of scans. A read that is answered at once counts as 0,
+    /// because the clock is read only once for each event.
     pub(crate) read_us: Histogram<u64>,
 }
 
