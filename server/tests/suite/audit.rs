@@ -1,23 +1,37 @@
 //! Tests the log lines that name who has changed a cluster.
 
-use crate::support::{Cluster, PATIENCE, PROGRAM, Server, command, wait_for};
+use std::fs;
+
+use crate::support::{Cluster, PATIENCE, PROGRAM, Server, command, node, wait_for};
 use quorate_client::Client;
+use quorate_protocol::ConfigurationChange;
 use quorate_protocol::user::{Right, User, key_of};
-use quorate_protocol::{ConfigurationChange, NodeId};
 use smol::block_on;
+
+/// Starts a node without a fixed leader, because only a cluster that elects its leader can be changed.
+fn start(cluster: &Cluster, node: u8) -> Server {
+    let mut arguments = cluster.arguments(node);
+    let at = arguments.iter().position(|argument| argument == "--leader").unwrap();
+    arguments.drain(at..at + 2);
+    let mut command = command(PROGRAM);
+    command.args(arguments);
+    Server::start(command, &cluster.directory.path().join(format!("node-{node}.log")))
+}
+
+fn logs(cluster: &Cluster) -> String {
+    cluster.servers.iter().map(Server::log).collect()
+}
+
+fn wait_for_line(cluster: &Cluster, operation: &str) {
+    let fields = format!("user=\"root\" operation=\"{operation}\" remote=\"127.");
+    wait_for(&fields, || logs(cluster).contains(&fields).then_some(()));
+}
 
 #[test]
 fn the_leader_logs_who_has_begun_a_change_of_the_cluster_but_no_change_that_it_has_refused() {
     let mut cluster = Cluster::start(0);
     for node in 1..=3 {
-        // Only a cluster that elects its leader can be changed.
-        let mut arguments = cluster.arguments(node);
-        let at = arguments.iter().position(|argument| argument == "--leader").unwrap();
-        arguments.drain(at..at + 2);
-        let mut command = command(PROGRAM);
-        command.args(arguments);
-        let log = cluster.directory.path().join(format!("node-{node}.log"));
-        cluster.servers.push(Server::start(command, &log));
+        cluster.servers.push(start(&cluster, node));
     }
     let token = format!("root.{}", "R".repeat(43));
     let servers = (1..=3).map(|node| cluster.addresses.client(node).to_string());
@@ -26,14 +40,17 @@ fn the_leader_logs_who_has_begun_a_change_of_the_cluster_but_no_change_that_it_h
     let user = User { tokens, rights: vec![Right::Administer] }.to_value();
     wait_for("the first user", || block_on(root.set(key_of("root"), &user)).ok());
 
-    block_on(root.admit(NodeId::try_from(2).unwrap())).expect_err("it is a member already");
-    block_on(root.configure(ConfigurationChange::SetQuorum(3))).unwrap();
+    block_on(root.admit(node(2))).expect_err("it is a member already");
     wait_for("another leader", || block_on(root.hand_over(None)).ok());
+    wait_for_line(&cluster, "hand-over");
+    wait_for("another quorum", || block_on(root.configure(ConfigurationChange::SetQuorum(3))).ok());
+    wait_for("the first quorum", || block_on(root.configure(ConfigurationChange::SetQuorum(2))).ok());
+    wait_for_line(&cluster, "configure");
+    assert!(!logs(&cluster).contains("operation=\"admit\""));
 
-    let logs = || cluster.servers.iter().map(Server::log).collect::<String>();
-    for operation in ["configure", "hand-over"] {
-        let fields = format!("user=\"root\" operation=\"{operation}\" remote=\"127.");
-        wait_for(&fields, || logs().contains(&fields).then_some(()));
-    }
-    assert!(!logs().contains("operation=\"admit\""));
+    drop(cluster.servers.pop());
+    fs::remove_dir_all(cluster.directory.path().join("node-3")).unwrap();
+    cluster.servers.push(start(&cluster, 3));
+    wait_for("the admission", || block_on(root.admit(node(3))).ok());
+    wait_for_line(&cluster, "admit");
 }
