@@ -14,13 +14,8 @@ use rustls::version::TLS13;
 use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig};
 use webpki::{EndEntityCert, KeyUsage};
 
-use crate::files::{self, Files, ISSUE, OwnFiles, wrong};
-use crate::{AUTHORITY, CERTIFICATE, Identity, KEY, Owner, TlsError};
-
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// A certificate that expires within this time gets a warning.
-const WARN: Duration = Duration::from_secs(14 * DAY.as_secs());
+use crate::files::{self, DAMAGED, Files, ISSUE, OwnFiles, wrong};
+use crate::{AUTHORITY, CERTIFICATE, EXPIRY_WARNING, Identity, KEY, Owner, TlsError, expiry_in_words};
 
 /// The files of a node or a client, and the TLS configurations that were made from them.
 pub(crate) struct Loaded {
@@ -64,9 +59,7 @@ impl Loaded {
         let domain = domain_of(&path, &authorities)?;
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
-            roots
-                .add(authority.clone())
-                .or_else(|_| wrong(&path, "is damaged or incomplete: copy it again"))?;
+            roots.add(authority.clone()).or_else(|_| wrong(&path, DAMAGED))?;
         }
         let roots = Arc::new(roots);
         let (mut own, mut expiry, mut warning) = (None, None, None);
@@ -246,11 +239,11 @@ pub(crate) fn expires_at(chain: &[CertificateDer<'static>]) -> Option<u64> {
 
 fn expires_soon(path: &Path, chain: &[CertificateDer<'static>], roots: &RootCertStore) -> Option<String> {
     let now = UnixTime::now().as_secs();
-    let later = UnixTime::since_unix_epoch(Duration::from_secs(now) + WARN);
+    let later = UnixTime::since_unix_epoch(Duration::from_secs(now) + EXPIRY_WARNING);
     match verify(chain, roots, KeyUsage::client_auth(), later) {
         Err(webpki::Error::CertExpired { not_after, .. }) => {
-            let days = not_after.as_secs().saturating_sub(now) / DAY.as_secs();
-            Some(format!("{} expires in {days} days: {ISSUE}", path.display()))
+            let left = Duration::from_secs(not_after.as_secs().saturating_sub(now));
+            Some(format!("{} {}: {ISSUE}", path.display(), expiry_in_words(left)))
         }
         _ => None,
     }

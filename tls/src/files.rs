@@ -16,6 +16,9 @@ const FILE_BYTES_MAX: u64 = 256 << 10;
 /// The advice at the end of most errors about a certificate.
 pub(crate) const ISSUE: &str = "make another with 'quorate-server certificates issue'";
 
+/// What is said about a file that cannot be parsed.
+pub(crate) const DAMAGED: &str = "is damaged or incomplete: copy it again";
+
 /// The contents of the files of a node or a client.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Files {
@@ -104,38 +107,52 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
 
 /// The certificates in a file; at least one.
 pub(crate) fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&letters(bytes)).collect();
+    let text = tidied(bytes);
+    let begun = text.lines().filter(|line| line.starts_with("-----BEGIN CERTIFICATE-----")).count();
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match certificates {
+        // The parser reports no error if a certificate has no end, and another one follows.
+        Ok(certificates) if certificates.len() < begun => wrong(path, DAMAGED),
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
         Ok(_) if is_der(bytes) => {
             wrong(path, "is in DER, not in PEM: convert it with 'openssl x509 -inform der -in OLD -out NEW'")
         }
-        Ok(_) => wrong(path, "has no certificate: it needs a part that begins with BEGIN CERTIFICATE"),
-        Err(_) => wrong(path, "is damaged or incomplete: copy it again"),
+        Ok(_) => wrong(path, "has no certificate: it needs a line that begins with -----BEGIN CERTIFICATE"),
+        Err(_) => wrong(path, DAMAGED),
     }
 }
 
 /// The private key in a file.
 pub(crate) fn key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let text = letters(bytes);
-    if text.windows(b"ENCRYPTED".len()).any(|part| part == b"ENCRYPTED") {
+    let text = tidied(bytes);
+    if text.contains("ENCRYPTED") {
         return wrong(path, "has a passphrase: remove it with 'openssl pkey -in OLD -out NEW'");
     }
-    match PrivateKeyDer::pem_slice_iter(&text).next() {
+    match PrivateKeyDer::pem_slice_iter(text.as_bytes()).next() {
         Some(Ok(key)) => Ok(key),
         None if is_der(bytes) => {
             wrong(path, "is in DER, not in PEM: convert it with 'openssl pkey -inform der -in OLD -out NEW'")
         }
-        None => wrong(path, "has no private key: it needs a part that begins with BEGIN PRIVATE KEY"),
-        Some(Err(_)) => wrong(path, "is damaged or incomplete: copy it again"),
+        None => wrong(path, "has no private key: it needs a line that begins with -----BEGIN PRIVATE KEY"),
+        Some(Err(_)) => wrong(path, DAMAGED),
     }
 }
 
-/// Removes all zero bytes and non-ASCII bytes, which PEM never needs. Some editors put a byte-order mark
-/// before the text, or save it as UTF-16, where each character has a zero byte beside it. The parser would
-/// overlook a certificate or key that follows such a mark, and report no error.
-fn letters(bytes: &[u8]) -> Vec<u8> {
-    bytes.iter().copied().filter(|byte| byte.is_ascii() && *byte != 0).collect()
+/// Undoes what saving and copying do to PEM. The parser would overlook a certificate or key whose first line
+/// does not begin with its hyphens, and report no error.
+///
+/// - Some editors put a byte-order mark before the text, or save it as UTF-16, where each character has a zero
+///   byte beside it. PEM needs neither zero nor non-ASCII bytes.
+/// - Text that was copied from a configuration may be indented, or stand in quotes.
+/// - `cat` joins two files in one line if the first has no line end.
+fn tidied(bytes: &[u8]) -> String {
+    let is_kept = |byte: &&u8| byte.is_ascii() && !b"\0\"'".contains(byte);
+    let text: String = bytes.iter().filter(is_kept).map(|byte| char::from(*byte)).collect();
+    let lines = text.split(['\r', '\n']).map(str::trim).map(|line| match line.starts_with("-----END ") {
+        true => line.replace("-----BEGIN ", "\n-----BEGIN ") + "\n",
+        false => format!("{line}\n"),
+    });
+    lines.collect()
 }
 
 /// Whether a file looks like a certificate or a key in the binary format DER. Such a file begins with an

@@ -8,6 +8,7 @@
 //! - `identity`: the names of clusters, nodes and clients in certificates.
 //! - `files`: reads the files.
 //! - `certificates`: checks a node's or client's own certificate as the other side would.
+//! - `expiry`: warns of certificates that expire soon.
 //! - `session`: the bytes of one connection.
 //! - `explain`: turns errors of TLS into advice.
 //! - `absent`: the same functions for programs that are built without TLS.
@@ -22,6 +23,7 @@ mod absent;
 #[cfg(feature = "rustls")]
 mod certificates;
 mod error;
+mod expiry;
 #[cfg(feature = "rustls")]
 mod explain;
 #[cfg(feature = "rustls")]
@@ -35,6 +37,7 @@ mod tls;
 #[cfg(not(feature = "rustls"))]
 pub use absent::{Session, Tls};
 pub use error::TlsError;
+pub use expiry::{EXPIRY_WARNING, expiry_in_words, time_left};
 #[cfg(feature = "rustls")]
 pub use files::{Files, OwnFiles};
 pub use identity::{Identity, domain, is_client_name};

@@ -3,15 +3,13 @@
 //! An application may not notice this itself, because the client library writes no log.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
+
+use quorate_tls::{EXPIRY_WARNING, expiry_in_words, time_left};
 
 use crate::replica::Time;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// A warning is logged if a client's certificate expires within this time. A node uses the same time for its
-/// own certificate.
-const WARN: Duration = Duration::from_secs(14 * DAY.as_secs());
 
 /// The greatest number of clients about which a warning is logged within a [`DAY`].
 const CLIENTS_MAX: usize = 100;
@@ -23,13 +21,12 @@ pub(super) struct ExpiryLog(BTreeMap<String, Time>);
 impl ExpiryLog {
     /// Logs a warning if a connected client's certificate expires soon. `expiry` is in seconds since 1970.
     pub(super) fn check(&mut self, client: &str, expiry: u64, now: Time) {
-        let today = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let left = Duration::from_secs(expiry).saturating_sub(today);
-        if left < WARN && self.is_due(client, now) {
+        let left = time_left(expiry);
+        if left < EXPIRY_WARNING && self.is_due(client, now) {
             tracing::warn!(
                 "the certificate of the client \"{client}\" {}: make another with 'quorate-server \
                  certificates issue'",
-                in_words(left)
+                expiry_in_words(left)
             );
         }
     }
@@ -45,23 +42,9 @@ impl ExpiryLog {
     }
 }
 
-/// Says in words when a certificate expires. `left` is its remaining time. This may be zero, because a
-/// connection stays open after its certificate has expired.
-fn in_words(left: Duration) -> String {
-    match left.is_zero() {
-        true => "has expired".to_owned(),
-        false => format!("expires in {} days", left.as_secs() / DAY.as_secs()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_client_can_stay_connected_after_its_certificate_has_expired() {
-        assert_eq!([Duration::ZERO, 3 * DAY].map(in_words), ["has expired", "expires in 3 days"]);
-    }
 
     #[test]
     fn each_client_is_named_once_a_day_up_to_a_limit() {

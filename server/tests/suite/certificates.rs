@@ -108,13 +108,36 @@ fn files_are_the_same_however_they_were_saved() {
         let text = format!("\u{feff}{}", String::from_utf8(text.into()).unwrap());
         text.encode_utf16().flat_map(u16::to_le_bytes).collect()
     };
+    let indented = |text: &[u8]| String::from_utf8_lossy(text).replace('\n', "\r\n\t  ").into_bytes();
+    let quoted = |text: &[u8]| [b"  \"", text.trim_ascii(), b"\""].concat();
     type Saved = fn(&[u8]) -> Vec<u8>;
-    let editors: [Saved; 2] = [marked, utf16];
+    let editors: [Saved; 4] = [marked, utf16, indented, quoted];
     for saved in editors {
         let own = OwnFiles { certificate: saved(&own.certificate), key: saved(&own.key) };
         put(&directory, &Files { authority: saved(&authority), own: Some(own) });
         assert_eq!(refusal(&directory), "");
     }
+}
+
+#[test]
+fn no_authority_in_a_file_is_overlooked_unless_it_is_commented_out() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("node-2");
+    let [old, new] = [(); 2].map(|()| issue(&authority("orders"), &Identity::Node(2)));
+    let with_authorities = |authority: Vec<u8>| {
+        put(&directory, &Files { authority, ..new.clone() });
+        refusal(&directory)
+    };
+    for between in ["", " ", "\u{feff}"] {
+        assert_eq!(
+            with_authorities([old.authority.trim_ascii(), between.as_bytes(), &new.authority].concat()),
+            ""
+        );
+    }
+    let only_begun = [b"-----BEGIN CERTIFICATE-----\n", &new.authority[..]].concat();
+    assert!(with_authorities(only_begun).ends_with("authority.pem is damaged or incomplete: copy it again"));
+    let commented = [&old.authority[..], b"# ", &new.authority].concat();
+    assert!(with_authorities(commented).contains("is of another authority"));
 }
 
 #[test]
