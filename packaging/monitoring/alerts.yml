@@ -92,6 +92,14 @@ groups:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Give the node a new certificate. It needs no restart: docs/monitoring.md#alerts"
 
+      - alert: QuorateCertificateUnusable
+        expr: quorate_certificate_files_wrong == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The certificate files of {{ $labels.instance }} are wrong or have expired"
+          action: "The node's log names the file. Copy the right one before any restart: docs/monitoring.md#alerts"
+
       - alert: QuorateClientCertificateExpires
         expr: quorate_client_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         for: 5m

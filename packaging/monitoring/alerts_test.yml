@@ -21,6 +21,7 @@ tests:
       - { series: 'quorate_writes_total{job="quorate", outcome="unknown"}', values: "0x240" }
       - { series: 'quorate_elections_total{job="quorate", step="won"}', values: "1x240" }
       - { series: 'quorate_certificate_expiry_timestamp_seconds{job="quorate", instance="a"}', values: "2000000x240" }
+      - { series: 'quorate_certificate_files_wrong{job="quorate", instance="a"}', values: "0x240" }
       - { series: 'quorate_client_certificate_expiry_timestamp_seconds{job="quorate", instance="a"}', values: "2000000x240" }
       - { series: 'quorate_client_connections{job="quorate", instance="a"}', values: "80x240" }
       - { series: 'quorate_client_connections_limit{job="quorate", instance="a"}', values: "100x240" }
@@ -48,6 +49,7 @@ tests:
       - { series: 'quorate_elections_total{job="quorate", instance="a", step="won"}', values: "0+1x240" }
       - { series: 'quorate_writes_total{job="quorate", instance="a", outcome="no_quorum"}', values: "0+1x240" }
       - { series: 'quorate_certificate_expiry_timestamp_seconds{job="quorate", instance="a"}', values: "1000000x240" }
+      - { series: 'quorate_certificate_files_wrong{job="quorate", instance="a"}', values: "1x240" }
       - { series: 'quorate_client_certificate_expiry_timestamp_seconds{job="quorate", instance="a"}', values: "1000000x240" }
       - { series: 'quorate_client_connections{job="quorate", instance="a"}', values: "90x240" }
       - { series: 'quorate_client_connections_limit{job="quorate", instance="a"}', values: "100x240" }
@@ -56,6 +58,7 @@ tests:
         eval_time: 50m
         exp_samples:
           - { labels: '{alertname="QuorateCertificateExpires"}', value: 1 }
+          - { labels: '{alertname="QuorateCertificateUnusable"}', value: 1 }
           - { labels: '{alertname="QuorateClientCertificateExpires"}', value: 1 }
           - { labels: '{alertname="QuorateConnectionsNearlyFull"}', value: 1 }
           - { labels: '{alertname="QuorateDiskFull"}', value: 1 }

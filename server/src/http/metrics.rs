@@ -9,19 +9,19 @@ use quorate_protocol::response::{FollowerStatus, MessageCounts, Obstacle, Role, 
 
 use super::exposition::{Exposition, seconds};
 use crate::event_loop::figures::ClientFigures;
+use crate::net::tls::CertificateFigures;
 use crate::node::{CallFigures, CallGroup};
 
-/// All metrics of a node, in Prometheus' text format. `certificate_expiry` is when the node's certificate
-/// expires, in seconds since 1970; `None` if the node does not use TLS.
+/// All metrics of a node, in Prometheus' text format. `tls` is `None` if the node does not use TLS.
 pub(super) fn metrics(
     status: &Status<'_>,
     calls: &CallFigures,
     clients: &ClientFigures,
-    certificate_expiry: Option<u64>,
+    tls: Option<CertificateFigures>,
 ) -> String {
     let mut text = Exposition::default();
     node(&mut text, status);
-    certificates(&mut text, certificate_expiry, clients.certificate_expiry);
+    certificates(&mut text, tls, clients.certificate_expiry);
     connections(&mut text, clients);
     quorums(&mut text, status);
     elections(&mut text, status);
@@ -55,12 +55,12 @@ fn node(text: &mut Exposition, status: &Status<'_>) {
     }
 }
 
-fn certificates(text: &mut Exposition, of_node: Option<u64>, of_clients: Option<u64>) {
+fn certificates(text: &mut Exposition, of_node: Option<CertificateFigures>, of_clients: Option<u64>) {
     for (name, help, expiry) in [
         (
             "quorate_certificate_expiry_timestamp_seconds",
             "When the certificate of this node expires, in seconds since 1970. Only nodes with TLS have it.",
-            of_node,
+            of_node.and_then(|its| its.expiry),
         ),
         (
             "quorate_client_certificate_expiry_timestamp_seconds",
@@ -73,6 +73,8 @@ fn certificates(text: &mut Exposition, of_node: Option<u64>, of_clients: Option<
             gauge.labelled(&[], expiry);
         }
     }
+    text.gauge("quorate_certificate_files_wrong", "Whether this node cannot load its certificate files.")
+        .value(u8::from(of_node.is_some_and(|its| its.are_files_wrong)));
 }
 
 fn connections(text: &mut Exposition, clients: &ClientFigures) {

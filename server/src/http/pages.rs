@@ -23,6 +23,9 @@ const INDEX: &str = "\
 /replica  200 if this node follows a leader, and is at most a second behind
 ";
 
+/// Why a node fails all checks but `/livez`, although its open connections go on.
+const EXPIRED: &str = "the certificate of this node has expired, so no client can connect: give it a new one";
+
 /// After a pause of the whole process, this thread may run before the event loop does. So a loop that looks
 /// dead gets this long to show that it runs.
 const SECOND_LOOK: Duration = Duration::from_millis(500);
@@ -48,9 +51,9 @@ impl Pages {
             "/livez" => self.live().await,
             "/metrics" => match ask(&self.questions, true).await {
                 Ok(figures) => {
-                    let certificate_expiry = self.tls.as_ref().and_then(TlsSettings::expiry);
+                    let certificates = self.tls.as_ref().map(TlsSettings::figures);
                     let Figures { calls, clients, .. } = &figures;
-                    let text = metrics(&figures.status(), calls, clients, certificate_expiry);
+                    let text = metrics(&figures.status(), calls, clients, certificates);
                     Response::metrics(text + &process::metrics(self.started))
                 }
                 Err(silence) => Response::unavailable(format!("{silence}\n")),
@@ -71,10 +74,13 @@ impl Pages {
 
     /// Answers with the reasons for which `check` fails, one on each line.
     async fn check(&self, check: fn(&Figures) -> Vec<String>) -> Response {
-        let reasons = match ask(&self.questions, false).await {
+        let mut reasons = match ask(&self.questions, false).await {
             Ok(figures) => check(&figures),
             Err(silence) => vec![silence.to_owned()],
         };
+        if self.tls.as_ref().is_some_and(TlsSettings::has_expired) {
+            reasons.insert(0, EXPIRED.into());
+        }
         match reasons.is_empty() {
             true => Response::ok("ok\n"),
             false => Response::unavailable(reasons.join("\n") + "\n"),

@@ -14,12 +14,15 @@
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_protocol::NodeId;
 use quorate_protocol::frame::FrameError;
-use quorate_tls::{AUTHORITY, FIRST_BYTES, Identity, Owner, Session, Tls, TlsError, begins_session};
+use quorate_tls::{
+    AUTHORITY, FIRST_BYTES, Identity, Owner, Session, Tls, TlsError, begins_session, time_left,
+};
 
 use super::reactor::Reactor;
 
@@ -41,12 +44,23 @@ pub struct TlsSettings {
     files: Tls,
     /// The last logged problem with the certificate files. All clones of these settings share it.
     problem: Arc<Mutex<Option<String>>>,
+    /// Whether the last attempt to load the files again has failed. All clones share this, too.
+    are_files_wrong: Arc<AtomicBool>,
     /// Whether the node also allows connections without TLS. Use this only while a running cluster moves to
     /// TLS, because TLS protects nothing as long as any program can connect without it.
     pub is_optional: bool,
     /// Interval at which the replica checks whether the files have changed. New connections then use the new
     /// files.
     pub look_every: Duration,
+}
+
+/// The state of a node's certificates at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CertificateFigures {
+    /// When the certificate in use expires, in seconds since 1970.
+    pub(crate) expiry: Option<u64>,
+    /// Whether the files cannot be loaded, for example because their certificate has expired.
+    pub(crate) are_files_wrong: bool,
 }
 
 impl TlsSettings {
@@ -68,12 +82,23 @@ impl TlsSettings {
                 directory.join(AUTHORITY).display()
             )));
         }
-        Ok(Self { files, problem: Arc::default(), is_optional: false, look_every: LOOK })
+        Ok(Self {
+            files,
+            problem: Arc::default(),
+            are_files_wrong: Arc::default(),
+            is_optional: false,
+            look_every: LOOK,
+        })
     }
 
-    /// When the node's certificate expires, in seconds since 1970.
-    pub(crate) fn expiry(&self) -> Option<u64> {
-        self.files.expiry()
+    pub(crate) fn figures(&self) -> CertificateFigures {
+        let are_files_wrong = self.are_files_wrong.load(Ordering::Relaxed);
+        CertificateFigures { expiry: self.files.expiry(), are_files_wrong }
+    }
+
+    /// Whether the certificate in use has expired. Connections that are open go on, but no new one begins.
+    pub(crate) fn has_expired(&self) -> bool {
+        self.files.expiry().is_some_and(|expiry| time_left(expiry).is_zero())
     }
 
     /// What is wrong with the node's certificates, and what to do about it. `None` if nothing is.
@@ -114,7 +139,9 @@ pub(crate) async fn keep_current(settings: TlsSettings, reactor: Rc<Reactor>) {
         settings.set_problem(told.as_ref());
         reactor.sleep(settings.look_every).await;
         let files = settings.files.clone();
-        let problem = match smol::unblock(move || files.reload()).await {
+        let loaded = smol::unblock(move || files.reload()).await;
+        settings.are_files_wrong.store(loaded.is_err(), Ordering::Relaxed);
+        let problem = match loaded {
             Ok(has_changed) => {
                 if has_changed {
                     tracing::info!(
@@ -123,6 +150,10 @@ pub(crate) async fn keep_current(settings: TlsSettings, reactor: Rc<Reactor>) {
                 }
                 settings.files.warning()
             }
+            Err(error) if settings.has_expired() => Some(format!(
+                "{error}; until this is right, no client or node can connect with TLS, because the certificate in \
+                 use has expired"
+            )),
             Err(error) => Some(format!(
                 "{error}; until this is right, new connections use the certificates that were loaded before"
             )),

@@ -7,10 +7,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::alone::alone;
-use crate::support::{AT_ONCE, Cluster, PATIENCE, PROGRAM, Server, command, hello, wait_for};
+use crate::support::http::get;
+use crate::support::{AT_ONCE, Addresses, Cluster, PATIENCE, PROGRAM, Server, command, hello, wait_for};
 use quorate_client::{Client, Error};
 use quorate_protocol::handshake::{HelloRefusal, Reply, Role};
 use quorate_protocol::{NodeId, frame, limits, parse};
@@ -191,6 +192,26 @@ fn a_node_tells_clients_and_its_log_which_certificates_expire_soon() {
     let warnings = smol::block_on(client.warnings()).unwrap().join("\n");
     assert!(warnings.contains("certificate.pem expires in 9 days: make another"), "{warnings}");
     server.wait_logged("the certificate of the client \"ann\" expires in 9 days: make another");
+}
+
+#[test]
+fn a_node_whose_certificate_has_expired_lives_but_is_not_ready() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new("quorate", Validity::days(10)).unwrap();
+    let past = Validity { from: SystemTime::now() - Duration::from_secs(2 * 24 * 60 * 60), days: 1 };
+    put(&directory.path().join("node-1"), &authority.issue(&Identity::Node(1), past).unwrap());
+    let addresses = Addresses::take();
+    let page = addresses.peer(1);
+    let mut command = command(PROGRAM);
+    command.args(["--listen", "127.0.0.1:0", "--tls", "node-1", "--http", &page.to_string()]);
+    command.current_dir(directory.path());
+    let mut server = Server::start(command, &directory.path().join("log"));
+    server.announced_address();
+    let expired = "the certificate of this node has expired, so no client can connect: give it a new one\n";
+    for path in ["/readyz", "/leader"] {
+        wait_for("no other reason", || (get(page, path) == (503, expired.into())).then_some(()));
+    }
+    assert_eq!(get(page, "/livez").0, 200);
 }
 
 /// Starts a node again, with more options.

@@ -16,6 +16,7 @@ use quorate_protocol::{Durability, Leadership, NodeId, Quorums};
 use super::health::{follows, leads, live, ready};
 use super::metrics::metrics;
 use crate::event_loop::figures::{ClientFigures, Figures};
+use crate::net::tls::CertificateFigures;
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()
@@ -133,7 +134,8 @@ fn metrics_of_leader() -> String {
     calls.read_us.saturating_record(400);
     let clients =
         ClientFigures { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
-    metrics(&status, &calls, &clients, Some(1_800_000_000))
+    let tls = CertificateFigures { expiry: Some(1_800_000_000), are_files_wrong: true };
+    metrics(&status, &calls, &clients, Some(tls))
 }
 
 /// Expected text, which `QUORATE_GOLDEN=write` writes again.
