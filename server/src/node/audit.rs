@@ -1,9 +1,14 @@
-//! Log lines about refused requests, and about the requests of administrators. A client may send thousands of
-//! them in a second, so most are only counted.
+//! Log lines about refused requests, and about the changes of administrators. A client may send thousands of
+//! requests in a second, so most are only counted.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use quorate_protocol::ConfigurationChange;
+use quorate_protocol::request::Operation;
+use quorate_protocol::user::{Right, User};
+
+use super::rights;
 use crate::replica::Time;
 
 /// The greatest number of requests of one kind that are logged in each [`PERIOD`].
@@ -58,11 +63,12 @@ impl AuditLog {
     }
 
     /// Logs that this leader has begun a change of the leader, the members or n. The change may still fail.
-    pub(super) fn changing(&mut self, user: &str, operation: &'static str, remote: Option<SocketAddr>) {
+    pub(super) fn changing(&mut self, user: &str, operation: &Operation<'_>, remote: Option<SocketAddr>) {
         if self.changes.has_room() {
             tracing::info!(
                 user,
-                operation,
+                operation = rights::name(operation),
+                change = cluster_change(operation),
                 remote = shown(remote),
                 "an administrator has begun a change of the cluster"
             );
@@ -110,6 +116,43 @@ impl Period {
     }
 }
 
+/// Says in words what an operation changes in the cluster; `None` if it changes neither the leader, the members
+/// nor n.
+fn cluster_change(operation: &Operation<'_>) -> Option<String> {
+    Some(match operation {
+        Operation::Admit { node } => format!("admit node {node}"),
+        Operation::HandOver { to: Some(node) } => format!("let node {node} lead"),
+        Operation::HandOver { to: None } => "let another node lead".into(),
+        Operation::Configure(change) => match change {
+            ConfigurationChange::SetAddress { node, address } => format!("have node {node} at {address}"),
+            ConfigurationChange::Promote { node } => format!("let node {node} vote"),
+            ConfigurationChange::Remove { node } => format!("remove node {node}"),
+            ConfigurationChange::SetQuorum(quorum) => format!("set n to {quorum}"),
+        },
+        _ => return None,
+    })
+}
+
+/// Says in words which rights and tokens a user has gained and lost, such as "gains admin, loses a token".
+pub(super) fn user_change(before: &User, after: &User) -> String {
+    let only_in = |user: &User, other: &User| {
+        let rights = user.rights.iter().filter(|right| !other.rights.contains(right)).map(right_in_words);
+        let tokens = user.tokens.iter().filter(|token| !other.tokens.contains(token));
+        rights.chain(tokens.map(|_| "a token".to_owned())).collect::<Vec<_>>()
+    };
+    let gained = only_in(after, before).into_iter().map(|what| format!("gains {what}"));
+    let lost = only_in(before, after).into_iter().map(|what| format!("loses {what}"));
+    gained.chain(lost).collect::<Vec<_>>().join(", ")
+}
+
+fn right_in_words(right: &Right) -> String {
+    match right {
+        Right::Read(prefix) => format!("read '{}'", prefix.escape_ascii()),
+        Right::Write(prefix) => format!("write '{}'", prefix.escape_ascii()),
+        Right::Administer => "admin".into(),
+    }
+}
+
 /// A client's address, for the log. Only tests have clients without one.
 pub(super) fn shown(remote: Option<SocketAddr>) -> String {
     remote.map_or_else(|| "unknown".into(), |remote| remote.to_string())
@@ -118,6 +161,16 @@ pub(super) fn shown(remote: Option<SocketAddr>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_of_a_user_names_the_rights_and_counts_the_tokens() {
+        let before = User { tokens: vec![[1; 32], [2; 32]], rights: vec![Right::Read(b"a/".into())] };
+        let after =
+            User { tokens: vec![[2; 32]], rights: vec![Right::Administer, Right::Write(b"\n'".into())] };
+        let said = r"gains admin, gains write '\n\'', loses read 'a/', loses a token";
+        assert_eq!(user_change(&before, &after), said);
+        assert_eq!(user_change(&User::default(), &before), "gains read 'a/', gains a token, gains a token");
+    }
 
     #[test]
     fn ten_refusals_a_second_are_logged_and_the_others_are_counted() {

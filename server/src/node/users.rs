@@ -29,7 +29,7 @@ use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
 use quorate_protocol::{Index, NodeId, SessionId, Term};
 
 use super::ack_level::AckLevel;
-use super::audit::{AuditLog, Cause, shown};
+use super::audit::{AuditLog, Cause, shown, user_change};
 use super::rights::{self, MissingRight};
 use super::session_owners::SessionOwners;
 use super::user_changes::{UsersInLog, change};
@@ -191,9 +191,8 @@ impl Users {
         self.audit.tick(now);
     }
 
-    /// Reads all users from the store. Returns the names of those that have changed, each with what has
-    /// happened to the user.
-    pub(super) fn read(&mut self, store: &Store) -> Vec<(String, &'static str)> {
+    /// Reads all users from the store. Returns the users from before.
+    pub(super) fn read(&mut self, store: &Store) -> BTreeMap<String, Arc<User>> {
         let records = store.scan(&user::USERS_RANGE);
         let users = records.filter_map(|record| {
             let name = user::name_of(record.key)?;
@@ -210,13 +209,7 @@ impl Users {
         for client in self.clients.values_mut() {
             client.user = client.credentials.find(&self.users);
         }
-        let changed = self.users.iter().filter_map(|(name, user)| match earlier.get(name) {
-            None => Some((name.clone(), "added")),
-            Some(earlier) if earlier != user => Some((name.clone(), "changed")),
-            Some(_) => None,
-        });
-        let gone = earlier.keys().filter(|name| !self.users.contains_key(*name));
-        changed.chain(gone.map(|name| (name.clone(), "removed"))).collect()
+        earlier
     }
 
     /// If a client may not carry out an operation, returns the reason, and logs the refusal.
@@ -372,7 +365,7 @@ impl Node {
         if self.has_users()
             && let Some(Client { credentials, remote, .. }) = self.users.clients.get(&client)
         {
-            self.users.audit.changing(credentials.name(), rights::name(operation), *remote);
+            self.users.audit.changing(credentials.name(), operation, *remote);
         }
     }
 
@@ -480,17 +473,20 @@ impl Node {
     /// Reads the users again after an entry may have changed them. Logs each change, and ends the watches
     /// whose users have lost the right to read.
     pub(super) fn users_changed(&mut self, index: Index, effects: &mut impl Effects) {
-        let changed = self.users.read(&self.store);
+        let earlier = self.users.read(&self.store);
         let term = self.replica.as_ref().and_then(|replica| replica.terms().term(index));
         let is_it = |change: &&Change| change.index == index && Some(change.term) == term;
         let change = self.users.change.as_ref().filter(is_it);
-        for (user, what) in &changed {
-            match change {
-                Some(Change { by, remote, .. }) => {
-                    tracing::info!(user, by, remote, index, "a user was {what}")
-                }
-                None => tracing::info!(user, index, "a user was {what}"),
-            }
+        let (by, remote) = (change.map(|its| its.by.as_str()), change.map(|its| its.remote.as_str()));
+        let (users, nothing) = (&self.users.users, Arc::default());
+        for user in users.keys().chain(earlier.keys().filter(|name| !users.contains_key(*name))) {
+            let (what, before, after) = match (earlier.get(user), users.get(user)) {
+                (before, after) if before == after => continue,
+                (Some(before), Some(after)) => ("changed", before, after),
+                (Some(before), None) => ("removed", before, &nothing),
+                (None, after) => ("added", &nothing, after.unwrap_or(&nothing)),
+            };
+            tracing::info!(user, change = user_change(before, after), by, remote, index, "a user was {what}");
         }
         self.end_forbidden_watches(effects);
     }

@@ -22,8 +22,8 @@ fn logs(cluster: &Cluster) -> String {
     cluster.servers.iter().map(Server::log).collect()
 }
 
-fn wait_for_line(cluster: &Cluster, operation: &str) {
-    let fields = format!("user=\"root\" operation=\"{operation}\" remote=\"127.");
+fn wait_for_line(cluster: &Cluster, operation: &str, change: &str) {
+    let fields = format!("user=\"root\" operation=\"{operation}\" change=\"{change}\" remote=\"127.");
     wait_for(&fields, || logs(cluster).contains(&fields).then_some(()));
 }
 
@@ -39,18 +39,21 @@ fn the_leader_logs_who_has_begun_a_change_of_the_cluster_but_no_change_that_it_h
     let tokens = vec![*blake3::hash(token.as_bytes()).as_bytes()];
     let user = User { tokens, rights: vec![Right::Administer] }.to_value();
     wait_for("the first user", || block_on(root.set(key_of("root"), &user)).ok());
+    let added =
+        "a user was added user=\"root\" change=\"gains admin, gains a token\" by=\"root\" remote=\"127.";
+    wait_for(added, || logs(&cluster).contains(added).then_some(()));
 
     block_on(root.admit(node(2))).expect_err("it is a member already");
     wait_for("another leader", || block_on(root.hand_over(None)).ok());
-    wait_for_line(&cluster, "hand-over");
+    wait_for_line(&cluster, "hand-over", "let another node lead");
     wait_for("another quorum", || block_on(root.configure(ConfigurationChange::SetQuorum(3))).ok());
     wait_for("the first quorum", || block_on(root.configure(ConfigurationChange::SetQuorum(2))).ok());
-    wait_for_line(&cluster, "configure");
+    wait_for_line(&cluster, "configure", "set n to 2");
     assert!(!logs(&cluster).contains("operation=\"admit\""));
 
     drop(cluster.servers.pop());
     fs::remove_dir_all(cluster.directory.path().join("node-3")).unwrap();
     cluster.servers.push(start(&cluster, 3));
     wait_for("the admission", || block_on(root.admit(node(3))).ok());
-    wait_for_line(&cluster, "admit");
+    wait_for_line(&cluster, "admit", "admit node 3");
 }
