@@ -245,10 +245,12 @@ impl<'a> Cluster<'a> {
         match &newest.leader {
             Some(leader) => {
                 let (node, term) = (leader.node, newest.term);
-                format!(
-                    "node {node} leads in term {term}, and was not reached: add {} to --servers",
-                    leader.address
-                )
+                let was_asked = self.nodes.iter().any(|its| its.was_asked && its.server == leader.address);
+                let advice = match was_asked {
+                    true => "the reason is below".into(),
+                    false => format!("add {} to --servers", leader.address),
+                };
+                format!("node {node} leads in term {term}, and was not reached: {advice}")
             }
             None => {
                 let needed = newest.quorums.election_quorum();

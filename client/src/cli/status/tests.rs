@@ -133,6 +133,14 @@ well: node 1 leads in term 3, and all 3 nodes are up
 }
 
 #[test]
+fn a_leader_that_was_not_reached_is_to_be_added_to_the_servers_only_if_it_is_missing_there() {
+    let (first, _) = said(&[answered(status(2))]);
+    assert_eq!(first, "node 1 leads in term 3, and was not reached: add 127.0.0.1:7401 to --servers");
+    let (first, _) = said(&[silent(1), answered(status(2))]);
+    assert_eq!(first, "node 1 leads in term 3, and was not reached: the reason is below");
+}
+
+#[test]
 fn a_node_that_is_down_is_named_with_what_it_lacks() {
     let leader = |followers| answered(Status { followers, ..status(1) });
     for (lag_us, lag) in [(0, "4 entries"), (12_000_000, "4 entries, 12 s")] {
