@@ -99,10 +99,9 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure>
     let format = arguments.format;
     match &arguments.command {
         Command::Set { key, value, acknowledged, progress } => {
-            let key = key.as_bytes();
-            let call = client.set(key, write::input(value)?);
+            let call = client.set(key.as_bytes(), write::input(value)?);
             match progress {
-                true => write::run_with_progress(&client, key, call, format, out).await,
+                true => write::run_with_progress(&client, call, format, out).await,
                 false => write::run(&client, Kind::Set, call, *acknowledged, format, out).await,
             }
         }

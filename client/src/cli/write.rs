@@ -11,6 +11,7 @@ use super::output::{self, Kind};
 use super::signals::unless_interrupted;
 use crate::checked::FoundRevision;
 use crate::limits::VALUE_BYTES_MAX;
+use crate::shared::PROBE_KEY;
 use crate::{Acks, Client, Error, Expected, Progress, Receipt, WriteCall, WriteResult, Written};
 
 /// Advice for the user if the outcome of a write is unknown.
@@ -87,13 +88,13 @@ fn condition(written: &Written, expected: Expected) -> Result<(), Failure> {
 /// Makes the write. Prints a line each time another node has stored it, and the result at the end.
 pub(super) async fn run_with_progress(
     client: &Client,
-    key: &[u8],
     call: WriteCall<'_>,
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    // Connect to the leader before the write, so that the printed times do not include connecting.
-    client.get(key).await?;
+    // Connect to the leader before the write, so that the printed times do not include connecting. The user
+    // may lack the right to read the key that it writes.
+    client.get(PROBE_KEY).await?;
     let mut progress = call.progress();
     let (last, shown) = unless_interrupted(show_copies(&mut progress, format, out), LOOK).await?;
     match (last, progress.result()) {

@@ -33,6 +33,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("reader", "import", "--write PREFIX"),
     ("app", "get other", "--read other"),
     ("app", "set b/1 y", "--write b/"),
+    ("app", "set b/1 y --progress", "--write b/"),
     ("app", "scan", "--read \"\""),
     ("app", "scan a", "--read a"),
     ("app", "watch a", "--read a"),
@@ -126,6 +127,7 @@ fn a_command_without_its_right_does_nothing_and_names_the_right() {
         assert!(!stderr.contains(token) && !stdout.contains(token), "{user}: {line}: {stderr}");
     }
     assert_eq!(content(), before);
+    quorate_as(&tokens["writer"], servers, &["set", "a/1", "y", "--progress"]).printed();
 }
 
 #[test]
