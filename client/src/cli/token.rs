@@ -1,12 +1,14 @@
 //! Finds the access token of the user, in a file or in the environment.
 
 use std::env;
+use std::fmt::Display;
 use std::path::Path;
 
 use quorate_command_line::text;
 use quorate_protocol::user::name_in_token;
 
 use super::exit::{Exit, Failure};
+use crate::credentials::AccessToken;
 
 /// The environment variable that holds the token itself, not the name of a file.
 const VARIABLE: &str = "QUORATE_TOKEN";
@@ -15,7 +17,9 @@ const VARIABLE: &str = "QUORATE_TOKEN";
 const FILE_BYTES_MAX: u64 = 4 << 10;
 
 /// What the user is told instead of an error that would show a token.
-pub(super) const MISPLACED: &str = "an argument has the token of a user, and others may see it there: put it into a file, and add --token-file FILE";
+pub(super) const MISPLACED: &str = "an argument has the token of a user, and others may see it there: put it into \
+                                    a file, and add --token-file FILE; a user's name is only the part before \
+                                    the last dot";
 
 /// Whether a text contains a token.
 pub(super) fn is_in(text: &str) -> bool {
@@ -29,7 +33,8 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
     let wrong = |message| Failure::new(Exit::WrongUse, message);
     let Some(path) = file else {
         return match env::var(VARIABLE) {
-            Ok(token) => Ok(Some(token).filter(|token| !token.is_empty())),
+            Ok(token) if token.is_empty() => Ok(None),
+            Ok(token) => checked(token, VARIABLE).map(Some),
             Err(env::VarError::NotPresent) => Ok(None),
             Err(env::VarError::NotUnicode(_)) => Err(wrong(format!(
                 "{VARIABLE} is not a token: set it to the one that 'quorate users add' or 'new-token' has printed"
@@ -43,10 +48,24 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
             "{} is empty: write your user's token into it. 'quorate users add' and 'new-token' print a token",
             path.display()
         ))),
-        Ok(token) => Ok(Some(token)),
+        Ok(token) => checked(token, path.display()).map(Some),
         Err(_) if is_in(&path.to_string_lossy()) => Err(wrong(MISPLACED.into())),
         Err(error) => Err(wrong(format!("the token in {} cannot be read: {error}", path.display()))),
     }
+}
+
+/// Refuses a text that is no token. `source` is the file or variable that has the text.
+fn checked(text: String, source: impl Display) -> Result<String, Failure> {
+    let what = match AccessToken::new(&text).check() {
+        Ok(()) => return Ok(text),
+        Err(_) if is_in(&text) => {
+            "has more than a token, such as quotes or a comment: leave only NAME.SECRET"
+        }
+        Err(_) => {
+            "has no complete token: give NAME.SECRET as 'quorate users add' or 'new-token' has printed it"
+        }
+    };
+    Err(Failure::new(Exit::WrongUse, format!("{source} {what}")))
 }
 
 #[cfg(test)]

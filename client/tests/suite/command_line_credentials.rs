@@ -91,6 +91,7 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
         ("old.token", &*old),
         ("unknown.token", &*new.replace("app.", "ape.")),
         ("cut.token", &new[..new.len() - 1]),
+        ("quoted.token", &format!("\"{new}\"")),
         ("empty.token", "\n"),
     ] {
         fs::write(path.join(name), token).unwrap();
@@ -106,7 +107,7 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
         (server, "--tls other-key", 2, "key.pem does not belong to certificate.pem: copy both files"),
         (server, "--tls cut", 2, "certificate.pem is damaged or incomplete: copy it again"),
         (server, "--tls empty", 2, "certificate.pem is empty: copy it again"),
-        (server, "--tls no-pem", 2, "authority.pem has no certificate: it needs a part that begins with"),
+        (server, "--tls no-pem", 2, "authority.pem has no certificate: it needs a line that begins with"),
         (server, "--tls no-key", 2, "key.pem is missing: 'quorate-server certificates issue' makes all"),
         (server, "--tls nowhere", 2, "authority.pem is missing: 'quorate-server certificates issue' makes"),
         (server, "--tls other", 4, "that is not in authority.pem on this side: use files of one cluster"),
@@ -117,7 +118,13 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
         (plain, "--tls ann", 4, "the other side does not use TLS: use it on both sides, or on none"),
         (server, "--tls ann --token-file old.token", 1, "make a new one with 'quorate users new-token app'"),
         (server, "--tls ann --token-file unknown.token", 1, "with 'quorate users new-token ape'"),
-        (server, "--tls ann --token-file cut.token", 1, "form NAME.SECRET: give it as 'quorate users add'"),
+        (server, "--tls ann --token-file cut.token", 2, "cut.token has no complete token: give NAME.SECRET"),
+        (
+            server,
+            "--tls ann --token-file quoted.token",
+            2,
+            "quoted.token has more than a token, such as quotes",
+        ),
         (server, "--tls ann --token-file empty.token", 2, "empty.token is empty: write your user's token"),
         (server, "--tls ann --token-file nowhere", 2, "the token in nowhere cannot be read: No such file"),
         (server, "--tls ann --token-file ann", 2, "the token in ann cannot be read: Is a directory"),
@@ -131,6 +138,13 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     let said = quorate_as("", server, &["status"]).output().unwrap().stderr;
     let said = String::from_utf8(said).unwrap();
     assert!(said.contains("needs --tls DIR") && said.matches(server.as_str()).count() == 1, "{said}");
+
+    for change in ["add", "remove"] {
+        let output = quorate_as(root, server, &["users", change, &new]).output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{said}");
+        assert!(said.contains("a user's name is only the part") && !said.contains(&new[4..]), "{said}");
+    }
 
     let soon = ours.issue(&Identity::Client("ann".into()), Validity::days(5)).unwrap();
     save(&soon, &path.join("soon")).unwrap();

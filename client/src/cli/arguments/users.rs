@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use quorate_protocol::user::{self, InvalidUser, NAME_LETTERS_MAX, PREFIX_BYTES_MAX, Right};
 
 use crate::cli::exit::{Exit, Failure};
+use crate::cli::token;
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct UsersArguments {
@@ -104,6 +105,8 @@ impl RightsArguments {
 
 fn user_name(text: &str) -> Result<String, String> {
     match user::is_name(text) {
+        // The name would stand in messages, and in the logs of all nodes.
+        true if user::name_in_token(text).is_some() => Err(token::MISPLACED.into()),
         true => Ok(text.into()),
         false => Err(format!("a name has 1 to {NAME_LETTERS_MAX} letters, digits, `-`, `_` and `.`")),
     }
