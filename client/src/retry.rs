@@ -308,14 +308,17 @@ impl Attempts {
 /// goes to that leader.
 fn usefulness(error: &Error) -> u8 {
     match error {
-        Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => 0,
-        Error::Deadline | Error::InFlight => 1,
-        _ => 2,
+        Error::Refused(Refusal::NotLeader { leader: Some(_) }) => 0,
+        Error::Unreachable(_) => 1,
+        Error::Deadline | Error::InFlight => 2,
+        _ => 3,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_protocol::handshake::NodeAddress;
+
     use super::*;
 
     const WRITE_ID: WriteId = WriteId { session: 5, sequence: 1 };
@@ -330,6 +333,15 @@ mod tests {
 
     fn is_unknown(error: &Error) -> bool {
         matches!(error, Error::OutcomeUnknown(_))
+    }
+
+    #[test]
+    fn a_call_says_why_the_leader_cannot_be_reached_although_a_follower_has_answered_last() {
+        let leader = Some(NodeAddress { node: 1.try_into().unwrap(), address: "leader:7401".into() });
+        let mut attempts = Attempts::new(RetryPolicy::Never);
+        attempts.failed(TryFailure::Unsent("its certificate has expired".into()));
+        attempts.failed(TryFailure::Refused(Refusal::NotLeader { leader }));
+        assert_eq!(attempts.out_of_time(), Error::Unreachable("its certificate has expired".into()));
     }
 
     #[test]
