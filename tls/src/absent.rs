@@ -40,6 +40,11 @@ impl Tls {
         match self.0 {}
     }
 
+    /// Whether the certificate in use has expired or is not valid yet.
+    pub fn is_out_of_date(&self) -> bool {
+        match self.0 {}
+    }
+
     /// A warning if the certificate expires soon, or if every user of the machine may read the key.
     pub fn warning(&self) -> Option<String> {
         match self.0 {}

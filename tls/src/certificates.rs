@@ -1,7 +1,9 @@
 //! Checks the certificates of a node or a client as the other side of a connection would. So an operator sees
 //! a mistake on the machine where it can be corrected. Then makes the TLS configurations for connections.
 
+use std::ops::Range;
 use std::path::Path;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,8 +26,8 @@ pub(crate) struct Loaded {
     pub(crate) domain: String,
     pub(crate) connecting: Arc<ClientConfig>,
     pub(crate) accepting: Option<Accepting>,
-    /// When the certificate of this node or client expires, in seconds since 1970; `None` if it has none.
-    pub(crate) expiry: Option<u64>,
+    /// When the certificate of this node or client is valid, in seconds since 1970; `None` if it has none.
+    pub(crate) validity: Option<Range<u64>>,
     pub(crate) warning: Option<String>,
 }
 
@@ -62,7 +64,7 @@ impl Loaded {
             roots.add(authority.clone()).or_else(|_| wrong(&path, DAMAGED))?;
         }
         let roots = Arc::new(roots);
-        let (mut own, mut expiry, mut warning) = (None, None, None);
+        let (mut own, mut validity, mut warning) = (None, None, None);
         if let Some(files) = &files.own {
             let path = directory.join(CERTIFICATE);
             let chain = files::certificates(&path, &files.certificate)?;
@@ -75,7 +77,7 @@ impl Loaded {
             }
             checked?;
             let invalid = check_uses(&path, owner, &chain, &roots, when_invalid)?;
-            expiry = expires_at(&chain);
+            validity = validity_of(&chain, &roots);
             warning = invalid.or_else(|| expires_soon(&path, &chain, &roots));
             own = Some(certified(directory, files, chain)?);
         }
@@ -84,7 +86,7 @@ impl Loaded {
             nodes: accepting(&roots, own, true),
         });
         let connecting = connecting(&roots, own);
-        Ok(Self { files, domain, connecting, accepting, expiry, warning })
+        Ok(Self { files, domain, connecting, accepting, validity, warning })
     }
 }
 
@@ -226,14 +228,47 @@ fn explain(error: &webpki::Error) -> String {
     }
 }
 
-/// When the first certificate of the chain expires, in seconds since 1970.
-pub(crate) fn expires_at(chain: &[CertificateDer<'static>]) -> Option<u64> {
-    // `webpki` reports the expiry time only in its error for an expired certificate. So the chain is verified
-    // for a date in the far future. No authority is needed, because the date is checked first.
-    let end = UnixTime::since_unix_epoch(Duration::MAX);
-    match verify(chain, &RootCertStore::empty(), KeyUsage::client_auth(), end) {
-        Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
-        _ => None,
+/// When a certificate and its intermediate certificates are all valid, in seconds since 1970.
+fn validity_of(chain: &[CertificateDer<'static>], roots: &RootCertStore) -> Option<Range<u64>> {
+    let needed = intermediates_in_use(chain, roots).unwrap_or_else(|| chain[1..].to_vec());
+    let all = chain[..1].iter().chain(&needed).filter_map(dates);
+    all.reduce(|one, other| one.start.max(other.start)..one.end.min(other.end))
+}
+
+/// The intermediate certificates that lead to an authority; `None` if the chain is not valid now. A file may
+/// have further ones, whose dates do not matter.
+fn intermediates_in_use(
+    chain: &[CertificateDer<'static>],
+    roots: &RootCertStore,
+) -> Option<Vec<CertificateDer<'static>>> {
+    let certificate = EndEntityCert::try_from(&chain[0]).ok()?;
+    let (algorithms, usage) = (provider().signature_verification_algorithms.all, KeyUsage::client_auth());
+    let path = certificate.verify_for_usage(
+        algorithms,
+        &roots.roots,
+        &chain[1..],
+        UnixTime::now(),
+        usage,
+        None,
+        None,
+    );
+    Some(path.ok()?.intermediate_certificates().map(|its| its.der().into_owned()).collect())
+}
+
+/// When one certificate is valid, in seconds since 1970.
+pub(crate) fn dates(certificate: &CertificateDer<'static>) -> Option<Range<u64>> {
+    // `webpki` reports the dates only in its errors. So the certificate is verified for a time in the far past
+    // and one in the far future. No authority is needed, because the dates are checked first.
+    let error_at = |time| {
+        let (chain, time) = (slice::from_ref(certificate), UnixTime::since_unix_epoch(time));
+        verify(chain, &RootCertStore::empty(), KeyUsage::client_auth(), time).err()
+    };
+    let webpki::Error::CertExpired { not_after, .. } = error_at(Duration::MAX)? else { return None };
+    match error_at(Duration::ZERO) {
+        Some(webpki::Error::CertNotValidYet { not_before, .. }) => {
+            Some(not_before.as_secs()..not_after.as_secs())
+        }
+        _ => Some(0..not_after.as_secs()),
     }
 }
 
@@ -301,4 +336,43 @@ fn accepting(
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
     config.send_tls13_tickets = 0;
     Arc::new(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    /// The settings of a certificate that is valid from the start of one year to the start of another.
+    fn valid(name: &str, years: Range<i32>, is_ca: IsCa) -> CertificateParams {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.not_before = date_time_ymd(years.start, 1, 1);
+        params.not_after = date_time_ymd(years.end, 1, 1);
+        params.is_ca = is_ca;
+        params
+    }
+
+    fn start_of(year: i32) -> u64 {
+        date_time_ymd(year, 1, 1).unix_timestamp().try_into().unwrap()
+    }
+
+    #[test]
+    fn a_certificate_is_valid_only_while_the_intermediate_one_that_it_needs_is() {
+        let authority = |name, years| valid(name, years, IsCa::Ca(BasicConstraints::Unconstrained));
+        let [root_key, middle_key, key] = [(); 3].map(|()| KeyPair::generate().unwrap());
+        let (root, middle) = (authority("root", 2000..2300), authority("middle", 2010..2100));
+        let mut roots = RootCertStore::empty();
+        roots.add(root.self_signed(&root_key).unwrap().into()).unwrap();
+        let root = Issuer::new(root, &root_key);
+        let own = valid("own", 2020..2200, IsCa::NoCa);
+        let chain = [
+            own.signed_by(&key, &Issuer::from_params(&middle, &middle_key)),
+            authority("unused", 2001..2002).signed_by(&key, &root),
+            middle.signed_by(&middle_key, &root),
+        ];
+        let chain = chain.map(|certificate| certificate.unwrap().into());
+        assert_eq!(validity_of(&chain, &roots), Some(start_of(2020)..start_of(2100)));
+    }
 }

@@ -108,11 +108,15 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
 /// The certificates in a file; at least one.
 pub(crate) fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = tidied(bytes);
-    let begun = text.lines().filter(|line| line.starts_with("-----BEGIN CERTIFICATE-----")).count();
+    let begun = text.lines().filter(|line| announces_certificate(line)).count();
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match certificates {
-        // The parser reports no error if a certificate has no end, and another one follows.
-        Ok(certificates) if certificates.len() < begun => wrong(path, DAMAGED),
+        // The parser skips what it does not know, so an authority would be missing without any error.
+        Ok(certificates) if certificates.len() < begun => wrong(
+            path,
+            "has a certificate that cannot be read: copy it again, from the line -----BEGIN CERTIFICATE----- to \
+             the line -----END CERTIFICATE-----",
+        ),
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
         Ok(_) if is_der(bytes) => {
             wrong(path, "is in DER, not in PEM: convert it with 'openssl x509 -inform der -in OLD -out NEW'")
@@ -120,6 +124,12 @@ pub(crate) fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateD
         Ok(_) => wrong(path, "has no certificate: it needs a line that begins with -----BEGIN CERTIFICATE"),
         Err(_) => wrong(path, DAMAGED),
     }
+}
+
+/// Whether a line was meant to begin a certificate, whatever else stands in it. A comment was not.
+fn announces_certificate(line: &str) -> bool {
+    let label = line.split_once("BEGIN ").map_or("", |(_, label)| label);
+    !line.starts_with('#') && label.contains("CERTIFICATE-")
 }
 
 /// The private key in a file.
@@ -146,13 +156,16 @@ pub(crate) fn key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, T
 /// - Text that was copied from a configuration may be indented, or stand in quotes.
 /// - `cat` joins two files in one line if the first has no line end.
 fn tidied(bytes: &[u8]) -> String {
-    let is_kept = |byte: &&u8| byte.is_ascii() && !b"\0\"'".contains(byte);
-    let text: String = bytes.iter().filter(is_kept).map(|byte| char::from(*byte)).collect();
-    let lines = text.split(['\r', '\n']).map(str::trim).map(|line| match line.starts_with("-----END ") {
-        true => line.replace("-----BEGIN ", "\n-----BEGIN ") + "\n",
-        false => format!("{line}\n"),
+    let letters = bytes.iter().filter(|byte| byte.is_ascii() && **byte != 0);
+    let text: String = letters.map(|byte| char::from(*byte)).collect();
+    let lines = text.split(['\r', '\n']).map(|line| line.trim().trim_matches(['"', '\'']));
+    let parted = lines.map(|line| match line.split_once("-----BEGIN ") {
+        Some((end, label)) if end.starts_with("-----END ") && end.trim_end().ends_with("-----") => {
+            format!("{end}\n-----BEGIN {label}\n")
+        }
+        _ => format!("{line}\n"),
     });
-    lines.collect()
+    parted.collect()
 }
 
 /// Whether a file looks like a certificate or a key in the binary format DER. Such a file begins with an

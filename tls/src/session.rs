@@ -15,7 +15,7 @@ mod step;
 use std::{fmt, io, mem};
 
 use self::step::{Buffers, Step};
-use crate::certificates::{expires_at, names};
+use crate::certificates::{dates, names};
 use crate::explain::{explain, out_of_place};
 use crate::{Identity, TlsError};
 
@@ -180,7 +180,7 @@ impl Session {
     /// When the certificate of the other side expires, in seconds since 1970. `None` if the other side has
     /// shown none.
     pub fn peer_expiry(&self) -> Option<u64> {
-        expires_at(self.connection.common().peer_certificates().filter(|chain| !chain.is_empty())?)
+        Some(dates(self.connection.common().peer_certificates()?.first()?)?.end)
     }
 }
 

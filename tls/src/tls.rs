@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use rustls::ServerConfig;
 use rustls::client::UnbufferedClientConnection;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::UnbufferedServerConnection;
 
 use crate::certificates::{Accepting, Loaded, WhenInvalid, domain_of};
@@ -85,9 +85,15 @@ impl Tls {
         Ok(has_changed)
     }
 
-    /// When the certificate of this node or client expires, in seconds since 1970. `None` if it has none.
+    /// When the certificate of this node or client expires, or one of its intermediate certificates, in seconds
+    /// since 1970. `None` if it has none.
     pub fn expiry(&self) -> Option<u64> {
-        self.lock().expiry
+        Some(self.lock().validity.as_ref()?.end)
+    }
+
+    /// Whether the certificate in use has expired or is not valid yet, by this machine's clock.
+    pub fn is_out_of_date(&self) -> bool {
+        self.lock().validity.as_ref().is_some_and(|validity| !validity.contains(&UnixTime::now().as_secs()))
     }
 
     /// A warning if the certificate expires soon, or if every user of the machine may read the key. It says

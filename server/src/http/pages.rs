@@ -24,7 +24,8 @@ const INDEX: &str = "\
 ";
 
 /// Why a node fails all checks but `/livez`, although its open connections go on.
-const EXPIRED: &str = "the certificate of this node has expired, so no client can connect: give it a new one";
+const OUT_OF_DATE: &str = "the certificate of this node has expired or is not valid yet, so no client can connect \
+                           with TLS: check the clock, or give the node a new certificate";
 
 /// After a pause of the whole process, this thread may run before the event loop does. So a loop that looks
 /// dead gets this long to show that it runs.
@@ -78,8 +79,8 @@ impl Pages {
             Ok(figures) => check(&figures),
             Err(silence) => vec![silence.to_owned()],
         };
-        if self.tls.as_ref().is_some_and(TlsSettings::has_expired) {
-            reasons.insert(0, EXPIRED.into());
+        if self.tls.as_ref().is_some_and(TlsSettings::is_out_of_date) {
+            reasons.insert(0, OUT_OF_DATE.into());
         }
         match reasons.is_empty() {
             true => Response::ok("ok\n"),

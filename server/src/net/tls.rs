@@ -20,9 +20,7 @@ use std::time::Duration;
 
 use quorate_protocol::NodeId;
 use quorate_protocol::frame::FrameError;
-use quorate_tls::{
-    AUTHORITY, FIRST_BYTES, Identity, Owner, Session, Tls, TlsError, begins_session, time_left,
-};
+use quorate_tls::{AUTHORITY, FIRST_BYTES, Identity, Owner, Session, Tls, TlsError, begins_session};
 
 use super::reactor::Reactor;
 
@@ -96,9 +94,10 @@ impl TlsSettings {
         CertificateFigures { expiry: self.files.expiry(), are_files_wrong }
     }
 
-    /// Whether the certificate in use has expired. Connections that are open go on, but no new one begins.
-    pub(crate) fn has_expired(&self) -> bool {
-        self.files.expiry().is_some_and(|expiry| time_left(expiry).is_zero())
+    /// Whether the certificate in use has expired or is not valid yet. Connections that are open go on, but no
+    /// new one begins.
+    pub(crate) fn is_out_of_date(&self) -> bool {
+        self.files.is_out_of_date()
     }
 
     /// What is wrong with the node's certificates, and what to do about it. `None` if nothing is.
@@ -150,9 +149,9 @@ pub(crate) async fn keep_current(settings: TlsSettings, reactor: Rc<Reactor>) {
                 }
                 settings.files.warning()
             }
-            Err(error) if settings.has_expired() => Some(format!(
+            Err(error) if settings.is_out_of_date() => Some(format!(
                 "{error}; until this is right, no client or node can connect with TLS, because the certificate in \
-                 use has expired"
+                 use is not valid now"
             )),
             Err(error) => Some(format!(
                 "{error}; until this is right, new connections use the certificates that were loaded before"

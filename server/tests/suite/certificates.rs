@@ -134,10 +134,13 @@ fn no_authority_in_a_file_is_overlooked_unless_it_is_commented_out() {
             ""
         );
     }
-    let only_begun = [b"-----BEGIN CERTIFICATE-----\n", &new.authority[..]].concat();
-    assert!(with_authorities(only_begun).ends_with("authority.pem is damaged or incomplete: copy it again"));
-    let commented = [&old.authority[..], b"# ", &new.authority].concat();
-    assert!(with_authorities(commented).contains("is of another authority"));
+    for before in ["-----BEGIN CERTIFICATE-----\n", "> ", "ca = \"", "' "] {
+        let said = with_authorities([&old.authority, before.as_bytes(), &new.authority].concat());
+        assert!(said.contains("authority.pem has a certificate that cannot be read"), "{before}: {said}");
+    }
+    let commented = |old: &[u8]| with_authorities([old, b"# ", &new.authority].concat());
+    assert!(commented(&old.authority).contains("is of another authority"));
+    assert!(commented(old.authority.trim_ascii()).contains("cannot be read"));
 }
 
 #[test]
@@ -200,9 +203,9 @@ fn a_node_starts_with_a_certificate_that_is_not_valid_now_and_takes_a_valid_one_
         put(&directory, &orders.issue(&Identity::Node(2), Validity { from, days: 10 }).unwrap());
         let tls = Tls::load_at_start(&directory, Owner::Node(2)).unwrap();
         assert!(tls.warning().unwrap().contains(words), "{:?}", tls.warning());
-        assert!(tls.reload().unwrap_err().to_string().contains(words));
+        assert!(tls.reload().unwrap_err().to_string().contains(words) && tls.is_out_of_date());
         put(&directory, &issue(&orders, &Identity::Node(2)));
-        assert_eq!((tls.reload(), tls.warning()), (Ok(true), None));
+        assert_eq!((tls.reload(), tls.warning(), tls.is_out_of_date()), (Ok(true), None, false));
     }
     // Everything else must be right.
     let other = authority("orders").issue(&Identity::Node(2), Validity { from: now - 20 * DAY, days: 10 });

@@ -195,23 +195,28 @@ fn a_node_tells_clients_and_its_log_which_certificates_expire_soon() {
 }
 
 #[test]
-fn a_node_whose_certificate_has_expired_lives_but_is_not_ready() {
-    let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new("quorate", Validity::days(10)).unwrap();
-    let past = Validity { from: SystemTime::now() - Duration::from_secs(2 * 24 * 60 * 60), days: 1 };
-    put(&directory.path().join("node-1"), &authority.issue(&Identity::Node(1), past).unwrap());
-    let addresses = Addresses::take();
-    let page = addresses.peer(1);
-    let mut command = command(PROGRAM);
-    command.args(["--listen", "127.0.0.1:0", "--tls", "node-1", "--http", &page.to_string()]);
-    command.current_dir(directory.path());
-    let mut server = Server::start(command, &directory.path().join("log"));
-    server.announced_address();
-    let expired = "the certificate of this node has expired, so no client can connect: give it a new one\n";
-    for path in ["/readyz", "/leader"] {
-        wait_for("no other reason", || (get(page, path) == (503, expired.into())).then_some(()));
+fn a_node_whose_certificate_is_not_valid_now_lives_but_is_not_ready() {
+    let days = |days: u64| Duration::from_secs(days * 24 * 60 * 60);
+    for from in [SystemTime::now() - days(2), SystemTime::now() + days(1)] {
+        let directory = tempfile::tempdir().unwrap();
+        let authority = Authority::new("quorate", Validity::days(10)).unwrap();
+        let files = authority.issue(&Identity::Node(1), Validity { from, days: 1 }).unwrap();
+        put(&directory.path().join("node-1"), &files);
+        let addresses = Addresses::take();
+        let page = addresses.peer(1);
+        let mut command = command(PROGRAM);
+        command.args(["--listen", "127.0.0.1:0", "--tls", "node-1", "--http", &page.to_string()]);
+        command.current_dir(directory.path());
+        let mut server = Server::start(command, &directory.path().join("log"));
+        server.announced_address();
+        for path in ["/readyz", "/leader"] {
+            let (status, reason) = wait_for("no other reason", || {
+                Some(get(page, path)).filter(|(_, reasons)| reasons.lines().count() == 1)
+            });
+            assert!(status == 503 && reason.contains("has expired or is not valid yet"), "{status} {reason}");
+        }
+        assert_eq!(get(page, "/livez").0, 200);
     }
-    assert_eq!(get(page, "/livez").0, 200);
 }
 
 /// Starts a node again, with more options.
