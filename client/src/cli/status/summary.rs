@@ -245,9 +245,10 @@ impl<'a> Cluster<'a> {
         match &newest.leader {
             Some(leader) => {
                 let (node, term) = (leader.node, newest.term);
-                let was_asked = self.nodes.iter().any(|its| its.was_asked && its.server == leader.address);
-                let advice = match was_asked {
-                    true => "the reason is below".into(),
+                // A server that has not answered may be the leader under another name.
+                let may_be_it = |its: &Node<'_>| its.own.is_none() && its.id.is_none_or(|id| id == node);
+                let advice = match self.nodes.iter().any(may_be_it) {
+                    true => "see the errors below".into(),
                     false => format!("add {} to --servers", leader.address),
                 };
                 format!("node {node} leads in term {term}, and was not reached: {advice}")
