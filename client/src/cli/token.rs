@@ -30,7 +30,6 @@ pub(super) fn is_in(text: &str) -> bool {
 /// Returns the token in a file, or else the one in the environment; none if neither is given. Errors never
 /// contain the token.
 pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
-    let wrong = |message| Failure::new(Exit::WrongUse, message);
     let Some(path) = file else {
         return match env::var(VARIABLE) {
             Ok(token) if token.is_empty() => Ok(None),
@@ -41,6 +40,13 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
             ))),
         };
     };
+    match read(path) {
+        Err(_) if is_in(&path.to_string_lossy()) => Err(wrong(MISPLACED.into())),
+        found => found.map(Some),
+    }
+}
+
+fn read(path: &Path) -> Result<String, Failure> {
     match text::read(path, FILE_BYTES_MAX) {
         // The file may be empty because of `quorate --token-file FILE users new-token NAME > FILE`: the shell
         // empties FILE before the command reads it.
@@ -48,8 +54,7 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
             "{} is empty: write your user's token into it. 'quorate users add' and 'new-token' print a token",
             path.display()
         ))),
-        Ok(token) => checked(token, path.display()).map(Some),
-        Err(_) if is_in(&path.to_string_lossy()) => Err(wrong(MISPLACED.into())),
+        Ok(token) => checked(token, path.display()),
         Err(error) => Err(wrong(format!("the token in {} cannot be read: {error}", path.display()))),
     }
 }
@@ -65,7 +70,11 @@ fn checked(text: String, source: impl Display) -> Result<String, Failure> {
             "has no complete token: give NAME.SECRET as 'quorate users add' or 'new-token' has printed it"
         }
     };
-    Err(Failure::new(Exit::WrongUse, format!("{source} {what}")))
+    Err(wrong(format!("{source} {what}")))
+}
+
+fn wrong(message: String) -> Failure {
+    Failure::new(Exit::WrongUse, message)
 }
 
 #[cfg(test)]

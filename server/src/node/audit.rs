@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::ConfigurationChange;
 use quorate_protocol::request::Operation;
-use quorate_protocol::user::{Right, User};
+use quorate_protocol::user::{self, Right, User};
 
 use super::rights;
 use crate::replica::Time;
@@ -124,7 +124,9 @@ fn cluster_change(operation: &Operation<'_>) -> Option<String> {
         Operation::HandOver { to: Some(node) } => format!("let node {node} lead"),
         Operation::HandOver { to: None } => "let another node lead".into(),
         Operation::Configure(change) => match change {
-            ConfigurationChange::SetAddress { node, address } => format!("have node {node} at {address}"),
+            ConfigurationChange::SetAddress { node, address } => {
+                format!("set the address of node {node} to {address}")
+            }
             ConfigurationChange::Promote { node } => format!("let node {node} vote"),
             ConfigurationChange::Remove { node } => format!("remove node {node}"),
             ConfigurationChange::SetQuorum(quorum) => format!("set n to {quorum}"),
@@ -133,8 +135,9 @@ fn cluster_change(operation: &Operation<'_>) -> Option<String> {
     })
 }
 
-/// Says in words which rights and tokens a user has gained and lost, such as "gains admin, loses a token".
-pub(super) fn user_change(before: &User, after: &User) -> String {
+/// Says in words which rights and tokens a user has gained and lost, such as "gains admin, loses a token";
+/// `None` if there are none.
+pub(super) fn user_change(before: &User, after: &User) -> Option<String> {
     let only_in = |user: &User, other: &User| {
         let rights = user.rights.iter().filter(|right| !other.rights.contains(right)).map(right_in_words);
         let tokens = user.tokens.iter().filter(|token| !other.tokens.contains(token));
@@ -142,13 +145,18 @@ pub(super) fn user_change(before: &User, after: &User) -> String {
     };
     let gained = only_in(after, before).into_iter().map(|what| format!("gains {what}"));
     let lost = only_in(before, after).into_iter().map(|what| format!("loses {what}"));
-    gained.chain(lost).collect::<Vec<_>>().join(", ")
+    let words = gained.chain(lost).collect::<Vec<_>>().join(", ");
+    (!words.is_empty()).then_some(words)
 }
 
 fn right_in_words(right: &Right) -> String {
+    let prefix = match String::from_utf8_lossy(right.prefix()) {
+        text if user::looks_like_token(&text) => "a prefix that looks like a token".into(),
+        text => format!("'{text}'"),
+    };
     match right {
-        Right::Read(prefix) => format!("read '{}'", prefix.escape_ascii()),
-        Right::Write(prefix) => format!("write '{}'", prefix.escape_ascii()),
+        Right::Read(_) => format!("read {prefix}"),
+        Right::Write(_) => format!("write {prefix}"),
         Right::Administer => "admin".into(),
     }
 }
@@ -164,12 +172,13 @@ mod tests {
 
     #[test]
     fn a_change_of_a_user_names_the_rights_and_counts_the_tokens() {
-        let before = User { tokens: vec![[1; 32], [2; 32]], rights: vec![Right::Read(b"a/".into())] };
-        let after =
-            User { tokens: vec![[2; 32]], rights: vec![Right::Administer, Right::Write(b"\n'".into())] };
-        let said = r"gains admin, gains write '\n\'', loses read 'a/', loses a token";
-        assert_eq!(user_change(&before, &after), said);
-        assert_eq!(user_change(&User::default(), &before), "gains read 'a/', gains a token, gains a token");
+        let before = User { tokens: vec![[1; 32], [2; 32]], rights: vec![Right::Read("ä/".into())] };
+        let pasted = Right::Write(format!("app.{}z", "Z".repeat(42)).into());
+        let after = User { tokens: vec![[2; 32]], rights: vec![Right::Administer, pasted] };
+        let said =
+            "gains admin, gains write a prefix that looks like a token, loses read 'ä/', loses a token";
+        assert_eq!(user_change(&before, &after).unwrap(), said);
+        assert_eq!(user_change(&after, &after), None);
     }
 
     #[test]
