@@ -296,7 +296,8 @@ impl Attempts {
     }
 
     fn retry(&mut self, error: Error) -> RetryDecision {
-        if self.best_error.as_ref().is_none_or(|best| usefulness(best) <= usefulness(&error)) {
+        let replaces = |best: &Error| usefulness(best) <= usefulness(&error) && !points_back(&error, best);
+        if self.best_error.as_deref().is_none_or(replaces) {
             self.best_error = Some(error.into());
         }
         RetryDecision::Retry
@@ -308,10 +309,19 @@ impl Attempts {
 /// goes to that leader.
 fn usefulness(error: &Error) -> u8 {
     match error {
-        Error::Refused(Refusal::NotLeader { leader: Some(_) }) => 0,
-        Error::Unreachable(_) => 1,
-        Error::Deadline | Error::InFlight => 2,
-        _ => 3,
+        Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => 0,
+        Error::Deadline | Error::InFlight => 1,
+        _ => 2,
+    }
+}
+
+/// Whether `error` only points to a leader of which `earlier` says why it cannot be reached.
+fn points_back(error: &Error, earlier: &Error) -> bool {
+    match (error, earlier) {
+        (Error::Refused(Refusal::NotLeader { leader: Some(leader) }), Error::Unreachable(why)) => {
+            why.starts_with(&format!("{}: ", leader.address))
+        }
+        _ => false,
     }
 }
 
@@ -337,11 +347,15 @@ mod tests {
 
     #[test]
     fn a_call_says_why_the_leader_cannot_be_reached_although_a_follower_has_answered_last() {
-        let leader = Some(NodeAddress { node: 1.try_into().unwrap(), address: "leader:7401".into() });
+        let not_leader = |address: &str| Refusal::NotLeader {
+            leader: Some(NodeAddress { node: 1.try_into().unwrap(), address: address.into() }),
+        };
         let mut attempts = Attempts::new(RetryPolicy::Never);
-        attempts.failed(TryFailure::Unsent("its certificate has expired".into()));
-        attempts.failed(TryFailure::Refused(Refusal::NotLeader { leader }));
-        assert_eq!(attempts.out_of_time(), Error::Unreachable("its certificate has expired".into()));
+        attempts.failed(TryFailure::Unsent("a:7401: its certificate has expired".into()));
+        attempts.failed(TryFailure::Refused(not_leader("a:7401")));
+        assert_eq!(attempts.out_of_time(), Error::Unreachable("a:7401: its certificate has expired".into()));
+        attempts.failed(TryFailure::Refused(not_leader("b:7401")));
+        assert_eq!(attempts.out_of_time(), Error::Refused(not_leader("b:7401")), "another node leads now");
     }
 
     #[test]
