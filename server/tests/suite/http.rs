@@ -90,7 +90,8 @@ fn a_node_whose_certificate_is_valid_from_tomorrow_starts_and_warns() {
     certificates::save(&files, &directory.path().join("tls")).unwrap();
     let (server, address) = alone(directory.path(), &["--tls", "tls"]);
     server.wait_logged("certificate.pem is not valid yet");
-    wait_for_status(address, "/readyz", 200);
+    wait_for_status(address, "/metrics", 200);
+    assert_eq!(get(address, "/readyz").0, 503, "no client accepts this certificate");
     let expiry = (validity.from + 10 * day).duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     let (_, metrics) = get(address, "/metrics");
     let line = format!("quorate_certificate_expiry_timestamp_seconds {expiry}");
