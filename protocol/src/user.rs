@@ -186,12 +186,14 @@ pub fn name_in_token(token: &str) -> Option<&str> {
     (is_secret && is_name(name)).then_some(name)
 }
 
-/// Whether a text that should be something else, such as a name, is probably a token. A long name can have the
-/// form of a token, but a random secret also has small and capital letters.
-pub fn looks_like_token(text: &str) -> bool {
-    let secret = name_in_token(text).map_or("", |name| &text[name.len()..]);
-    secret.bytes().any(|byte| byte.is_ascii_lowercase())
-        && secret.bytes().any(|byte| byte.is_ascii_uppercase())
+/// Whether a text that should be something else, such as a name, probably contains a token. A long name can
+/// have the form of a token, but a random secret also has small and capital letters.
+pub fn has_token(text: &str) -> bool {
+    let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter));
+    words.any(|word| {
+        let secret = name_in_token(word).map_or("", |name| &word[name.len()..]).as_bytes();
+        secret.iter().any(u8::is_ascii_lowercase) && secret.iter().any(u8::is_ascii_uppercase)
+    })
 }
 
 /// Whether a key belongs to the cluster and not to its applications.
@@ -267,8 +269,8 @@ mod tests {
     #[test]
     fn a_long_name_in_small_letters_is_not_taken_for_a_token() {
         let name = "service.payments-reconciliation-worker-eu-central-1";
-        assert!(name_in_token(name).is_some() && !looks_like_token(name));
-        assert!(looks_like_token(&name.replace('w', "W")));
+        assert!(name_in_token(name).is_some() && !has_token(name));
+        assert!(has_token(&format!("orders/{}\r", name.replace('w', "W"))));
     }
 
     #[test]

@@ -115,7 +115,7 @@ pub(crate) fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateD
         Ok(certificates) if certificates.len() < begun => wrong(
             path,
             "has a certificate that cannot be read: copy it again, from the line -----BEGIN CERTIFICATE----- to \
-             the line -----END CERTIFICATE-----",
+             the line -----END CERTIFICATE-----, or convert it with 'openssl x509 -in OLD -out NEW'",
         ),
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
         Ok(_) if is_der(bytes) => {

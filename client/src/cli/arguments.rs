@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorate_command_line::reference::Reference;
+use quorate_protocol::user::has_token;
 
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
@@ -319,7 +320,7 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> 
         Err(error) if error.kind() == ErrorKind::DisplayHelp => with_help_as_data(arguments).ok_or(error),
         // The user has given an access token where none belongs, for example to `--token`, which takes
         // session tokens. The error would print this secret, so replace the error.
-        Err(error) if token::is_in(&error.to_string()) => {
+        Err(error) if has_token(&error.to_string()) => {
             let mut command = quorate_command_line::arguments::command::<Arguments>();
             Err(command.error(ErrorKind::InvalidValue, token::MISPLACED))
         }
@@ -445,7 +446,7 @@ mod tests {
 
     #[test]
     fn no_error_shows_the_token_of_a_user() {
-        let token = &*format!("app.{}", "Z".repeat(43));
+        let token = &*format!("app.{}z", "Z".repeat(42));
         for wrong in
             [&["get", "k", "--token", token][..], &["get", "k", token], &["status", "--servers", token]]
         {

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use quorate_command_line::text;
-use quorate_protocol::user::name_in_token;
+use quorate_protocol::user::has_token;
 
 use super::exit::{Exit, Failure};
 use crate::credentials::AccessToken;
@@ -21,12 +21,6 @@ pub(super) const MISPLACED: &str = "an argument has the token of a user, and oth
                                     a file, and add --token-file FILE; a user's name is only the part before \
                                     the last dot";
 
-/// Whether a text contains a token.
-pub(super) fn is_in(text: &str) -> bool {
-    let is_of_token = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
-    text.split(|letter| !is_of_token(letter)).any(|word| name_in_token(word).is_some())
-}
-
 /// Returns the token in a file, or else the one in the environment; none if neither is given. Errors never
 /// contain the token.
 pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
@@ -41,7 +35,7 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
         };
     };
     match read(path) {
-        Err(_) if is_in(&path.to_string_lossy()) => Err(wrong(MISPLACED.into())),
+        Err(_) if has_token(&path.to_string_lossy()) => Err(wrong(MISPLACED.into())),
         found => found.map(Some),
     }
 }
@@ -63,7 +57,7 @@ fn read(path: &Path) -> Result<String, Failure> {
 fn checked(text: String, source: impl Display) -> Result<String, Failure> {
     let what = match AccessToken::new(&text).check() {
         Ok(()) => return Ok(text),
-        Err(_) if is_in(&text) => {
+        Err(_) if has_token(&text) => {
             "has more than a token, such as quotes or a comment: leave only NAME.SECRET"
         }
         Err(_) => {
@@ -83,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_token_instead_of_the_name_of_its_file_is_not_shown() {
-        let secret = "Z".repeat(43);
+        let secret = "Z".repeat(42) + "z";
         for file in [format!("app.{secret}"), format!("./app.{secret}")] {
             let message = find(Some(Path::new(&file))).unwrap_err().message;
             assert!(message.contains("--token-file FILE") && !message.contains(&secret), "{message}");

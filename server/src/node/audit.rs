@@ -151,7 +151,7 @@ pub(super) fn user_change(before: &User, after: &User) -> Option<String> {
 
 fn right_in_words(right: &Right) -> String {
     let prefix = match String::from_utf8_lossy(right.prefix()) {
-        text if user::looks_like_token(&text) => "a prefix that looks like a token".into(),
+        text if user::has_token(&text) => "a prefix that looks like a token".into(),
         text => format!("'{text}'"),
     };
     match right {

@@ -106,7 +106,7 @@ impl RightsArguments {
 fn user_name(text: &str) -> Result<String, String> {
     match user::is_name(text) {
         // The name would stand in messages, and in the logs of all nodes.
-        true if user::looks_like_token(text) => Err(token::MISPLACED.into()),
+        true if user::has_token(text) => Err(token::MISPLACED.into()),
         true => Ok(text.into()),
         false => Err(format!("a name has 1 to {NAME_LETTERS_MAX} letters, digits, `-`, `_` and `.`")),
     }
