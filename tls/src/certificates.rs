@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
-use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CipherSuite, ClientConfig, NamedGroup, RootCertStore, ServerConfig};
 use webpki::{EndEntityCert, KeyUsage};
 
 use crate::files::{self, DAMAGED, Files, ISSUE, OwnFiles, wrong};
@@ -302,10 +302,14 @@ fn certified(
 
 /// The encryption algorithms of the library ring. None of them resists quantum computers, but ring builds
 /// with a C compiler alone. AES with 128 bits comes first, because it takes less time for each message.
+///
+/// The key exchange with P-384 is left out: rustls prefers it in any order, and it stops a node's event loop
+/// for more than a millisecond for each connection. TLS 1.3 demands P-256 of every peer (RFC 8446, §9.1).
 #[allow(deprecated, reason = "only because ring has no post-quantum algorithms")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.sort_by_key(|its| its.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider.kx_groups.retain(|its| its.name() != NamedGroup::secp384r1);
     Arc::new(provider)
 }
 

@@ -125,6 +125,15 @@ fn text_arrives_whole_wherever_the_network_and_the_records_cut_it() {
 }
 
 #[test]
+fn a_handshake_agrees_on_x25519_at_the_first_try() {
+    for mut pair in pairs(100, None) {
+        pair.shake();
+        assert_eq!(pair.other.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519);
+        assert_eq!(pair.other.handshake_kind(), Some(rustls::HandshakeKind::Full));
+    }
+}
+
+#[test]
 fn what_is_sent_during_the_handshake_arrives_once_and_in_order() {
     for mut pair in pairs(100, None) {
         assert_eq!(pair.send(b"one ").unwrap(), b"");
