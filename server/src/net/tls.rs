@@ -100,6 +100,14 @@ impl TlsSettings {
         self.files.is_out_of_date()
     }
 
+    /// What happens to new connections while the files cannot be loaded.
+    fn with_wrong_files(&self) -> &'static str {
+        match self.is_out_of_date() {
+            true => "no client or node can connect with TLS, because the certificate in use is not valid now",
+            false => "new connections use the certificates that were loaded before",
+        }
+    }
+
     /// What is wrong with the node's certificates, and what to do about it. `None` if nothing is.
     pub(crate) fn problem(&self) -> Option<String> {
         self.problem.lock().expect("nothing panics while it holds this lock").clone()
@@ -149,13 +157,7 @@ pub(crate) async fn keep_current(settings: TlsSettings, reactor: Rc<Reactor>) {
                 }
                 settings.files.warning()
             }
-            Err(error) if settings.is_out_of_date() => Some(format!(
-                "{error}; until this is right, no client or node can connect with TLS, because the certificate in \
-                 use is not valid now"
-            )),
-            Err(error) => Some(format!(
-                "{error}; until this is right, new connections use the certificates that were loaded before"
-            )),
+            Err(error) => Some(format!("{error}; until this is right, {}", settings.with_wrong_files())),
         };
         if let Some(problem) = problem.as_ref().filter(|_| problem == seen && problem != told) {
             tracing::warn!("{problem}");
@@ -269,5 +271,27 @@ impl From<Session> for Channel {
     /// The channel of a connection that this node has opened with TLS.
     fn from(session: Session) -> Self {
         Self { session: Some(session), first: None, is_optional: false }
+    }
+}
+
+#[cfg(all(test, feature = "tls"))]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+    use crate::certificates::{Authority, Validity, save};
+
+    #[test]
+    fn a_node_promises_to_go_on_with_its_certificate_only_while_that_is_valid() {
+        let authority = Authority::new("orders", Validity::days(10)).unwrap();
+        for (days_ago, words) in [(0, "were loaded before"), (20, "is not valid now")] {
+            let from = SystemTime::now() - Duration::from_secs(days_ago * 24 * 60 * 60);
+            let files = authority.issue(&Identity::Node(1), Validity { from, days: 10 }).unwrap();
+            let parent = tempfile::tempdir().unwrap();
+            let directory = parent.path().join("node-1");
+            save(&files, &directory).unwrap();
+            let settings = TlsSettings::load(&directory, 1.try_into().unwrap(), None).unwrap();
+            assert!(settings.with_wrong_files().ends_with(words), "{}", settings.with_wrong_files());
+        }
     }
 }
