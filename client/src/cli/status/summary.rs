@@ -245,11 +245,15 @@ impl<'a> Cluster<'a> {
         match &newest.leader {
             Some(leader) => {
                 let (node, term) = (leader.node, newest.term);
+                let was_asked = self.nodes.iter().any(|its| its.was_asked && its.server == leader.address);
                 // A server that has not answered may be the leader under another name.
                 let may_be_it = |its: &Node<'_>| its.own.is_none() && its.id.is_none_or(|id| id == node);
-                let advice = match self.nodes.iter().any(may_be_it) {
-                    true => "see the errors below".into(),
-                    false => format!("add {} to --servers", leader.address),
+                let advice = if was_asked {
+                    "see the errors below".into()
+                } else if self.nodes.iter().any(may_be_it) {
+                    format!("add {} to --servers, or see the errors below", leader.address)
+                } else {
+                    format!("add {} to --servers", leader.address)
                 };
                 format!("node {node} leads in term {term}, and was not reached: {advice}")
             }

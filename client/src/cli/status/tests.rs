@@ -136,10 +136,11 @@ well: node 1 leads in term 3, and all 3 nodes are up
 fn a_leader_that_was_not_reached_is_to_be_added_to_the_servers_only_if_it_is_missing_there() {
     let (first, _) = said(&[answered(status(2))]);
     assert_eq!(first, "node 1 leads in term 3, and was not reached: add 127.0.0.1:7401 to --servers");
-    for leader in [silent(1), QueriedServer { server: "localhost:7401".into(), ..silent(1) }] {
-        let (first, _) = said(&[leader, answered(status(2))]);
-        assert_eq!(first, "node 1 leads in term 3, and was not reached: see the errors below");
-    }
+    let (first, _) = said(&[silent(1), answered(status(2))]);
+    assert_eq!(first, "node 1 leads in term 3, and was not reached: see the errors below");
+    let (first, _) =
+        said(&[QueriedServer { server: "localhost:7401".into(), ..silent(1) }, answered(status(2))]);
+    assert!(first.ends_with("not reached: add 127.0.0.1:7401 to --servers, or"), "{first}");
 }
 
 #[test]
