@@ -1,5 +1,6 @@
 //! Errors of calls, grouped by what the caller can do next.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use quorate_protocol::handshake::HelloRefusal;
@@ -173,6 +174,16 @@ impl Error {
             | Self::Closed => ErrorKind::Refused,
         }
     }
+}
+
+/// The text of [`Error::Unreachable`] for the server at `address`.
+pub(crate) fn failure_at(address: &str, reason: impl Display) -> Arc<str> {
+    format!("{address}: {reason}").into()
+}
+
+/// Whether [`failure_at`] has made `text` for the server at `address`.
+pub(crate) fn is_failure_at(address: &str, text: &str) -> bool {
+    text.starts_with(&*failure_at(address, ""))
 }
 
 /// Whether a refusal is temporary, so that the client retries without telling the caller.

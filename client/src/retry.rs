@@ -22,7 +22,7 @@ use quorate_protocol::request::SessionSequence;
 use quorate_protocol::response::{Refusal, SessionError};
 use quorate_protocol::{SequenceNumber, SessionId, limits};
 
-use crate::error::{Appended, Error, Unknown, Why, passes};
+use crate::error::{Appended, Error, Unknown, Why, is_failure_at, passes};
 
 /// The session of a write, and the write's number in it. A write keeps both for all its tries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -319,7 +319,7 @@ fn usefulness(error: &Error) -> u8 {
 fn points_back(error: &Error, earlier: &Error) -> bool {
     match (error, earlier) {
         (Error::Refused(Refusal::NotLeader { leader: Some(leader) }), Error::Unreachable(why)) => {
-            why.starts_with(&format!("{}: ", leader.address))
+            is_failure_at(&leader.address, why)
         }
         _ => false,
     }
@@ -330,6 +330,7 @@ mod tests {
     use quorate_protocol::handshake::NodeAddress;
 
     use super::*;
+    use crate::error::failure_at;
 
     const WRITE_ID: WriteId = WriteId { session: 5, sequence: 1 };
 
@@ -351,11 +352,12 @@ mod tests {
             leader: Some(NodeAddress { node: 1.try_into().unwrap(), address: address.into() }),
         };
         let mut attempts = Attempts::new(RetryPolicy::Never);
-        attempts.failed(TryFailure::Unsent("a:7401: its certificate has expired".into()));
+        let expired = failure_at("a:7401", "its certificate has expired");
+        attempts.failed(TryFailure::Unsent(expired.clone()));
         attempts.failed(TryFailure::Refused(not_leader("a:7401")));
-        assert_eq!(attempts.out_of_time(), Error::Unreachable("a:7401: its certificate has expired".into()));
-        attempts.failed(TryFailure::Refused(not_leader("b:7401")));
-        assert_eq!(attempts.out_of_time(), Error::Refused(not_leader("b:7401")), "another node leads now");
+        assert_eq!(attempts.out_of_time(), Error::Unreachable(expired));
+        attempts.failed(TryFailure::Refused(not_leader("a:740")));
+        assert_eq!(attempts.out_of_time(), Error::Refused(not_leader("a:740")), "another node leads now");
     }
 
     #[test]

@@ -30,7 +30,7 @@ use super::tls::Channel;
 use super::{DEADLINE_GRAIN, Link, State};
 use crate::Error;
 use crate::backoff::Backoff;
-use crate::error::is_permanent;
+use crate::error::{failure_at, is_permanent};
 use crate::lock::lock;
 use crate::reply::Answer;
 
@@ -163,7 +163,7 @@ impl<'a> Connection<'a> {
 
     /// Ends every call that was queued on the connection. Call this once the connection has ended.
     fn end(mut self, reason: &str) {
-        let reason = format!("{}: {reason}", self.link.address).into();
+        let reason = failure_at(&self.link.address, reason);
         let mut state = lock(&self.link.state);
         state.down(self.sent, &reason, &mut self.wakers);
         self.link.tell_of_free_slots(state);

@@ -29,6 +29,7 @@ use quorate_protocol::{frame, limits};
 use crate::Error;
 use crate::changes::Changes;
 use crate::deadline::Deadline;
+use crate::error::failure_at;
 use crate::lock::lock;
 use crate::reply::Answer;
 use crate::settings::Settings;
@@ -207,7 +208,7 @@ impl State {
 
 impl Link {
     pub(crate) fn new(address: Arc<str>, at: usize, settings: Arc<Settings>) -> Self {
-        let down_reason = format!("{address}: no connection has been made yet").into();
+        let down_reason = failure_at(&address, "no connection has been made yet");
         let state = Mutex::new(State::new(settings.in_flight_max, down_reason));
         Self { address, at, settings, state, freed: Changes::default() }
     }

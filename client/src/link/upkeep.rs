@@ -10,6 +10,7 @@ use super::handshake::ConnectError;
 use super::liveness::{LOOK, ServerState};
 use super::slots::Phase;
 use super::{DEADLINE_GRAIN, Link, State};
+use crate::error::failure_at;
 use crate::lock::lock;
 use crate::reply::Answer;
 
@@ -23,7 +24,7 @@ impl Link {
     /// Notes that the server has accepted the connection, but not answered yet. Calls that fail for lack of a
     /// connection now give the server's silence as the reason.
     pub(super) fn accepted(&self) {
-        lock(&self.state).down_reason = format!("{}: {}", self.address, ConnectError::Silent).into();
+        lock(&self.state).down_reason = failure_at(&self.address, ConnectError::Silent);
     }
 
     /// Notes a failed attempt to connect. Waiting calls go to other servers, and so do new calls during
@@ -32,7 +33,7 @@ impl Link {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
         state.shut_until = Some(Instant::now() + pause);
-        state.turn_away(format!("{}: {error}", self.address).into(), &mut wakers);
+        state.turn_away(failure_at(&self.address, error), &mut wakers);
         drop(state);
         self.freed.tell_all(); // Calls that wait for a slot have to go to other servers, too.
         wakers.into_iter().for_each(Waker::wake);
@@ -44,7 +45,7 @@ impl Link {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
         state.is_over = true;
-        state.turn_away(format!("{}: the server has moved", self.address).into(), &mut wakers);
+        state.turn_away(failure_at(&self.address, "the server has moved"), &mut wakers);
         wakers.extend(state.notify());
         drop(state);
         self.freed.tell_all();
