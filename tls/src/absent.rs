@@ -82,6 +82,16 @@ impl Session {
         match self.0 {}
     }
 
+    /// Prefetches what the session needs to receive.
+    pub fn prefetch_to_receive(&self) {
+        match self.0 {}
+    }
+
+    /// Prefetches what the session needs to send.
+    pub fn prefetch_to_send(&self) {
+        match self.0 {}
+    }
+
     /// Whether the session itself has something to send.
     pub fn has_output(&self) -> bool {
         match self.0 {}

@@ -13,10 +13,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
-use rustls::{CipherSuite, ClientConfig, NamedGroup, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig};
 use webpki::{EndEntityCert, KeyUsage};
 
 use crate::files::{self, DAMAGED, Files, ISSUE, OwnFiles, wrong};
+use crate::session::aes_128;
 use crate::{AUTHORITY, CERTIFICATE, EXPIRY_WARNING, Identity, KEY, Owner, TlsError, expiry_in_words};
 
 /// The files of a node or a client, and the TLS configurations that were made from them.
@@ -308,7 +309,8 @@ fn certified(
 #[allow(deprecated, reason = "only because ring has no post-quantum algorithms")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    provider.cipher_suites.sort_by_key(|its| its.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider.cipher_suites.retain(|its| *its != aes_128());
+    provider.cipher_suites.insert(0, aes_128());
     provider.kx_groups.retain(|its| its.name() != NamedGroup::secp384r1);
     Arc::new(provider)
 }

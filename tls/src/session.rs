@@ -10,15 +10,20 @@
 //! buffers a message of up to 64 KiB. All other bytes go to the caller as soon as they are decrypted or
 //! encrypted.
 
+mod keys;
+mod prefetch;
 mod step;
 
 use std::{fmt, io, mem};
 
+use self::keys::KeyPlaces;
+use self::prefetch::Place;
 use self::step::{Buffers, Step};
 use crate::certificates::{dates, names};
 use crate::explain::{explain, out_of_place};
 use crate::{Identity, TlsError};
 
+pub(crate) use self::keys::aes_128;
 pub(crate) use self::step::Connection;
 
 /// The most received bytes that a session keeps: a handshake message, and the start of the next record.
@@ -34,6 +39,7 @@ pub struct Session {
     /// TLS records that `receive` has produced for the other side, such as handshake messages. They must be
     /// sent before any later record.
     output: Vec<u8>,
+    keys: KeyPlaces,
     state: State,
     domain: String,
 }
@@ -54,6 +60,7 @@ impl Session {
             unfinished: Vec::new(),
             early: Vec::new(),
             output: Vec::new(),
+            keys: KeyPlaces::default(),
             state: State::New,
             domain,
         }
@@ -79,6 +86,7 @@ impl Session {
                 self.decrypt_and_keep_rest(received, plain)
             }
         };
+        self.keys.update();
         result.inspect_err(|_| self.state = State::Ended)
     }
 
@@ -147,6 +155,7 @@ impl Session {
         let mut buffers = Buffers { to_send: plain, output, plain: &mut Vec::new(), is_closed: false };
         loop {
             let (finished, step) = self.connection.step(&mut self.unfinished, &mut buffers);
+            self.keys.update();
             self.unfinished.drain(..finished);
             match step {
                 Ok(Step::Idle) => break,
@@ -159,6 +168,19 @@ impl Session {
         }
         self.early.extend_from_slice(buffers.to_send);
         Ok(())
+    }
+
+    /// Begins to load what [`receive`](Self::receive) needs into the processor's caches. Call this a little
+    /// earlier, for example before the system call that receives the bytes.
+    pub fn prefetch_to_receive(&self) {
+        Place::of(self).prefetch();
+        self.keys.decrypter.prefetch();
+    }
+
+    /// Begins to load what [`send`](Self::send) needs into the processor's caches.
+    pub fn prefetch_to_send(&self) {
+        Place::of(self).prefetch();
+        self.keys.encrypter.prefetch();
     }
 
     /// Whether the session itself has an answer to what it has received, such as the next message of the

@@ -84,9 +84,12 @@ impl Channel {
     /// Receives once, and appends the decrypted bytes to `plain`. Returns the number of encrypted bytes that
     /// were received, 0 if the server has closed the connection.
     pub(super) fn read(&mut self, mut socket: &TcpStream, plain: &mut Vec<u8>) -> io::Result<usize> {
+        self.session.prefetch_to_receive();
         INPUT.with_borrow_mut(|input| {
             let bytes = socket.read(input)?;
             self.session.receive(&mut input[..bytes], plain)?;
+            // A caller that gets its answer often sends the next request.
+            self.session.prefetch_to_send();
             Ok(bytes)
         })
     }

@@ -167,7 +167,11 @@ impl Stream {
     /// Queues a message. [`Stream::flush`] sends it.
     pub(crate) fn push(&self, encode: impl FnOnce(&mut Vec<u8>)) {
         let output = &mut *self.output.borrow_mut();
-        encode(if self.tls.is_none() { &mut output.bytes } else { &mut output.plain });
+        let Some(tls) = &self.tls else { return encode(&mut output.bytes) };
+        if output.plain.is_empty() {
+            tls.borrow().prefetch_to_send();
+        }
+        encode(&mut output.plain);
     }
 
     /// Number of bytes that wait to be sent.
@@ -281,6 +285,7 @@ impl Stream {
         let shared = receiver.shared.clone();
         let mut shared = shared.borrow_mut();
         let SharedBuffers { input, decrypted } = &mut *shared;
+        self.tls.iter().for_each(|tls| tls.borrow().prefetch_to_receive());
         let mut received = match self.socket.receive(input) {
             Ok(0) => return Err(StreamError::Closed),
             Ok(received) => &mut input[..received],

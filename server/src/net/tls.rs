@@ -233,6 +233,16 @@ impl Channel {
         }
     }
 
+    /// See [`Session::prefetch_to_receive`].
+    pub(super) fn prefetch_to_receive(&self) {
+        self.session.iter().for_each(Session::prefetch_to_receive);
+    }
+
+    /// See [`Session::prefetch_to_send`].
+    pub(super) fn prefetch_to_send(&self) {
+        self.session.iter().for_each(Session::prefetch_to_send);
+    }
+
     /// Whether TLS itself has something to send: a message of its handshake, or an alert after an error.
     pub(super) fn has_output(&self) -> bool {
         self.session.as_ref().is_some_and(Session::has_output)

@@ -28,7 +28,7 @@ struct Pair {
 const RECORDS_FOR_A_KEY: u64 = 8;
 
 fn provider() -> Arc<CryptoProvider> {
-    let real = rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().unwrap();
+    let real = crate::certificates::provider().cipher_suites[0].tls13().unwrap();
     let common = CipherSuiteCommon { confidentiality_limit: RECORDS_FOR_A_KEY, ..real.common };
     let suite = SupportedCipherSuite::Tls13(Box::leak(Box::new(Tls13CipherSuite { common, ..*real })));
     Arc::new(CryptoProvider { cipher_suites: vec![suite], ..(*crate::certificates::provider()).clone() })
@@ -167,6 +167,22 @@ fn a_session_outlasts_its_keys() {
             assert_eq!(pair.receive(b"in").unwrap(), b"in");
             assert_eq!(pair.send(b"out").unwrap(), b"out");
         }
+    }
+}
+
+#[test]
+fn a_session_prefetches_its_new_keys_after_a_change() {
+    for mut pair in pairs(100, None) {
+        pair.shake();
+        let before = [pair.session.keys.encrypter, pair.session.keys.decrypter];
+        assert!(before[0] != before[1] && !before.contains(&Place::default()), "{before:?}");
+        // The other program makes keys in this thread, too, so it gets none of these records.
+        for _ in 0..RECORDS_FOR_A_KEY + 1 {
+            pair.session.prefetch_to_send();
+            pair.session.send(b"out", &mut Vec::new()).unwrap();
+        }
+        assert_ne!(pair.session.keys.encrypter, before[0]);
+        assert_eq!(pair.session.keys.decrypter, before[1]);
     }
 }
 
