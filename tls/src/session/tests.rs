@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rustls::client::UnbufferedClientConnection;
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::server::UnbufferedServerConnection;
 use rustls::{
@@ -27,8 +28,8 @@ struct Pair {
 /// Both sides must change their keys after this many records. Real keys last for millions.
 const RECORDS_FOR_A_KEY: u64 = 8;
 
-fn provider() -> Arc<CryptoProvider> {
-    let real = crate::certificates::provider().cipher_suites[0].tls13().unwrap();
+fn provider(suite: SupportedCipherSuite) -> Arc<CryptoProvider> {
+    let real = suite.tls13().unwrap();
     let common = CipherSuiteCommon { confidentiality_limit: RECORDS_FOR_A_KEY, ..real.common };
     let suite = SupportedCipherSuite::Tls13(Box::leak(Box::new(Tls13CipherSuite { common, ..*real })));
     Arc::new(CryptoProvider { cipher_suites: vec![suite], ..(*crate::certificates::provider()).clone() })
@@ -40,16 +41,22 @@ fn pairs(piece_bytes: usize, record_bytes: Option<usize>) -> [Pair; 2] {
     let made = rcgen::generate_simple_self_signed([DOMAIN.to_owned()]).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
-    let client = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let mut client = client.unwrap().with_root_certificates(roots).with_no_client_auth();
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let server = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let server = server.unwrap().with_no_client_auth();
-    let mut server = server.with_single_cert(vec![made.cert.der().clone()], key.into()).unwrap();
+    let configs = |suite| {
+        let client =
+            ClientConfig::builder_with_provider(provider(suite)).with_safe_default_protocol_versions();
+        let client = client.unwrap().with_root_certificates(roots.clone()).with_no_client_auth();
+        let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+        let server =
+            ServerConfig::builder_with_provider(provider(suite)).with_safe_default_protocol_versions();
+        let server = server.unwrap().with_no_client_auth();
+        (client, server.with_single_cert(vec![made.cert.der().clone()], key.into()).unwrap())
+    };
 
     let name = || DOMAIN.try_into().unwrap();
-    let own_client = UnbufferedClientConnection::new(client.clone().into(), name()).unwrap();
-    let own_server = UnbufferedServerConnection::new(server.clone().into()).unwrap();
+    let (client, server) = configs(crate::certificates::provider().cipher_suites[0]);
+    let own_client = UnbufferedClientConnection::new(client.into(), name()).unwrap();
+    let own_server = UnbufferedServerConnection::new(server.into()).unwrap();
+    let (mut client, mut server) = configs(TLS13_AES_128_GCM_SHA256);
     (client.max_fragment_size, server.max_fragment_size) = (record_bytes, record_bytes);
     [
         (Connection::Client(own_client), ServerConnection::new(server.into()).unwrap().into()),
@@ -176,13 +183,16 @@ fn a_session_prefetches_its_new_keys_after_a_change() {
         pair.shake();
         let before = [pair.session.keys.encrypter, pair.session.keys.decrypter];
         assert!(before[0] != before[1] && !before.contains(&Place::default()), "{before:?}");
-        // The other program makes keys in this thread, too, so it gets none of these records.
-        for _ in 0..RECORDS_FOR_A_KEY + 1 {
+        // The session changes its key, and asks the other program to do so, too.
+        for _ in 0..=RECORDS_FOR_A_KEY {
             pair.session.prefetch_to_send();
-            pair.session.send(b"out", &mut Vec::new()).unwrap();
+            pair.send(b"out").unwrap();
         }
         assert_ne!(pair.session.keys.encrypter, before[0]);
         assert_eq!(pair.session.keys.decrypter, before[1]);
+        pair.session.prefetch_to_receive();
+        pair.receive(b"in").unwrap();
+        assert_ne!(pair.session.keys.decrypter, before[1]);
     }
 }
 
