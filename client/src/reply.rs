@@ -129,6 +129,14 @@ pub(crate) enum Reply {
     Warnings(String),
 }
 
+/// What a call that has a slot needs before it can be sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Awaited {
+    Connection,
+    /// Room in the link's output.
+    Room,
+}
+
 /// What ends the wait of a call: the server's answer, or another reason.
 #[derive(Debug)]
 pub(crate) enum Answer {
@@ -138,8 +146,8 @@ pub(crate) enum Answer {
     Refused(Refusal),
     /// A leader has the write in its log, but could not tell in time whether it is committed.
     Uncommitted(Appended),
-    /// The call was waiting for a connection or for room in the output, and can be sent now.
-    Proceed,
+    /// The call has got what it was waiting for, and can be sent now.
+    Proceed(Awaited),
     /// The call was not sent: until its deadline there was no free slot, or no room in the output.
     Full,
     /// The connection ended before the socket took any byte of the call. Holds the reason.

@@ -207,7 +207,7 @@ impl Shared {
         let answered = async {
             loop {
                 let answer = brief.exchange(question, deadline).await;
-                if !matches!(answer, Ok(Answer::Proceed)) {
+                if !matches!(answer, Ok(Answer::Proceed(_))) {
                     return answer;
                 }
                 deadline.refresh(); // There is a connection now.

@@ -8,7 +8,7 @@ use super::{Call, Target};
 use crate::Error;
 use crate::backoff::Pauses;
 use crate::link::Link;
-use crate::reply::Answer;
+use crate::reply::{Answer, Awaited};
 use crate::retry::{RetryDecision, TryFailure};
 
 impl Call<'_> {
@@ -37,10 +37,15 @@ impl Call<'_> {
             }
             Answer::LateUnsent => return Err(self.attempts.out_of_time()),
             Answer::Closed => return Err(self.attempts.or_unknown(Error::Closed)),
-            Answer::Proceed | Answer::Reply(_) => {
-                self.waited_at = (self.target == Target::Any).then(|| link.clone());
+            Answer::Proceed(_) | Answer::Reply(_) => {
                 self.deadline.refresh();
-                return Ok(false);
+                // A call that has used up its time waiting for room ends as if it had got none.
+                if self.deadline.is_over() && matches!(answer, Answer::Proceed(Awaited::Room)) {
+                    TryFailure::Full
+                } else {
+                    self.waited_at = (self.target == Target::Any).then(|| link.clone());
+                    return Ok(false);
+                }
             }
         };
         let elsewhere = match &failed {

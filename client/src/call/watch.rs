@@ -48,7 +48,7 @@ impl Call<'_> {
                 self.deadline.refresh();
                 continue;
             }
-            if !matches!(answer, Answer::Proceed) {
+            if !matches!(answer, Answer::Proceed(_)) {
                 asked.push(link.at);
             }
             self.after(&link, answer).await.map_err(|error| missing_history.instead_of(error))?;

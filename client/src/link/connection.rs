@@ -32,7 +32,7 @@ use crate::Error;
 use crate::backoff::Backoff;
 use crate::error::{failure_at, is_permanent};
 use crate::lock::lock;
-use crate::reply::Answer;
+use crate::reply::{Answer, Awaited};
 
 /// The initial size of the read buffer. It grows for longer responses, up to the longest allowed.
 const INPUT_BYTES: usize = 128 << 10;
@@ -143,7 +143,7 @@ impl<'a> Connection<'a> {
         // A server stops reading requests when its limit on unanswered requests is reached. Stay one below
         // that limit, so that the server can still read a ping that checks whether it is alive.
         state.in_flight_max = link.settings.in_flight_max.min(served.saturating_sub(1)).max(1);
-        state.release_waiting(&mut wakers);
+        state.release_waiting(Awaited::Connection, &mut wakers);
         let sent = state.queued_bytes;
         drop(state);
         link.freed.tell_all();

@@ -31,7 +31,7 @@ use crate::changes::Changes;
 use crate::deadline::Deadline;
 use crate::error::failure_at;
 use crate::lock::lock;
-use crate::reply::Answer;
+use crate::reply::{Answer, Awaited};
 use crate::settings::Settings;
 
 pub(crate) use connection::{Listener, drive};
@@ -174,10 +174,11 @@ impl State {
     }
 
     /// Tells the calls that wait for the connection, or for room in the output, that they can be sent now.
-    fn release_waiting(&mut self, wakers: &mut Vec<Waker>) {
+    fn release_waiting(&mut self, awaited: Awaited, wakers: &mut Vec<Waker>) {
         if self.slots.waiting > 0 {
-            self.slots
-                .answer_all(wakers, |phase, _| matches!(phase, Phase::Waiting).then_some(Answer::Proceed));
+            self.slots.answer_all(wakers, |phase, _| {
+                matches!(phase, Phase::Waiting).then_some(Answer::Proceed(awaited))
+            });
         }
     }
 
@@ -346,7 +347,7 @@ impl Link {
     fn take_output(&self, output: &mut Vec<u8>, wakers: &mut Vec<Waker>) {
         let mut state = lock(&self.state);
         std::mem::swap(&mut state.output, output);
-        state.release_waiting(wakers);
+        state.release_waiting(Awaited::Room, wakers);
         // The calls that waited for room have given up their slots. Some of them may now go to another
         // server, for example because the leader has changed. So offer the slots to other calls.
         self.tell_of_free_slots(state);

@@ -159,7 +159,7 @@ impl Slots {
         if !matches!(slot.phase, Phase::Done(_)) {
             return None;
         }
-        match std::mem::replace(&mut slot.phase, Phase::Done(Answer::Proceed)) {
+        match std::mem::replace(&mut slot.phase, Phase::Done(Answer::Closed)) {
             Phase::Done(answer) => Some(answer),
             _ => unreachable!("just matched"),
         }

@@ -125,7 +125,7 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
     let [mut first, mut next] = [(); 2].map(|()| Box::pin(ping(&link)));
     assert!([&mut first, &mut next].into_iter().all(|call| block_on(poll_once(call)).is_none()));
     link.take_output(&mut Vec::new(), &mut Vec::new());
-    assert!(matches!(block_on(poll_once(&mut first)), Some(Ok(Answer::Proceed))));
+    assert!(matches!(block_on(poll_once(&mut first)), Some(Ok(Answer::Proceed(Awaited::Room)))));
     assert!(block_on(poll_once(&mut next)).is_none());
     let queued = lock(&link.state).slots.queued;
     assert_eq!(queued, 1, "the next call is sent");

@@ -88,8 +88,34 @@ fn calls_that_find_no_room_in_what_is_sent_say_that_too_much_is_in_flight() {
         let errors = are_all_begun.then(|| writes.into_iter().map(|write| in_time(write).unwrap_err()));
         let unsent: Vec<_> = errors?.filter(|error| error.kind() == ErrorKind::Retryable).collect();
         script.join().unwrap();
+        assert!(!unsent.contains(&Error::Deadline), "each of them has waited for room: {unsent:?}");
         (!unsent.is_empty() && unsent.iter().all(|error| *error == Error::InFlight)).then_some(())
     });
+}
+
+#[test]
+fn a_write_that_is_polled_too_late_to_take_the_room_it_waited_for_says_that_too_much_is_in_flight() {
+    const DEADLINE: Duration = Duration::from_millis(200);
+    let value = vec![0; 1 << 20];
+    let server = Fake::hung();
+    let (client, driver) = Client::builder().servers([&server.address]).exactly_once(false).build().unwrap();
+    let script = thread::spawn(move || {
+        let mut peer = server.peer();
+        peer.pong();
+        peer
+    });
+    let executor = smol::LocalExecutor::new();
+    let _driver = executor.spawn(driver);
+    block_on(executor.run(client.ping())).unwrap();
+    let _silent = script.join().unwrap();
+    // The driver does not run now, so these writes fill the client's output.
+    let mut writes: Vec<_> = (0..LARGE_WRITES).map(|_| Box::pin(client.set("a", &value))).collect();
+    assert!(writes.iter_mut().all(|write| block_on(poll_once(write.as_mut())).is_none()));
+    let mut late = client.set("b", "1").deadline(DEADLINE);
+    assert_eq!(block_on(poll_once(&mut late)), None);
+    while executor.try_tick() {} // The driver takes the output, which makes room.
+    thread::sleep(DEADLINE);
+    assert_eq!(in_time(executor.run(late)), Err(Error::InFlight));
 }
 
 #[test]
