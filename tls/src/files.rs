@@ -59,10 +59,10 @@ pub(crate) fn wrong<T>(path: &Path, what: impl Display) -> Result<T, TlsError> {
     Err(TlsError::Wrong(format!("{} {what}", path.display())))
 }
 
-/// A warning if every user of the machine may read the private key in a directory.
-pub(crate) fn open_key(directory: &Path) -> Option<String> {
-    let path = directory.join(KEY);
-    may_all_read(&path).then(|| {
+/// Returns a warning if every user of the machine may read this file, which has a private key or another
+/// secret.
+pub fn exposed_secret(path: &Path) -> Option<String> {
+    may_all_read(path).then(|| {
         format!(
             "every user of this machine may read {}: allow only the user that runs this program to read it, with \
              'chown' and 'chmod 600'",
@@ -74,7 +74,7 @@ pub(crate) fn open_key(directory: &Path) -> Option<String> {
 #[cfg(unix)]
 fn may_all_read(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
-    path.metadata().is_ok_and(|file| file.permissions().mode() & 0o004 != 0)
+    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o004 != 0)
 }
 
 /// Always false: file permissions are checked only on Unix.

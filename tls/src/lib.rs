@@ -39,7 +39,7 @@ pub use absent::{Session, Tls};
 pub use error::TlsError;
 pub use expiry::{EXPIRY_WARNING, expiry_in_words, time_left};
 #[cfg(feature = "rustls")]
-pub use files::{Files, OwnFiles};
+pub use files::{Files, OwnFiles, exposed_secret};
 pub use identity::{Identity, domain, is_client_name};
 #[cfg(feature = "rustls")]
 pub use session::Session;

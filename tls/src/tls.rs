@@ -12,7 +12,7 @@ use rustls::server::UnbufferedServerConnection;
 use crate::certificates::{Accepting, Loaded, WhenInvalid, domain_of};
 use crate::files::{self, Files, wrong};
 use crate::session::Connection;
-use crate::{AUTHORITY, CERTIFICATE, Owner, Session, TlsError};
+use crate::{AUTHORITY, CERTIFICATE, KEY, Owner, Session, TlsError};
 
 /// The files of a node or a client. All clones share them.
 #[derive(Clone)]
@@ -167,7 +167,7 @@ impl fmt::Debug for Tls {
 fn read(directory: &Path, owner: Owner, when_invalid: WhenInvalid) -> Result<Loaded, TlsError> {
     let mut loaded = Loaded::new(directory, owner, Files::read(directory, owner)?, when_invalid)?;
     if loaded.warning.is_none() {
-        loaded.warning = files::open_key(directory);
+        loaded.warning = files::exposed_secret(&directory.join(KEY));
     }
     Ok(loaded)
 }
@@ -186,4 +186,50 @@ pub fn authority_domain(path: &Path, authority: &[u8]) -> Result<String, TlsErro
 /// so the cause must be a defect of this machine or program.
 fn cannot_begin(error: &rustls::Error) -> TlsError {
     TlsError::Wrong(format!("a connection with TLS cannot begin: please report this bug ({error})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SignatureAlgorithm};
+
+    use super::*;
+    use crate::Identity;
+
+    /// Returns the certificates of node 1, made as docs/tls.md describes it for an authority of your own.
+    fn node_with_keys(kind: &'static SignatureAlgorithm) -> Tls {
+        let [authority_key, key] = [(); 2].map(|()| KeyPair::generate_for(kind).unwrap());
+        let mut authority = CertificateParams::new(["orders".into()]).unwrap();
+        authority.distinguished_name.push(DnType::CommonName, "authority");
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let mut node = CertificateParams::new(["node-1.orders".into(), "orders".into()]).unwrap();
+        node.extended_key_usages = vec![ServerAuth, ClientAuth];
+        let certificate = node.signed_by(&key, &Issuer::from_params(&authority, &authority_key)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            (AUTHORITY, authority.self_signed(&authority_key).unwrap().pem()),
+            (CERTIFICATE, certificate.pem()),
+            (KEY, key.serialize_pem()),
+        ] {
+            fs::write(directory.path().join(name), text).unwrap();
+        }
+        Tls::load(directory.path(), Owner::Node(1)).unwrap()
+    }
+
+    #[test]
+    fn nodes_know_each_other_with_keys_of_every_curve() {
+        for kind in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519] {
+            let tls = node_with_keys(kind);
+            let mut sessions = [tls.connect().unwrap(), tls.accept_node().unwrap()];
+            for _ in 0..4 {
+                let mut records = Vec::new();
+                sessions[0].send(b"", &mut records).unwrap();
+                sessions[1].receive(&mut records, &mut Vec::new()).unwrap();
+                sessions.reverse();
+            }
+            assert!(sessions.iter().all(|session| session.peer() == Some(Identity::Node(1))), "{kind:?}");
+        }
+    }
 }

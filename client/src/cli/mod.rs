@@ -82,8 +82,9 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure>
     if let Some(directory) = &arguments.tls {
         // Check the certificates first. The client would take an error in them for a temporary one, and try
         // again until its deadline.
-        let checked = Tls::load(directory, Owner::Client);
-        let tls = checked.map_err(|error| Failure::new(Exit::WrongUse, error.to_string()))?;
+        let tls = Tls::load(directory, Owner::Client).map_err(|error| {
+            token::hidden_if_token(directory, Failure::new(Exit::WrongUse, error.to_string()))
+        })?;
         tls.warning().iter().for_each(say);
     }
     let token = token::find(arguments.token_file.as_deref())?;

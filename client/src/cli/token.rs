@@ -6,8 +6,9 @@ use std::path::Path;
 
 use quorate_command_line::text;
 use quorate_protocol::user::has_token;
+use quorate_tls::exposed_secret;
 
-use super::exit::{Exit, Failure};
+use super::exit::{Exit, Failure, say};
 use crate::credentials::AccessToken;
 
 /// The environment variable that holds the token itself, not the name of a file.
@@ -35,9 +36,17 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
         };
     };
     match read(path) {
-        Err(_) if has_token(&path.to_string_lossy()) => Err(wrong(MISPLACED.into())),
-        found => found.map(Some),
+        Err(failure) => Err(hidden_if_token(path, failure)),
+        Ok(token) => {
+            exposed_secret(path).iter().for_each(say);
+            Ok(Some(token))
+        }
     }
+}
+
+/// Replaces a failure that names this path if the user has given a token instead of a path.
+pub(super) fn hidden_if_token(path: &Path, failure: Failure) -> Failure {
+    if has_token(&path.to_string_lossy()) { wrong(MISPLACED.into()) } else { failure }
 }
 
 fn read(path: &Path) -> Result<String, Failure> {

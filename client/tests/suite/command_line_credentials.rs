@@ -1,7 +1,8 @@
 //! Tests of `quorate` with wrong certificates and tokens: each gets one line that says what to change. To see
 //! all lines, run the test with `--nocapture`.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
@@ -95,6 +96,7 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
         ("empty.token", "\n"),
     ] {
         fs::write(path.join(name), token).unwrap();
+        fs::set_permissions(path.join(name), Permissions::from_mode(0o600)).unwrap();
     }
 
     let without_tls = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
@@ -110,6 +112,7 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
         (server, "--tls no-pem", 2, "authority.pem has no certificate: it needs a line that begins with"),
         (server, "--tls no-key", 2, "key.pem is missing: 'quorate-server certificates issue' makes all"),
         (server, "--tls nowhere", 2, "authority.pem is missing: 'quorate-server certificates issue' makes"),
+        (server, &format!("--tls {new}"), 2, "an argument has the token of a user, and others may see it"),
         (server, "--tls other", 4, "that is not in authority.pem on this side: use files of one cluster"),
         (server, "--tls unknown", 4, "that is not in authority.pem on that side: use files of one cluster"),
         (server, "--tls node-1", 1, "takes only clients with a token or the certificate of a client"),
@@ -139,8 +142,9 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     let said = String::from_utf8(said).unwrap();
     assert!(said.contains("needs --tls DIR") && said.matches(server.as_str()).count() == 1, "{said}");
 
-    for change in ["add", "remove"] {
-        let output = quorate_as(root, server, &["users", change, &new]).output().unwrap();
+    for change in ["add", "remove", "add ape --read", "allow app --write"] {
+        let arguments: Vec<_> = ["users"].into_iter().chain(change.split(' ')).chain([&*new]).collect();
+        let output = quorate_as(root, server, &arguments).output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{said}");
         assert!(said.contains("a user's name is only the part") && !said.contains(&new[4..]), "{said}");
@@ -157,4 +161,8 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
         let file = path.join("app.token").display().to_string();
         assert_eq!(run("", &["--token-file", &file, "get", "a"]), "1");
     }
+
+    fs::set_permissions(path.join("app.token"), Permissions::from_mode(0o644)).unwrap();
+    let (code, said) = told(path, server, "--tls ann --token-file app.token", "may read app.token");
+    assert!(said.contains("'chmod 600'") && code != Some(2), "{said}");
 }

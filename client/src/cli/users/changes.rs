@@ -47,10 +47,10 @@ pub(super) async fn make(client: &Client, change: &UsersChange) -> Result<Change
     match change {
         UsersChange::Add { name, rights, no_token } => {
             let has_token = !no_token && name != ANONYMOUS;
-            add(client, name, rights.rights()?, has_token).await
+            add(client, name, rights.rights_to_give()?, has_token).await
         }
         UsersChange::Allow { name, rights } => {
-            let rights = some(rights.rights()?)?;
+            let rights = some(rights.rights_to_give()?)?;
             update(client, name, |user| allow(user, &rights)).await
         }
         UsersChange::Deny { name, rights } => {
