@@ -44,8 +44,8 @@ pub enum Error {
     /// reason. Nothing was done. Holds the error of the last attempt.
     #[error("no server could be reached within the deadline: {0}")]
     Unreachable(Arc<str>),
-    /// The limit on requests in flight was reached. If the call was allowed to wait, the limit was still
-    /// reached at the deadline. Nothing was sent.
+    /// A limit was reached: on requests in flight, on the open writes of a session, or on the bytes that wait
+    /// for the socket. If the call was allowed to wait, it has waited until its deadline. Nothing was sent.
     #[error(
         "this client has too many unanswered requests: send fewer at once, or raise the limit with \
          `Builder::in_flight_max`"

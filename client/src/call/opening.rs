@@ -46,7 +46,8 @@ impl<'a> Call<'a> {
             match sessions.begin_write(ack_level, self.deadline.looked_at()) {
                 Ok(session_slot) => return Ok(session_slot),
                 Err(SequenceError::WindowFull) => {
-                    if !self.wait_for(changed).await {
+                    // A write that is polled after its deadline cannot use a free number any more.
+                    if !self.wait_for(changed).await || self.deadline.is_over() {
                         return Err(Error::InFlight);
                     }
                     continue;

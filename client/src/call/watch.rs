@@ -37,9 +37,7 @@ impl Call<'_> {
                 Ok(Ok(mut parts)) => match within(Timer::at(deadline.at), parts.next()).await {
                     Some(Part::Reply(reply)) => return Ok((parts, reply)),
                     Some(Part::Last(answer)) => answer,
-                    None => link
-                        .why_unreachable()
-                        .map_or(Answer::LateSent { silent: parts.is_silent() }, Answer::Unconnected),
+                    None => parts.out_of_time(),
                 },
             };
             if let Answer::Refused(refusal) = &answer

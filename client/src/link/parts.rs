@@ -52,10 +52,16 @@ impl Parts {
         &self.link
     }
 
-    /// Whether the server has sent nothing at all since the request was queued.
-    pub(crate) fn is_silent(&self) -> bool {
+    /// Returns what a watch was still waiting for when its deadline passed without a first answer.
+    pub(crate) fn out_of_time(&self) -> Answer {
         let state = lock(&self.link.state);
-        state.slots.is_silent(self.id, state.heard)
+        if !state.is_open {
+            Answer::Unconnected(state.down_reason.clone())
+        } else if state.slots.is_waiting(self.id) {
+            Answer::Full
+        } else {
+            Answer::LateSent { silent: state.slots.is_silent(self.id, state.heard) }
+        }
     }
 
     /// Returns the next answer. Must not be called after the last one.

@@ -112,6 +112,11 @@ impl Slots {
         self.slots[split(id).0].parts = Some(Box::default());
     }
 
+    /// Whether a call waits for a connection, or for room in the output.
+    pub(super) fn is_waiting(&self, id: u64) -> bool {
+        matches!(self.slots[split(id).0].phase, Phase::Waiting)
+    }
+
     /// Whether a call is sent and still waits for its last answer.
     pub(super) fn is_queued(&self, id: u64) -> bool {
         matches!(self.slots[split(id).0].phase, Phase::Queued { .. })

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{client, given_time, in_time};
+use crate::fake::calls::{SteppedDriver, client, given_time, in_time};
 use crate::fake::{Fake, always, nobody, store, value, written};
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::{
@@ -255,8 +255,8 @@ fn a_write_whose_deadline_passes_before_it_is_polled_again_is_not_sent() {
     for exactly_once in [false, true] {
         given_time(|deadline| {
             let server = Fake::start();
-            let builder = Client::builder().servers([&server.address]).deadline(Duration::from_secs(10));
-            let client = builder.exactly_once(exactly_once).connect().unwrap();
+            let builder = Client::builder().servers([&server.address]).exactly_once(exactly_once);
+            let (client, driver) = SteppedDriver::of(builder);
             let script = thread::spawn(move || {
                 let mut peer = server.peer();
                 if exactly_once {
@@ -270,11 +270,12 @@ fn a_write_whose_deadline_passes_before_it_is_polled_again_is_not_sent() {
             assert_eq!(block_on(poll_once(&mut late)), None);
             // This write opens the connection and the session. So the late write could be sent now, but it is
             // not polled.
-            block_on(client.set("b", "2")).unwrap();
+            driver.run(client.set("b", "2")).unwrap();
             thread::sleep(deadline);
-            let error = block_on(late).unwrap_err();
+            let error = driver.run(late).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Retryable, "{error}");
-            drop(client);
+            driver.step(); // This would send the write if it were queued.
+            drop(driver);
             script.join().unwrap();
             // On a busy machine, the client may connect too late, and report another error. Then try again.
             (error == Error::Deadline).then_some(())

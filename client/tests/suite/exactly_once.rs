@@ -215,10 +215,12 @@ fn a_write_that_may_have_been_done_is_never_told_as_refused() {
     given_time(|deadline| {
         let server = Fake::start();
         let client = client(&[&server]);
+        let (arrived, has_arrived) = channel();
         thread::spawn(move || {
             let mut peer = server.peer();
             peer.open_session(9);
             peer.write();
+            let _ = arrived.send(()); // This fails if the attempt is over.
             peer.close();
             let mut peer = server.peer();
             while let Some(body) = peer.frame() {
@@ -228,6 +230,7 @@ fn a_write_that_may_have_been_done_is_never_told_as_refused() {
         });
         let error = block_on(client.set("a", "1").deadline(deadline)).unwrap_err();
         assert!(!matches!(error, Error::Refused(_)), "{error}");
+        assert!(has_arrived.try_recv().is_err() || error.kind() == ErrorKind::OutcomeUnknown, "{error}");
         matches!(error, Error::OutcomeUnknown(Unknown { why: Why::ConnectionLost(_), .. })).then_some(())
     });
 }
@@ -384,8 +387,15 @@ fn a_write_that_finds_its_sessions_window_full_says_that_too_many_are_in_flight(
     let _silent = script.join().unwrap();
     let mut open: Vec<_> = (0..limits::SESSION_WINDOW).map(|_| Box::pin(client.set("a", "1"))).collect();
     assert!(open.iter_mut().all(|write| block_on(poll_once(write.as_mut())).is_none()));
-    let late = client.set("b", "2").deadline(Duration::from_millis(100));
-    assert_eq!(block_on(late), Err(Error::InFlight));
+    let deadline = Duration::from_millis(100);
+    assert_eq!(block_on(client.set("b", "2").deadline(deadline)), Err(Error::InFlight));
+
+    let mut late = client.set("c", "3").deadline(deadline);
+    let first_poll = block_on(poll_once(&mut late));
+    drop(open.remove(0));
+    thread::sleep(deadline);
+    let ended = first_poll.unwrap_or_else(|| block_on(late));
+    assert_eq!(ended, Err(Error::InFlight), "it was polled too late to take the free number");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::alone::alone;
 use crate::fake::calls::given_time;
@@ -117,9 +117,11 @@ fn an_answer_that_has_come_is_not_too_late_although_nobody_ran_the_driver_or_tol
         let executor = LocalExecutor::new();
         let _driver = executor.spawn(driver);
         executor.run(client.ping()).wait().unwrap();
+        let began = Instant::now();
         let mut write = Box::pin(client.set("a", "1").deadline(deadline));
         assert!(poll_once(write.as_mut()).wait().is_none());
         while executor.try_tick() {}
+        let is_open = began.elapsed() < deadline;
         // From here on, the async runtime is blocked, so no task learns that a socket is readable. The same
         // happens when a paused machine continues, and the driver is the first task that runs.
         let ((holds, is_held), (go_on, goes_on)) = (channel(), channel());
@@ -140,7 +142,7 @@ fn an_answer_that_has_come_is_not_too_late_although_nobody_ran_the_driver_or_tol
         drop(go_on);
         script.join().unwrap();
         match written {
-            Poll::Ready(written) if is_early => written.ok(),
+            Poll::Ready(written) if is_early && is_open => Some(written.unwrap()),
             _ => None,
         }
     });

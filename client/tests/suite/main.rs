@@ -20,6 +20,7 @@ mod exactly_once;
 mod examples;
 mod executors;
 mod fake;
+mod full_output;
 mod load;
 mod members;
 mod places;

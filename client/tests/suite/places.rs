@@ -7,12 +7,9 @@ use std::time::{Duration, Instant};
 use crate::fake::calls::{brief, client, given_time, in_time};
 use crate::fake::{Fake, store, written};
 use futures_lite::future::{block_on, or, poll_once, zip};
-use quorate_client::{Acks, Client, Error, ErrorKind};
+use quorate_client::{Acks, Client, Error};
 use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request};
-
-/// More writes of 1 MiB than the buffers between client and server can hold.
-const LARGE_WRITES: usize = 60;
 
 #[test]
 fn calls_above_the_bound_wait_for_a_place() {
@@ -68,82 +65,6 @@ fn a_call_that_is_not_polled_keeps_no_free_place_from_the_next() {
     in_time(first).unwrap();
     in_time(last).unwrap();
     script.join().unwrap();
-}
-
-#[test]
-fn calls_that_find_no_room_in_what_is_sent_say_that_too_much_is_in_flight() {
-    let value = vec![0; 1 << 20];
-    given_time(|deadline| {
-        let server = Fake::hung();
-        let client = client([&server.address]);
-        let script = thread::spawn(move || {
-            let mut peer = server.peer();
-            peer.pong();
-            peer // The server reads nothing more.
-        });
-        block_on(client.ping()).unwrap();
-        let late = client.with_deadline(deadline);
-        let mut writes: Vec<_> = (0..LARGE_WRITES).map(|_| Box::pin(late.set("a", &value))).collect();
-        let are_all_begun = writes.iter_mut().all(|write| block_on(poll_once(write.as_mut())).is_none());
-        let errors = are_all_begun.then(|| writes.into_iter().map(|write| in_time(write).unwrap_err()));
-        let unsent: Vec<_> = errors?.filter(|error| error.kind() == ErrorKind::Retryable).collect();
-        script.join().unwrap();
-        assert!(!unsent.contains(&Error::Deadline), "each of them has waited for room: {unsent:?}");
-        (!unsent.is_empty() && unsent.iter().all(|error| *error == Error::InFlight)).then_some(())
-    });
-}
-
-#[test]
-fn a_write_that_is_polled_too_late_to_take_the_room_it_waited_for_says_that_too_much_is_in_flight() {
-    const DEADLINE: Duration = Duration::from_millis(200);
-    let value = vec![0; 1 << 20];
-    let server = Fake::hung();
-    let (client, driver) = Client::builder().servers([&server.address]).exactly_once(false).build().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        peer.pong();
-        peer
-    });
-    let executor = smol::LocalExecutor::new();
-    let _driver = executor.spawn(driver);
-    block_on(executor.run(client.ping())).unwrap();
-    let _silent = script.join().unwrap();
-    // The driver does not run now, so these writes fill the client's output.
-    let mut writes: Vec<_> = (0..LARGE_WRITES).map(|_| Box::pin(client.set("a", &value))).collect();
-    assert!(writes.iter_mut().all(|write| block_on(poll_once(write.as_mut())).is_none()));
-    let mut late = client.set("b", "1").deadline(DEADLINE);
-    assert_eq!(block_on(poll_once(&mut late)), None);
-    while executor.try_tick() {} // The driver takes the output, which makes room.
-    thread::sleep(DEADLINE);
-    assert_eq!(in_time(executor.run(late)), Err(Error::InFlight));
-}
-
-#[test]
-fn a_server_that_reads_slowly_gets_the_next_call_although_one_has_found_no_room() {
-    let value = vec![0; 1 << 20];
-    let revision = given_time(|deadline| {
-        let slow = Fake::hung();
-        let client = client([slow.address.clone(), store()]);
-        let (ended, has_ended) = channel();
-        thread::spawn(move || {
-            let mut peer = slow.peer();
-            peer.pong();
-            has_ended.recv().unwrap(); // Until then, the server reads nothing more.
-            while let Some(body) = peer.frame() {
-                peer.answer(parse::<Request<'_>>(&body).unwrap().id, written(7));
-            }
-        });
-        block_on(client.ping()).unwrap();
-        // These writes have a long deadline. Otherwise the client would soon send them to another server.
-        let patient = client.with_deadline(Duration::from_secs(3600));
-        let mut writes: Vec<_> = (0..LARGE_WRITES).map(|_| Box::pin(patient.set("a", &value))).collect();
-        assert!(writes.iter_mut().all(|write| block_on(poll_once(write.as_mut())).is_none()));
-        let error = in_time(client.set("b", "1").deadline(deadline)).unwrap_err();
-        ended.send(()).unwrap();
-        let next = in_time(client.set("c", "1")).unwrap();
-        (error == Error::InFlight).then(|| next.revision())
-    });
-    assert_eq!(revision, 7, "the other server got it");
 }
 
 #[test]

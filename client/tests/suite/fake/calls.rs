@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::{block_on, or};
-use quorate_client::Client;
+use quorate_client::{Builder, Client};
 use quorate_protocol::parse;
 use quorate_protocol::request::Request;
 use quorate_protocol::response::Outcome;
+use smol::LocalExecutor;
 
 use super::Peer;
 
@@ -16,6 +17,30 @@ use super::Peer;
 pub(crate) fn client<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Client {
     let builder = Client::builder().servers(servers).deadline(Duration::from_secs(10));
     builder.exactly_once(false).connect().unwrap()
+}
+
+/// A client's driver that runs only when the test says so. So the test decides what happens first.
+pub(crate) struct SteppedDriver(LocalExecutor<'static>);
+
+impl SteppedDriver {
+    /// Builds a client with a deadline of 10 s, and returns it with its driver.
+    pub(crate) fn of(builder: Builder) -> (Client, Self) {
+        let patience = Duration::from_secs(10);
+        let (client, driver) = builder.deadline(patience).connect_timeout(patience).build().unwrap();
+        let executor = LocalExecutor::new();
+        executor.spawn(driver).detach();
+        (client, Self(executor))
+    }
+
+    /// Runs the driver until it has to wait.
+    pub(crate) fn step(&self) {
+        while self.0.try_tick() {}
+    }
+
+    /// Runs the driver until the call has its result, which must come within 20 s.
+    pub(crate) fn run<T>(&self, call: impl Future<Output = T>) -> T {
+        in_time(self.0.run(call))
+    }
 }
 
 pub(crate) fn brief(client: &Client) -> Client {
