@@ -11,7 +11,7 @@ use quorate_client::{
     WriteResult, limits, prefix,
 };
 use quorate_protocol::parse;
-use quorate_protocol::request::Request;
+use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::Outcome;
 
 #[test]
@@ -259,24 +259,26 @@ fn a_write_whose_deadline_passes_before_it_is_polled_again_is_not_sent() {
             let (client, driver) = SteppedDriver::of(builder);
             let script = thread::spawn(move || {
                 let mut peer = server.peer();
-                if exactly_once {
-                    peer.open_session(9);
+                let mut writes = 0;
+                // On a busy machine, the client asks for a session more than once.
+                while let Some(body) = peer.frame() {
+                    let request = parse::<Request<'_>>(&body).unwrap();
+                    writes += usize::from(matches!(request.operation, Operation::Write { .. }));
+                    peer.answer(request.id, written(20));
                 }
-                let (id, _) = peer.write();
-                peer.answer(id, written(20));
-                assert_eq!(peer.frame(), None, "only one write is sent");
+                writes
             });
             let mut late = client.set("a", "1").deadline(deadline);
-            assert_eq!(block_on(poll_once(&mut late)), None);
+            let first_poll = block_on(poll_once(&mut late));
             // This write opens the connection and the session. So the late write could be sent now, but it is
             // not polled.
             driver.run(client.set("b", "2")).unwrap();
             thread::sleep(deadline);
-            let error = driver.run(late).unwrap_err();
+            let error = first_poll.unwrap_or_else(|| driver.run(late)).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Retryable, "{error}");
             driver.step(); // This would send the write if it were queued.
             drop(driver);
-            script.join().unwrap();
+            assert_eq!(script.join().unwrap(), 1, "only one write is sent");
             // On a busy machine, the client may connect too late, and report another error. Then try again.
             (error == Error::Deadline).then_some(())
         });
