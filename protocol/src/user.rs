@@ -186,11 +186,16 @@ pub fn name_in_token(token: &str) -> Option<&str> {
     (is_secret && is_name(name)).then_some(name)
 }
 
-/// Whether a text that should be something else, such as a name, probably contains a token. A long name can
-/// have the form of a token, but a random secret also has small and capital letters.
+/// Whether a text that should be something else, such as a name, probably contains a token.
 pub fn has_token(text: &str) -> bool {
-    let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter));
-    words.any(|word| {
+    tokens_in(text).next().is_some()
+}
+
+/// Returns the words of a text that are probably tokens. A long name can have the form of a token, but a
+/// random secret also has small and capital letters.
+pub fn tokens_in(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter));
+    words.filter(|word| {
         let secret = name_in_token(word).map_or("", |name| &word[name.len()..]).as_bytes();
         secret.iter().any(u8::is_ascii_lowercase) && secret.iter().any(u8::is_ascii_uppercase)
     })

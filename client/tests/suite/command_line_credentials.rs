@@ -142,13 +142,19 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     let said = String::from_utf8(said).unwrap();
     assert!(said.contains("needs --tls DIR") && said.matches(server.as_str()).count() == 1, "{said}");
 
-    for change in ["add", "remove", "add ape --read", "allow app --write"] {
-        let arguments: Vec<_> = ["users"].into_iter().chain(change.split(' ')).chain([&*new]).collect();
-        let output = quorate_as(root, server, &arguments).output().unwrap();
+    for change in ["add ", "remove ", "add ape --read ", "allow app --write orders/"] {
+        let line = format!("users {change}{new}");
+        let mut command = quorate_as(root, server, &line.split(' ').collect::<Vec<_>>());
+        let output = command.env("QUORATE_TLS", path.join("ann")).output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{said}");
         assert!(said.contains("a user's name is only the part") && !said.contains(&new[4..]), "{said}");
     }
+
+    let like_a_token = "com.example.CustomerOrderFulfilmentNotificationSettings";
+    assert!(run(root, &["users", "allow", "app", "--read", like_a_token]).contains(like_a_token));
+    let help = quorate_as("", server, &["--help"]).env("QUORATE_TLS", &new).output().unwrap().stdout;
+    assert!(!String::from_utf8(help).unwrap().contains(&new));
 
     let soon = ours.issue(&Identity::Client("ann".into()), Validity::days(5)).unwrap();
     save(&soon, &path.join("soon")).unwrap();

@@ -88,16 +88,6 @@ pub(in crate::cli) struct RightsArguments {
 }
 
 impl RightsArguments {
-    /// Returns the rights for a command that gives them. Refuses a token as a prefix, because the cluster
-    /// would store it, and show it to every administrator.
-    pub(in crate::cli) fn rights_to_give(&self) -> Result<Vec<Right>, Failure> {
-        let is_token = |text: &str| user::name_in_token(text).is_some() && user::has_token(text);
-        match self.read.iter().chain(&self.write).any(|prefix| is_token(prefix.to_string_lossy().trim())) {
-            true => Err(Failure::new(Exit::WrongUse, token::MISPLACED)),
-            false => self.rights(),
-        }
-    }
-
     pub(in crate::cli) fn rights(&self) -> Result<Vec<Right>, Failure> {
         let bytes = |prefix: &OsString| prefix.as_bytes().to_vec();
         let read = self.read.iter().map(|prefix| Right::Read(bytes(prefix)));

@@ -5,10 +5,12 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use quorate_protocol::user::{
     ANONYMOUS, RIGHTS_MAX, Right, SECRET_BYTES, TOKENS_MAX, TokenHash, USERS_RANGE, User, key_of, name_of,
+    tokens_in,
 };
 
 use super::super::arguments::UsersChange;
 use super::super::exit::{Exit, Failure, exit_of, say};
+use super::super::token::MISPLACED;
 use super::LOOK;
 use crate::{Client, Error, Expected, Index, Mutation, WriteResult};
 
@@ -47,10 +49,10 @@ pub(super) async fn make(client: &Client, change: &UsersChange) -> Result<Change
     match change {
         UsersChange::Add { name, rights, no_token } => {
             let has_token = !no_token && name != ANONYMOUS;
-            add(client, name, rights.rights_to_give()?, has_token).await
+            add(client, name, without_tokens(client, rights.rights()?).await?, has_token).await
         }
         UsersChange::Allow { name, rights } => {
-            let rights = some(rights.rights_to_give()?)?;
+            let rights = without_tokens(client, some(rights.rights()?)?).await?;
             update(client, name, |user| allow(user, &rights)).await
         }
         UsersChange::Deny { name, rights } => {
@@ -80,6 +82,18 @@ pub(super) async fn make(client: &Client, change: &UsersChange) -> Result<Change
         }
         UsersChange::Remove { name } => remove(client, name).await,
     }
+}
+
+/// Refuses rights whose prefix has the token of a user, because the cluster would store it, and show it to
+/// every administrator. A prefix that only looks like a token is allowed.
+async fn without_tokens(client: &Client, rights: Vec<Right>) -> Result<Vec<Right>, Failure> {
+    let prefixes: Vec<_> = rights.iter().map(|right| String::from_utf8_lossy(right.prefix())).collect();
+    let hashes: Vec<_> = prefixes.iter().flat_map(|prefix| tokens_in(prefix)).map(hash).collect();
+    let is_revealed = |named: &NamedUser| named.user.tokens.iter().any(|token| hashes.contains(token));
+    if !hashes.is_empty() && all(client).await?.iter().any(is_revealed) {
+        return Err(Failure::new(Exit::WrongUse, MISPLACED));
+    }
+    Ok(rights)
 }
 
 async fn add(client: &Client, name: &str, rights: Vec<Right>, has_token: bool) -> Result<Changed, Failure> {
