@@ -32,7 +32,7 @@ fn connected(others: &[String]) -> (Client, SteppedDriver, Peer) {
 /// and the rest of them wait for room.
 fn begin_large_writes(client: &Client) -> Vec<WriteCall<'_>> {
     static VALUE: [u8; 1 << 20] = [0; 1 << 20];
-    let mut writes: Vec<_> = (0..60).map(|_| client.set("a", &VALUE)).collect();
+    let mut writes: Vec<_> = (0..60).map(|_| client.set("a", VALUE.as_slice())).collect();
     poll_all(&mut writes);
     writes
 }
