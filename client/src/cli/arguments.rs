@@ -40,7 +40,14 @@ pub(super) struct Arguments {
 
     /// Encrypt all connections with the certificates in this directory, as `quorate-server certificates` has
     /// made them. Only `authority.pem` is necessary
-    #[arg(long, env = "QUORATE_TLS", hide_env_values = true, value_name = "DIR", global = true, help_heading = EVERYWHERE)]
+    #[arg(
+        long,
+        env = "QUORATE_TLS",
+        hide_env_values = true,
+        value_name = "DIR",
+        global = true,
+        help_heading = EVERYWHERE
+    )]
     pub(super) tls: Option<PathBuf>,
 
     /// Time limit of the command, for example 500ms, 2s or 1m. For `scan` and `export` it applies to each

@@ -270,6 +270,7 @@ fn a_write_whose_deadline_passes_before_it_is_polled_again_is_not_sent() {
             });
             let mut late = client.set("a", "1").deadline(deadline);
             let first_poll = block_on(poll_once(&mut late));
+            let has_waited = first_poll.is_none();
             // This write opens the connection and the session. So the late write could be sent now, but it is
             // not polled.
             driver.run(client.set("b", "2")).unwrap();
@@ -280,7 +281,7 @@ fn a_write_whose_deadline_passes_before_it_is_polled_again_is_not_sent() {
             drop(driver);
             assert_eq!(script.join().unwrap(), 1, "only one write is sent");
             // On a busy machine, the client may connect too late, and report another error. Then try again.
-            (error == Error::Deadline).then_some(())
+            (has_waited && error == Error::Deadline).then_some(())
         });
     }
 }

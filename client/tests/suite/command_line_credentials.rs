@@ -154,7 +154,8 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     let like_a_token = "com.example.CustomerOrderFulfilmentNotificationSettings";
     assert!(run(root, &["users", "allow", "app", "--read", like_a_token]).contains(like_a_token));
     let help = quorate_as("", server, &["--help"]).env("QUORATE_TLS", &new).output().unwrap().stdout;
-    assert!(!String::from_utf8(help).unwrap().contains(&new));
+    let help = String::from_utf8(help).unwrap();
+    assert!(help.contains("QUORATE_TLS") && !help.contains(&new), "{help}");
 
     let soon = ours.issue(&Identity::Client("ann".into()), Validity::days(5)).unwrap();
     save(&soon, &path.join("soon")).unwrap();
@@ -169,6 +170,8 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     }
 
     fs::set_permissions(path.join("app.token"), Permissions::from_mode(0o644)).unwrap();
-    let (code, said) = told(path, server, "--tls ann --token-file app.token", "may read app.token");
-    assert!(said.contains("'chmod 600'") && code != Some(2), "{said}");
+    let (_, said) = told(path, server, "--tls ann --token-file app.token", "may read app.token");
+    assert!(said.contains("'chmod 600'"), "{said}");
+    let file = path.join("app.token").display().to_string();
+    assert_eq!(run("", &["--token-file", &file, "get", "a"]), "1", "it is only a warning");
 }
