@@ -12,7 +12,7 @@
 //!
 //! Clients speak [`VERSION`]. Two replicas use the newest version that both know. The replica that connects
 //! first offers [`REPLICA_VERSION`]. An older release refuses that, and names its own version. The replica
-//! then connects again and offers [`VERSION`]. [`Welcome::version`] names the version on which both have
+//! then connects again and offers that one. [`Welcome::version`] names the version on which both have
 //! agreed.
 
 use std::fmt;
@@ -32,7 +32,7 @@ pub const MAGIC: [u8; 4] = *b"QRM\x01";
 
 /// A replica sends this as [`Hello::authentication`] if its store or its log contains [users](crate::user). A
 /// receiver that has no users yet learns from this that the cluster has some. Until that receiver has caught
-/// up, it answers no reads from its own data. The first release (commit 94ed675) ignores this value.
+/// up, it answers no reads from its own data. Release 0.1.0 ignores this value.
 pub const HAS_USERS: &[u8] = b"users";
 
 #[derive(Serialize, Deserialize)]
@@ -265,15 +265,10 @@ impl<'a> Hello<'a> {
         frame::encode(&(Prelude { magic: MAGIC, version: VERSION }, self), out);
     }
 
-    /// Like [`encode`](Self::encode), but with the version that a replica offers to another replica. From
-    /// version 6 on, the hello ends with `address`: the `HOST:PORT` at which other replicas connect to the
-    /// sender.
+    /// Appends a [`ReplicaHello`] that is for any node.
+    #[deprecated(since = "0.1.2", note = "use `ReplicaHello`, which says for which node it is")]
     pub fn encode_for_replica(&self, version: u16, address: &str, out: &mut Vec<u8>) {
-        let prelude = Prelude { magic: MAGIC, version };
-        match version > VERSION {
-            true => frame::encode(&(prelude, self, address), out),
-            false => frame::encode(&(prelude, self), out),
-        }
+        ReplicaHello { version, hello: self.clone(), address, wanted: None }.encode(out);
     }
 
     /// Reads a hello with [`VERSION`] from the body of a frame.
@@ -282,17 +277,10 @@ impl<'a> Hello<'a> {
         parse(rest).map_err(|_| HelloError::Malformed)
     }
 
-    /// Reads a hello that was sent to a replica's port for other replicas. Returns it with its version, which
-    /// is from [`VERSION`] to [`REPLICA_VERSION`], and with the sender's address, which is empty in version
-    /// 5.
+    /// Reads a [`ReplicaHello`], and returns its version, the hello itself and the sender's address.
+    #[deprecated(since = "0.1.2", note = "use `ReplicaHello`, which says for which node it is")]
     pub fn parse_for_replica(body: &'a [u8]) -> Result<(u16, Self, &'a str), HelloError> {
-        let (version, rest) = Self::version(VERSION..=REPLICA_VERSION, body)?;
-        let parsed = match version > VERSION {
-            true => parse(rest),
-            false => parse(rest).map(|hello| (hello, "")),
-        };
-        let (hello, address) = parsed.map_err(|_| HelloError::Malformed)?;
-        Ok((version, hello, address))
+        ReplicaHello::parse(body).map(|its| (its.version, its.hello, its.address))
     }
 
     fn version(versions: RangeInclusive<u16>, body: &'a [u8]) -> Result<(u16, &'a [u8]), HelloError> {
@@ -306,25 +294,77 @@ impl<'a> Hello<'a> {
     }
 }
 
+/// A hello on the port for replicas. Each version of the protocol has added a field to its end.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ReplicaHello<'a> {
+    /// The version that the sender offers, from [`VERSION`] to [`REPLICA_VERSION`].
+    pub version: u16,
+    /// The sender's introduction.
+    pub hello: Hello<'a>,
+    /// The `HOST:PORT` at which other replicas connect to the sender. Empty before version 6.
+    pub address: &'a str,
+    /// The node that the sender wants to reach. Any other node only says who it is, and closes the
+    /// connection. `None` before version 7.
+    pub wanted: Option<NodeId>,
+}
+
+impl<'a> ReplicaHello<'a> {
+    /// Creates a hello for the node `wanted`.
+    pub fn new(version: u16, hello: Hello<'a>, address: &'a str, wanted: NodeId) -> Self {
+        Self { version, hello, address, wanted: Some(wanted) }
+    }
+
+    /// Appends the fields that its version has to `out`, as one frame.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let Self { version, hello, address, wanted } = self;
+        let prelude = Prelude { magic: MAGIC, version: *version };
+        match version {
+            ..=5 => frame::encode(&(prelude, hello), out),
+            6 => frame::encode(&(prelude, hello, address), out),
+            _ => frame::encode(&(prelude, hello, address, wanted), out),
+        }
+    }
+
+    /// Reads a hello from the body of a frame.
+    pub fn parse(body: &'a [u8]) -> Result<Self, HelloError> {
+        let (version, rest) = Hello::version(VERSION..=REPLICA_VERSION, body)?;
+        let parsed = match version {
+            ..=5 => parse(rest).map(|hello| (hello, "", None)),
+            6 => parse(rest).map(|(hello, address)| (hello, address, None)),
+            _ => parse(rest),
+        };
+        let (hello, address, wanted) = parsed.map_err(|_| HelloError::Malformed)?;
+        Ok(Self { version, hello, address, wanted })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_takes_the_versions_of_both_releases_and_the_port_for_clients_only_theirs() {
+    fn a_replica_takes_the_versions_of_all_releases_and_the_port_for_clients_only_theirs() {
         let hello = Hello { cluster: "quorate", authentication: &[], role: Role::Client };
+        let node = NodeId::try_from(3).unwrap();
         let body = |version| {
             let mut framed = Vec::new();
-            hello.encode_for_replica(version, "b:7502", &mut framed);
+            ReplicaHello::new(version, hello.clone(), "b:2", node).encode(&mut framed);
             framed.split_off(frame::HEADER_BYTES)
         };
         assert_eq!(Hello::parse(&body(VERSION)), Ok(hello.clone()));
         assert_eq!(Hello::parse(&body(REPLICA_VERSION)), Err(HelloError::Version(REPLICA_VERSION)));
-        for (version, address) in [(VERSION, ""), (REPLICA_VERSION, "b:7502")] {
-            assert_eq!(Hello::parse_for_replica(&body(version)), Ok((version, hello.clone(), address)));
+        for (version, address, wanted, end) in [
+            (5, "", None, &b""[..]),
+            (6, "b:2", None, b"\x03b:2"),
+            (7, "b:2", Some(node), b"\x03b:2\x01\x03"),
+        ] {
+            assert_eq!(body(version)[body(VERSION).len()..], *end);
+            let expected = ReplicaHello { version, hello: hello.clone(), address, wanted };
+            assert_eq!(ReplicaHello::parse(&body(version)), Ok(expected));
         }
         for version in [VERSION - 1, REPLICA_VERSION + 1] {
-            assert_eq!(Hello::parse_for_replica(&body(version)), Err(HelloError::Version(version)));
+            assert_eq!(ReplicaHello::parse(&body(version)), Err(HelloError::Version(version)));
         }
     }
 }

@@ -134,6 +134,8 @@ pub(crate) enum Mutant {
     /// A leader begins a second change of the members before the first one is committed. So elections and
     /// commits stop requiring a quorum of the original members too early.
     SecondChangeTooEarly,
+    /// A node takes a hello that is meant for another node, and ends the good connection of its sender for it.
+    HelloForAnyNode,
 }
 
 #[cfg(not(test))]

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use bench_harness::cluster::Cluster;
-use quorate_protocol::handshake::{Hello, Role};
+use quorate_protocol::handshake::{ReplicaHello, Role};
 use quorate_protocol::{NodeId, frame, limits};
 use smol::channel::{Receiver, Sender};
 use smol::io::{self, AsyncReadExt, AsyncWriteExt};
@@ -127,7 +127,7 @@ async fn copy(from: &Async<TcpStream>, to: &Async<TcpStream>) {
 /// more bytes are needed.
 fn sender(bytes: &[u8]) -> Option<NodeId> {
     let frame = frame::decode(bytes, limits::HELLO_BYTES_MAX).expect("only nodes connect to a door")?;
-    let (_, hello, _) = Hello::parse_for_replica(frame.body).expect("only nodes connect to a door");
+    let hello = ReplicaHello::parse(frame.body).expect("only nodes connect to a door").hello;
     match hello.role {
         Role::Replica(identity) => Some(identity.node),
         Role::Client => panic!("a client has connected to a door for nodes"),

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future;
-use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role};
+use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{MessageError, frame, limits, parse, parse_prefix};
@@ -98,7 +98,7 @@ async fn refuse_without_place(event_loop: &Rc<EventLoop>, stream: &Rc<Stream>) -
 fn welcome(event_loop: &EventLoop, body: &[u8]) -> Result<(Reply, Credentials), HelloRefusal> {
     // A replica may have connected to the port for clients by mistake. Its role is checked before its
     // protocol version, because replicas use a newer version, and an error about that would mislead.
-    if Hello::parse_for_replica(body).is_ok_and(|(_, hello, _)| hello.role != Role::Client) {
+    if ReplicaHello::parse(body).is_ok_and(|its| its.hello.role != Role::Client) {
         return Err(HelloRefusal::WrongRole("clients; replicas have a port of their own".into()));
     }
     let hello = Hello::parse(body)?;

@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future;
-use quorate_protocol::handshake::{HAS_USERS, Hello, HelloRefusal, Reply, Role};
+use quorate_protocol::handshake::{HAS_USERS, Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, VERSION, limits, parse};
 use quorate_tls::TlsError;
 use smol::Async;
@@ -35,6 +35,7 @@ use crate::net::HELLO_DEADLINE;
 use crate::net::address::{Resolver, is_its_own, joined};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::tls::TlsSettings;
+use crate::node::{LinkFault, LinkState};
 use crate::replica::Time;
 
 /// Longest time for looking up a host name. A system may need more than ten seconds if the first of its name
@@ -59,6 +60,8 @@ pub(crate) struct PeerDialer {
 
 /// A new connection to another replica, with the replica's address and identity.
 pub(super) struct Link {
+    /// The `HOST:PORT` at which the replica has answered.
+    pub(super) address: String,
     pub(super) remote: SocketAddr,
     pub(super) stream: Rc<Stream>,
     pub(super) receiver: Receiver,
@@ -79,13 +82,14 @@ pub(super) enum DialError {
 }
 
 impl DialError {
-    /// Whether the other replica refuses this node because this node was removed or replaced.
-    pub(super) fn denies_membership(&self) -> bool {
-        let Self::Addresses(Failures(failures)) = self else { return false };
-        failures.iter().any(|(_, error)| {
-            use HelloRefusal::{NodeTaken, UnknownNode};
-            matches!(error, AddressError::Refused(UnknownNode(_) | NodeTaken { .. }))
-        })
+    /// The state of a link whose attempt to connect to `address` has ended with this error.
+    pub(super) fn link_state(&self, address: &str) -> LinkState {
+        let fault = match self {
+            Self::Addresses(Failures(failures)) => failures.iter().map(|(_, error)| error.fault()).max(),
+            Self::Name(_) | Self::NameDeadline => None,
+        };
+        let fault = fault.unwrap_or(LinkFault::NotReached);
+        LinkState::Down { address: address.to_owned(), fault, why: self.to_string() }
     }
 }
 
@@ -125,6 +129,21 @@ enum AddressError {
     OtherNode(NodeId),
     #[error("{0}")]
     Certificate(String),
+}
+
+impl AddressError {
+    fn fault(&self) -> LinkFault {
+        use HelloRefusal::{NodeTaken, Stopping, TooManyConnections, UnknownNode};
+        match self {
+            Self::Refused(UnknownNode(_) | NodeTaken { .. }) => LinkFault::NotMember,
+            Self::Refused(Stopping | TooManyConnections) => LinkFault::NotReached,
+            Self::Refused(_)
+            | Self::NotOurs(_)
+            | Self::Certificate(_)
+            | Self::Stream(StreamError::Tls(_)) => LinkFault::Refused,
+            _ => LinkFault::NotReached,
+        }
+    }
 }
 
 impl PeerDialer {
@@ -197,7 +216,7 @@ impl PeerDialer {
         });
         let link = link.await.map_err(DialError::Addresses)?;
         self.answered = Some(link.remote);
-        Ok(link)
+        Ok(Link { address: address.to_owned(), ..link })
     }
 
     /// Looks up a `HOST:PORT` in another thread, because the look-up may block.
@@ -256,9 +275,9 @@ async fn introduce_in_any_version(
     tls: Option<&TlsSettings>,
 ) -> Result<Link, AddressError> {
     match introduce_with(event_loop, node, remote, tls, REPLICA_VERSION).await {
-        Err(AddressError::Refused(HelloRefusal::Version(VERSION))) => {
-            event_loop.check_version(node, VERSION).map_err(AddressError::NotOurs)?;
-            introduce_with(event_loop, node, remote, tls, VERSION).await
+        Err(AddressError::Refused(HelloRefusal::Version(its @ VERSION..REPLICA_VERSION))) => {
+            event_loop.check_version(node, its).map_err(AddressError::NotOurs)?;
+            introduce_with(event_loop, node, remote, tls, its).await
         }
         other => other,
     }
@@ -282,7 +301,7 @@ async fn introduce_with(
     let authentication: &[u8] = if event_loop.node.borrow().has_users() { HAS_USERS } else { &[] };
     let hello = Hello { cluster: &cluster, authentication, role: Role::Replica(event_loop.introduction()) };
     let address = event_loop.own_address();
-    stream.push(|out| hello.encode_for_replica(version, &address, out));
+    stream.push(|out| ReplicaHello::new(version, hello, &address, node).encode(out));
     stream.flush(event_loop.now());
     let mut receiver = Receiver::new(event_loop.buffer.clone());
     let mut reply = None;
@@ -303,7 +322,8 @@ async fn introduce_with(
             let version = version.min(welcome.version);
             event_loop.check_version(node, version).map_err(AddressError::NotOurs)?;
             event_loop.meet(&identity).map_err(AddressError::NotOurs)?;
-            Ok(Link { remote, stream, receiver, incarnation: identity.incarnation, version })
+            let (address, incarnation) = (remote.to_string(), identity.incarnation);
+            Ok(Link { address, remote, stream, receiver, incarnation, version })
         }
         Some(Ok(Reply::Refused(refusal))) => Err(AddressError::Refused(refusal)),
         _ => Err(AddressError::Malformed),

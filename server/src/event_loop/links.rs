@@ -17,11 +17,12 @@ use std::task::Poll;
 
 use futures_lite::future::{self, BoxedLocal};
 use quorate_protocol::handshake::HelloRefusal;
-use quorate_protocol::{NodeId, REPLICA_VERSION};
+use quorate_protocol::{CONFIGURATION_VERSION, NodeId};
 
 use super::EventLoop;
 use super::dial::PeerDialer;
 use super::peers::keep_link;
+use crate::node::LinkState;
 
 /// A link to a member: its address, and the work that keeps it connected.
 struct Link {
@@ -44,6 +45,7 @@ pub(crate) async fn keep_links(event_loop: Rc<EventLoop>, dialer: impl Fn(NodeId
         for node in follow(&mut links, &members, begin) {
             tracing::info!(%node, "ended the link to a replica: it is no longer a member, or has a new address");
             event_loop.remove_peer(node);
+            event_loop.node.borrow_mut().note_link(node, None);
             if !members.contains_key(&node) {
                 event_loop.close_accepted(node);
             }
@@ -103,11 +105,15 @@ impl EventLoop {
         self.members.stated.borrow().get(&node).filter(|_| may_have_moved).cloned()
     }
 
+    pub(super) fn note_link(&self, node: NodeId, state: LinkState) {
+        self.node.borrow_mut().note_link(node, Some(state));
+    }
+
     /// Records the protocol version that a replica speaks. Call this before the node learns that the replica
     /// is connected: while a replica of an older release is connected, the node must not change the members.
     pub(super) fn note_version(&self, node: NodeId, version: u16) {
         let mut older = self.older.get();
-        match version < REPLICA_VERSION {
+        match version < CONFIGURATION_VERSION {
             true => older.insert(node),
             false => older.remove(node),
         }
@@ -118,7 +124,7 @@ impl EventLoop {
     /// Refuses a replica with an old protocol version if this node's log has entries that the replica's
     /// release does not know.
     pub(super) fn check_version(&self, node: NodeId, version: u16) -> Result<(), HelloRefusal> {
-        match version < REPLICA_VERSION && self.node.borrow().refuses_older_replicas() {
+        match version < CONFIGURATION_VERSION && self.node.borrow().refuses_older_replicas() {
             true => Err(HelloRefusal::OtherSettings(too_old(node))),
             false => Ok(()),
         }

@@ -88,7 +88,7 @@ pub(crate) struct EventLoop {
     inbox: Arc<Inbox>,
     members: Rc<MemberAddresses>,
     /// The replicas that last connected with an earlier protocol version than
-    /// [`REPLICA_VERSION`](quorate_protocol::REPLICA_VERSION).
+    /// [`CONFIGURATION_VERSION`](quorate_protocol::CONFIGURATION_VERSION).
     older: Cell<NodeSet>,
     /// Notified whenever another replica has connected to this one.
     replica_connected: event_listener::Event,

@@ -3,13 +3,14 @@
 //! Each node connects to every other one and only sends on that connection. It only receives on the
 //! connections that it has accepted. In the handshake, both sides learn each other's identity, and refuse a
 //! peer that is not a replica of their cluster. They also agree on the newest protocol version that both
-//! know.
+//! know. A hello names the node that it is for. If it reaches another one, that node only says who it is: its
+//! links and what it knows stay as they are.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future;
-use quorate_protocol::handshake::{HAS_USERS, Hello, HelloError, HelloRefusal, ReplicaIdentity, Reply, Role};
+use quorate_protocol::handshake::{HAS_USERS, HelloError, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::{Member, REPLICA_VERSION, frame, limits, parse};
 
@@ -18,7 +19,7 @@ use super::clients::{refuse, refuse_unread};
 use super::dial::{Complaints, Link, PeerDialer};
 use crate::net::guard::Port;
 use crate::net::stream::{Receiver, Stream, StreamError};
-use crate::node::Event;
+use crate::node::{Event, LinkFault, LinkState};
 
 /// First and longest pause between two attempts to reach a replica. The pause doubles each time.
 const REDIAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -31,18 +32,21 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
     loop {
         let replica_connected = event_loop.replica_connected.listen();
         match dialer.dial(&event_loop).await {
-            Ok(Link { remote, stream, receiver, incarnation, version }) => {
+            Ok(Link { address, remote, stream, receiver, incarnation, version }) => {
                 tracing::info!(%node, address = %remote, "connected to a replica");
                 let connected = event_loop.now();
                 complaints = Complaints::default();
                 event_loop.note_version(node, version);
                 event_loop.add_peer(Member { node, incarnation }, stream.clone());
+                event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
                 let error = future::or(
                     silence(&event_loop, &stream, receiver),
                     stream.keep_writing(|| event_loop.now()),
                 )
                 .await;
                 event_loop.remove_peer(node);
+                let why = format!("the connection has ended: {error}");
+                event_loop.note_link(node, LinkState::Down { address, fault: LinkFault::NotReached, why });
                 if event_loop.now().saturating_sub(connected) >= REDIAL.1 {
                     // After a connection that lasted for a while, this node waits only for the shortest
                     // pause. After a short connection, the pauses continue to grow.
@@ -55,7 +59,7 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                 event_loop.reactor.sleep(pause).await;
             }
             Err(error) => {
-                event_loop.node.borrow_mut().tried_to_connect(node, error.denies_membership());
+                event_loop.note_link(node, error.link_state(&dialer.address));
                 if complaints.is_due(event_loop.now(), &error.to_string()) {
                     tracing::warn!(
                         %node, address = dialer.address,
@@ -112,16 +116,16 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
             return refuse_unread(event_loop, &stream, error);
         }
     }
-    let (version, peer) = match met {
+    let (version, from) = match met {
         Some(Ok(met)) => met,
         Some(Err(reason)) => return refuse(event_loop, &stream, reason),
         None => return StreamError::Closed,
     };
     stream.push(|out| frame::encode(&Reply::Welcome(event_loop.welcome_replica(version)), out));
     stream.flush(event_loop.now());
+    let Some(from) = from else { return StreamError::Closed };
     permit.introduced();
     // A replica opens only one connection to this node. If it opens a new one, it has given up the old one.
-    let from = Member { node: peer.node, incarnation: peer.incarnation };
     event_loop.note_version(from.node, version);
     event_loop.accepted_from(from, &stream);
     let error = listen(event_loop, from, &stream, receiver).await;
@@ -170,17 +174,14 @@ async fn listen(
 }
 
 /// Checks the hello of another replica, and with TLS its certificate. Returns the protocol version that it
-/// offers, and its identity.
-fn meet(
-    event_loop: &EventLoop,
-    stream: &Stream,
-    body: &[u8],
-) -> Result<(u16, ReplicaIdentity), HelloRefusal> {
-    let (version, hello, address) = Hello::parse_for_replica(body).map_err(|error| match error {
-        // A replica of a later release learns from this refusal which version it can offer instead.
-        HelloError::Version(_) => HelloRefusal::Version(REPLICA_VERSION),
-        other => other.into(),
-    })?;
+/// offers, and the replica, unless the hello is for another node.
+fn meet(event_loop: &EventLoop, stream: &Stream, body: &[u8]) -> Result<(u16, Option<Member>), HelloRefusal> {
+    let ReplicaHello { version, hello, address, wanted, .. } =
+        ReplicaHello::parse(body).map_err(|error| match error {
+            // A replica of a later release learns from this refusal which version it can offer instead.
+            HelloError::Version(_) => HelloRefusal::Version(REPLICA_VERSION),
+            other => other.into(),
+        })?;
     let Role::Replica(identity) = hello.role else {
         return Err(HelloRefusal::WrongRole("replicas; clients have a port of their own".into()));
     };
@@ -189,11 +190,14 @@ fn meet(
         return Err(HelloRefusal::OtherCluster(cluster));
     }
     stream.check_node(identity.node).map_err(HelloRefusal::OtherSettings)?;
+    if !event_loop.node.borrow().is_wanted(wanted) {
+        return Ok((version, None));
+    }
     event_loop.check_version(identity.node, version)?;
     event_loop.meet(&identity)?;
     if hello.authentication == HAS_USERS {
         event_loop.node.borrow_mut().note_users();
     }
     event_loop.note_address(identity.node, address);
-    Ok((version, identity))
+    Ok((version, Some(Member { node: identity.node, incarnation: identity.incarnation })))
 }

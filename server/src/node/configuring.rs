@@ -13,8 +13,8 @@ use quorate_protocol::handshake::ReplicaIdentity;
 use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{
-    Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, Index, MemberRole, Members,
-    NodeId, NodeSet, Quorums, REPLICA_VERSION,
+    CONFIGURATION_VERSION, Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, Index,
+    MemberRole, Members, NodeId, NodeSet, Quorums,
 };
 
 use super::requests::Requester;
@@ -54,15 +54,15 @@ impl Node {
     }
 
     /// Records the protocol version that a replica speaks. A replica with an earlier version than
-    /// [`REPLICA_VERSION`] does not know entries that change the configuration.
+    /// [`CONFIGURATION_VERSION`] does not know entries that change the configuration.
     pub fn note_version(&mut self, node: NodeId, version: u16) {
-        match version < REPLICA_VERSION {
+        match version < CONFIGURATION_VERSION {
             true => self.older.insert(node),
             false => self.older.remove(node),
         }
     }
 
-    /// Whether the log has entries that replicas with an earlier protocol version than [`REPLICA_VERSION`] do
+    /// Whether the log has entries that replicas with an earlier protocol version than [`CONFIGURATION_VERSION`] do
     /// not know. Such replicas must be refused.
     pub fn refuses_older_replicas(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.members().is_configured())

@@ -114,7 +114,7 @@ impl Node {
 
     pub(super) fn connected(&mut self, now: Time, member: Member, effects: &mut impl Effects) {
         self.connected.insert(member.node, member.incarnation);
-        self.tried_to_connect(member.node, false);
+        self.note_link(member.node, None);
         self.send_stored(member.node, effects);
         self.step(now, Input::Connected(member));
     }

@@ -21,15 +21,18 @@ mod calls;
 mod checkpoints;
 mod configuring;
 mod disk_watch;
+mod divergence;
 mod durable_positions;
 mod effects;
 mod events;
 mod formation;
 mod freshness;
+mod health;
 mod histograms;
 mod introductions;
 mod joining;
 mod lag;
+mod links;
 mod memory;
 mod notes;
 mod range;
@@ -73,6 +76,7 @@ use configuring::Configuring;
 use disk_watch::DiskWatch;
 use formation::Formation;
 use freshness::Freshness;
+use health::Health;
 use joining::Joining;
 use lag::Lag;
 use memory::MemoryLimit;
@@ -91,6 +95,7 @@ pub(crate) use checkpoints::members_at;
 pub use effects::Effects as Outside;
 pub use effects::{ClientId, Effects};
 pub use events::{Event, NodeError};
+pub(crate) use links::{LinkFault, LinkState};
 pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint};
 pub use recovery::{Opened, RecoveryError, State, open};
 pub use settings::NodeSettings;
@@ -134,6 +139,9 @@ pub struct Node {
     /// The `HOST:PORT` of each member, this node included, at which other members connect to it.
     member_addresses: BTreeMap<NodeId, String>,
     removal: Removal,
+    health: Health,
+    /// How this node's last attempt to connect to each member has ended.
+    links: BTreeMap<NodeId, LinkState>,
     /// The replicas that ran an older release when they last connected. That release does not understand log
     /// entries that change the members, and ignores the rights of users.
     older: NodeSet,
@@ -205,6 +213,8 @@ impl Node {
             configuring: Vec::new(),
             member_addresses: settings.replica_addresses.clone(),
             removal: Removal::default(),
+            health: Health::default(),
+            links: BTreeMap::new(),
             older: NodeSet::default(),
             reads: WaitingReads::default(),
             watches: Watches::default(),
@@ -492,6 +502,7 @@ impl Node {
             self.end_unused_sessions(now);
             self.sweep_transfers(now, effects);
             self.users.tick(now);
+            self.watch_health(now);
         }
     }
 

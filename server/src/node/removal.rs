@@ -9,9 +9,7 @@
 //! the node may be a new member, and the entry that added it may not have reached its own log or the refusing
 //! member yet.
 
-use quorate_protocol::{NodeId, NodeSet};
-
-use super::{Effects, Node};
+use super::{Effects, LinkFault, LinkState, Node};
 
 /// What this node knows about its own removal.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,21 +17,9 @@ pub(super) struct Removal {
     /// Whether this node is missing in the last configuration that is known to be committed. An uncommitted
     /// configuration does not count, because it may be truncated.
     is_in_log: bool,
-    /// The nodes that refused this node's last attempt to connect, because they do not know it as a member.
-    refused_by: NodeSet,
 }
 
 impl Node {
-    /// Records how this node's last attempt to connect to the node `to` has ended. `is_refused` says that
-    /// `to` does not know this node as a member. Only the last attempt counts: at an earlier one, `to` may
-    /// have lacked the log entry that added this node.
-    pub(crate) fn tried_to_connect(&mut self, to: NodeId, is_refused: bool) {
-        match is_refused {
-            true => self.removal.refused_by.insert(to),
-            false => self.removal.refused_by.remove(to),
-        }
-    }
-
     /// Whether this node knows all members, or will learn them from its leader's log entries.
     pub(super) fn knows_members(&self) -> bool {
         let Some(replica) = &self.replica else { return false };
@@ -79,7 +65,10 @@ impl Node {
         let Some(replica) = self.replica.as_ref().filter(|replica| replica.leader().is_none()) else {
             return false;
         };
-        let Removal { is_in_log, refused_by } = self.removal;
-        is_in_log || !refused_by.common(replica.nodes()).is_empty()
+        // Only the last attempt counts: at an earlier one, the member may have lacked the entry that added this
+        // node.
+        let refuses =
+            |node| matches!(self.link(node), Some(LinkState::Down { fault: LinkFault::NotMember, .. }));
+        self.removal.is_in_log || replica.nodes().iter().any(refuses)
     }
 }

@@ -480,6 +480,11 @@ impl Membership {
         self.unsettled().is_none() && self.settle <= commit
     }
 
+    /// Whether the last configuration is known to be committed, if the commit index is `commit`.
+    pub fn is_configuration_committed(&self, commit: Index) -> bool {
+        self.configured_at() <= self.last_committed(commit)
+    }
+
     /// The index of the entry that set the current configuration; 0 if the cluster still has the one with
     /// which it formed, or if the entry is so old that it was forgotten.
     pub fn configured_at(&self) -> Index {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::support::{AT_ONCE, Cluster, Raw, claim, framed, node, replica_hello, wait_for};
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaIdentity, Reply, Role, Welcome};
+use quorate_protocol::handshake::{HelloRefusal, ReplicaHello, ReplicaIdentity, Reply, Role, Welcome};
 use quorate_protocol::peer::{Ack, Append, PeerMessage, Reject, RejectReason, RequestVote, Vote};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{
@@ -60,7 +60,7 @@ fn listen(address: SocketAddr, own: ReplicaIdentity) -> Receiver<Heard> {
 fn hear(socket: TcpStream, own: ReplicaIdentity, heard: &Sender<Heard>) -> Option<()> {
     let mut raw = Raw::over(socket);
     let hello = raw.body()?;
-    let Role::Replica(peer) = Hello::parse_for_replica(&hello).unwrap().1.role else {
+    let Role::Replica(peer) = ReplicaHello::parse(&hello).unwrap().hello.role else {
         panic!("a client at the peer port")
     };
     let limits = quorate_protocol::handshake::Limits {

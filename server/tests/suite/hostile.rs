@@ -11,7 +11,7 @@ use crate::support::{
     Cluster, PROGRAM, Raw, Server, assert_serves, claim, client, command, framed, hello, node, replica_hello,
     request, wait_for,
 };
-use quorate_protocol::handshake::{Hello, HelloRefusal, MAGIC, ReplicaIdentity, Reply, Role};
+use quorate_protocol::handshake::{Hello, HelloRefusal, MAGIC, ReplicaHello, ReplicaIdentity, Reply, Role};
 use quorate_protocol::request::{
     Consistency, Mutation, Operation, Range, RangeEnd, Request, Write, WriteOptions,
 };
@@ -308,7 +308,7 @@ fn clients_at_the_peer_port_and_replicas_at_the_client_port_are_refused_by_role(
         refusal(&mut raw);
         let (mut raw, mut newest) = (Raw::connect(cluster.addresses.client(id)), Vec::new());
         let hello = Hello { cluster: "hostile", authentication: &[], role: Role::Replica(impostor(3)) };
-        hello.encode_for_replica(quorate_protocol::REPLICA_VERSION, "", &mut newest);
+        ReplicaHello::new(REPLICA_VERSION, hello, "", node(id)).encode(&mut newest);
         raw.send(&newest);
         refusal(&mut raw);
     }

@@ -4,6 +4,8 @@ use quorate_protocol::ConfigurationChange;
 use quorate_protocol::handshake::Welcome;
 use quorate_protocol::peer::Append;
 
+use crate::node::{LinkFault, LinkState};
+
 use super::configuring::{configure, follower, members, set_address};
 use super::*;
 
@@ -19,6 +21,10 @@ fn wait(world: &mut World) {
     }
 }
 
+fn down(fault: LinkFault) -> Option<LinkState> {
+    Some(LinkState::Down { address: String::new(), fault, why: String::new() })
+}
+
 #[test]
 fn a_node_that_was_away_when_it_was_removed_learns_it_from_the_members() {
     let (mut world, leader) = super::configuring::cluster(3, 2);
@@ -30,7 +36,7 @@ fn a_node_that_was_away_when_it_was_removed_learns_it_from_the_members() {
     let begun = world.answers(removed);
     assert!(begun.iter().all(|answer| !answer.outcome().is_last()), "it may only be cut off");
     assert_eq!(world.meet(leader, removed), Err(HelloRefusal::UnknownNode(node_id(removed))));
-    world.machine(removed).node.tried_to_connect(node_id(leader), true);
+    world.machine(removed).node.note_link(node_id(leader), down(LinkFault::NotMember));
     world.advance(HEARTBEAT);
     let ended = world.answers(removed);
     assert_eq!(ended.iter().map(Answer::refusal).collect::<Vec<_>>(), [Refusal::Stopping]);
@@ -41,11 +47,11 @@ fn a_member_serves_its_watches_although_a_node_that_once_refused_it_is_down() {
     let (mut world, leader) = super::configuring::cluster(3, 2);
     let member = follower(leader);
     // This refusal is from a time when the other node had not yet received the entry that added this member.
-    world.machine(member).node.tried_to_connect(node_id(leader), true);
+    world.machine(member).node.note_link(node_id(leader), down(LinkFault::NotMember));
     world.isolate(member);
     wait(&mut world);
     assert!(world.machine(member).node.is_removed(), "it may be");
-    world.machine(member).node.tried_to_connect(node_id(leader), false);
+    world.machine(member).node.note_link(node_id(leader), down(LinkFault::NotReached));
     world.request(member, 7, 70, watch());
     assert!(world.answers(member).iter().all(|answer| !answer.outcome().is_last()));
 }

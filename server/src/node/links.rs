@@ -1,0 +1,51 @@
+//! What this node knows about its links to the other members.
+
+use quorate_protocol::{Incarnation, NodeId};
+
+use super::Node;
+use crate::mutant::{Mutant, is_on};
+
+/// How the last attempt to connect to a member has ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum LinkState {
+    /// The member has answered at this `HOST:PORT`, with this data directory, and the connection is open.
+    Up { address: String, incarnation: Incarnation },
+    /// There is no connection to this `HOST:PORT`. `why` says the cause in words for an operator.
+    Down { address: String, fault: LinkFault, why: String },
+}
+
+/// Why there is no connection to a member. A later variant says more than an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum LinkFault {
+    /// The member does not answer at its address. Another node or program may answer there.
+    NotReached,
+    /// One of the two nodes refuses the other, for example for its settings or its certificate.
+    Refused,
+    /// The member refuses this node because it was removed, or another data directory has replaced it.
+    NotMember,
+}
+
+impl Node {
+    /// How the last attempt to connect to a member has ended; `None` during the first one.
+    pub(crate) fn link(&self, to: NodeId) -> Option<&LinkState> {
+        self.links.get(&to)
+    }
+
+    /// Records how an attempt to connect to a member has ended. `None` forgets the last one.
+    pub(crate) fn note_link(&mut self, to: NodeId, state: Option<LinkState>) {
+        match state {
+            Some(state) => self.links.insert(to, state),
+            None => self.links.remove(&to),
+        };
+    }
+
+    /// The data directory of `node` that has a connection for sending to this node.
+    pub(crate) fn accepted_from(&self, node: NodeId) -> Option<Incarnation> {
+        self.accepted.get(&node).copied()
+    }
+
+    /// Whether a hello for the node `wanted` is for this one (R26). Hellos of older releases name no node.
+    pub(crate) fn is_wanted(&self, wanted: Option<NodeId>) -> bool {
+        wanted.is_none_or(|wanted| wanted == self.formation.identity().node) || is_on(Mutant::HelloForAnyNode)
+    }
+}
