@@ -119,6 +119,12 @@ pub enum EntryError {
 }
 
 impl<'a> Entry<'a> {
+    /// The checksum that the leader has computed of term, index and payload.
+    #[inline]
+    pub fn checksum(&self) -> u32 {
+        u32::from_le_bytes(self.bytes[4..PREFIX_BYTES].try_into().expect("a slice of four bytes"))
+    }
+
     /// Decodes what the entry does.
     pub fn payload(&self) -> Result<Payload<'a>, MessageError> {
         parse(&self.bytes[HEADER_BYTES..])

@@ -4,18 +4,27 @@
 //! identifies the sender, so messages do not name it. Any message may be lost with its connection, repeated,
 //! or late. Therefore the receiver decides only by term and index whether a message still applies.
 //!
+//! From version 7 on, a [`Postscript`] may follow a message in its frame.
+//!
 //! Numbers such as R8 are the rules of replication in `docs/rules.md`.
 
 use serde::{Deserialize, Serialize};
 
+use crate::message::bounded;
 use crate::response::Obstacle;
-use crate::{ClusterId, Index, Term};
+use crate::{ClusterId, Index, MessageError, Term, frame, parse};
+
+/// The first protocol version in which a message may have a [`Postscript`].
+pub const POSTSCRIPT_VERSION: u16 = 7;
+
+/// The largest number of checksums in a [`Postscript::Checksums`].
+pub const CHECKSUMS_MAX: usize = 8;
 
 /// One message from one replica to another.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PeerMessage<'a> {
-    /// The sender has stored the id of this cluster (R26). Sent as soon as the id is stored, and then on
-    /// every new connection.
+    /// The sender has stored the id of this cluster (R26). Sent as soon as the id is stored, on every new
+    /// connection, and twice a second with [`Postscript::Checksums`].
     Stored(ClusterId),
     /// Entries for a follower's log, or a heartbeat.
     Append(#[serde(borrow)] Append<'a>),
@@ -38,6 +47,35 @@ pub enum PeerMessage<'a> {
     CheckpointChunk(#[serde(borrow)] CheckpointChunk<'a>),
     /// Tells the leader how much of a checkpoint a follower has.
     CheckpointAck(CheckpointAck),
+}
+
+/// What a replica adds to a message. It is left out for a replica of an older release.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Postscript {
+    /// After a [`Vote`] or a [`Position`]: the sender knows that the log is committed up to this index (R27).
+    Committed(Index),
+    /// After [`PeerMessage::Stored`]: the sender's running checksum of its applied entries, at a few ascending
+    /// indexes (R31). The first is where its checksum begins, and the last is its last applied entry.
+    Checksums(#[serde(deserialize_with = "bounded::<_, _, CHECKSUMS_MAX>")] Vec<(Index, u32)>),
+}
+
+impl<'a> PeerMessage<'a> {
+    /// Appends the message and its postscript to `out`, as one frame.
+    pub fn encode(&self, postscript: Option<&Postscript>, out: &mut Vec<u8>) {
+        match postscript {
+            Some(postscript) => frame::encode(&(self, postscript), out),
+            None => frame::encode(self, out),
+        }
+    }
+
+    /// Reads a message and its postscript from the body of a frame.
+    pub fn parse(body: &'a [u8]) -> Result<(Self, Option<Postscript>), MessageError> {
+        match parse(body) {
+            Err(MessageError::TrailingBytes(_)) => parse(body).map(|(message, its)| (message, Some(its))),
+            parsed => parsed.map(|message| (message, None)),
+        }
+    }
 }
 
 /// Entries that follow the entry at (`previous_index`, `previous_term`). Without entries, this is a
@@ -235,4 +273,31 @@ pub enum CheckpointState {
     Damaged,
     /// The follower cannot accept the checkpoint now. The leader should ask again later.
     Blocked(Obstacle),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_postscript_follows_the_bytes_that_older_releases_know() {
+        let vote = PeerMessage::Vote(Vote { term: 4, pre_vote: false, granted: true });
+        for (postscript, body) in [
+            (None, &[5, 4, 0, 1][..]),
+            (Some(Postscript::Committed(9)), &[5, 4, 0, 1, 0, 9]),
+            (Some(Postscript::Checksums(vec![(0, 0), (7, 300)])), &[5, 4, 0, 1, 1, 2, 0, 0, 7, 0xac, 2]),
+        ] {
+            let mut framed = Vec::new();
+            vote.encode(postscript.as_ref(), &mut framed);
+            assert_eq!(&framed[frame::HEADER_BYTES..], body);
+            assert_eq!(PeerMessage::parse(body), Ok((vote.clone(), postscript)));
+        }
+    }
+
+    #[test]
+    fn too_many_checksums_and_bytes_after_a_postscript_are_refused() {
+        let too_many = [&[5, 4, 0, 1, 1, CHECKSUMS_MAX as u8 + 1][..], &[0; 2 * CHECKSUMS_MAX + 2]].concat();
+        assert!(PeerMessage::parse(&too_many).is_err());
+        assert_eq!(PeerMessage::parse(&[5, 4, 0, 1, 0, 9, 9]), Err(MessageError::TrailingBytes(1)));
+    }
 }

@@ -136,6 +136,12 @@ pub(crate) enum Mutant {
     SecondChangeTooEarly,
     /// A node takes a hello that is meant for another node, and ends the good connection of its sender for it.
     HelloForAnyNode,
+    /// A former data directory of a node is admitted again, and votes in the place of the present one although
+    /// it does not know that this admission is committed.
+    FormerDiskVotes,
+    /// A data directory counts among the old members although its own admission was never committed, because
+    /// the admission of another directory of its node follows.
+    PassingDiskCounted,
 }
 
 #[cfg(not(test))]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use event_listener::Event as Signal;
-use quorate_protocol::peer::{Append, PeerMessage};
+use quorate_protocol::peer::{Append, POSTSCRIPT_VERSION, PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term, frame};
 
@@ -34,7 +34,8 @@ pub(super) struct IoEffects {
     members: Rc<MemberAddresses>,
     pub(super) clients: BTreeMap<ClientId, Rc<ClientLink>>,
     pub(super) touched: Vec<Rc<ClientLink>>,
-    pub(super) peers: BTreeMap<NodeId, Rc<Stream>>,
+    /// The connections on which this node sends to other replicas, each with its protocol version.
+    pub(super) peers: BTreeMap<NodeId, (Rc<Stream>, u16)>,
     pub(super) accepted: BTreeMap<NodeId, Rc<Stream>>,
     pub(super) checkpoint: Option<CheckpointThread>,
     /// The last checkpoint that this node began and then gave up, because another replica sent it a newer
@@ -95,16 +96,16 @@ impl IoEffects {
             link.is_touched.set(false);
             link.stream.flush(self.now);
         }
-        for stream in self.peers.values() {
+        for (stream, _) in self.peers.values() {
             stream.flush(self.now);
         }
     }
 }
 
 impl Effects for IoEffects {
-    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>) {
-        let Some(stream) = self.peers.get(&to) else { return };
-        stream.push(|out| frame::encode(message, out));
+    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
+        let Some((stream, version)) = self.peers.get(&to) else { return };
+        stream.push(|out| message.encode(postscript.filter(|_| *version >= POSTSCRIPT_VERSION), out));
         if stream.waiting() > LINK_BYTES_MAX {
             stream.close();
         }
@@ -194,6 +195,12 @@ impl Effects for IoEffects {
 
     fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError> {
         self.writer.store_vote("record the leadership in", move |vote| vote.store_led(promise))
+    }
+
+    fn store_diverged(&mut self) -> Result<(), DirectoryError> {
+        let (disk, directory) = (self.writer.disk.clone(), self.writer.directory.clone());
+        self.writer
+            .store("record the difference in", move || directory::store_diverged(&*disk, &directory))?
     }
 
     fn store_held(&mut self, held: Option<(Term, Index)>) -> Result<(), DirectoryError> {

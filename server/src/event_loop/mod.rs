@@ -329,14 +329,14 @@ impl EventLoop {
         self.handle(self.now(), Event::ClientClosed(client));
     }
 
-    pub(crate) fn add_peer(&self, member: Member, stream: Rc<Stream>) {
-        self.effects.borrow_mut().peers.insert(member.node, stream);
+    pub(crate) fn add_peer(&self, member: Member, stream: Rc<Stream>, version: u16) {
+        self.effects.borrow_mut().peers.insert(member.node, (stream, version));
         self.handle(self.now(), Event::Connected(member));
         self.inbox.wake();
     }
 
     pub(crate) fn remove_peer(&self, node: NodeId) {
-        if let Some(stream) = self.effects.borrow_mut().peers.remove(&node) {
+        if let Some((stream, _)) = self.effects.borrow_mut().peers.remove(&node) {
             stream.close();
         }
         self.handle(self.now(), Event::Disconnected(node));

@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use futures_lite::future;
 use quorate_protocol::handshake::{HAS_USERS, HelloError, HelloRefusal, ReplicaHello, Reply, Role};
-use quorate_protocol::peer::PeerMessage;
-use quorate_protocol::{Member, REPLICA_VERSION, frame, limits, parse};
+use quorate_protocol::{Member, REPLICA_VERSION, frame, limits};
 
 use super::EventLoop;
 use super::clients::{refuse, refuse_unread};
@@ -37,7 +36,7 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                 let connected = event_loop.now();
                 complaints = Complaints::default();
                 event_loop.note_version(node, version);
-                event_loop.add_peer(Member { node, incarnation }, stream.clone());
+                event_loop.add_peer(Member { node, incarnation }, stream.clone(), version);
                 event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
                 let error = future::or(
                     silence(&event_loop, &stream, receiver),
@@ -143,8 +142,8 @@ async fn listen(
     loop {
         let mut error = None;
         let take = |_, body: &[u8]| {
-            match parse::<PeerMessage<'_>>(body) {
-                Ok(message) => event_loop.handle(event_loop.now(), Event::Message { from, message }),
+            match Event::message(from, body) {
+                Ok(event) => event_loop.handle(event_loop.now(), event),
                 Err(reason) => error = Some(reason),
             }
             error.is_none()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::entry::Entry;
-use quorate_protocol::peer::PeerMessage;
+use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term};
 
@@ -24,8 +24,9 @@ pub type ClientId = u64;
 /// The `store_…` methods return only when the data is durable. All others return at once. If they have a
 /// result, it comes back as an [`Event`](super::Event).
 pub trait Effects {
-    /// Sends a message to another replica, if this node is connected to it.
-    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>);
+    /// Sends a message to another replica, if this node is connected to it. A replica of an older release gets
+    /// no postscript.
+    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>);
 
     /// Answers a client, if it is still connected.
     fn respond(&mut self, to: ClientId, response: &Response<'_>);
@@ -78,6 +79,11 @@ pub trait Effects {
 
     /// Stores the members of the cluster. Returns when they are durable (R26).
     fn store_members(&mut self, members: &Membership) -> Result<(), DirectoryError>;
+
+    /// Stores that this node differs from a majority. Returns when this is durable (R31).
+    fn store_diverged(&mut self) -> Result<(), DirectoryError> {
+        Ok(())
+    }
 
     /// Connects this node to the other members in this map, at their `HOST:PORT`, and to no other node. Only
     /// production uses it, because tests connect the nodes themselves.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_protocol::peer::PeerMessage;
+use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::request::Request;
-use quorate_protocol::{Member, NodeId};
+use quorate_protocol::{Member, MessageError, NodeId};
 use thiserror::Error;
 
 use super::{ClientId, TransferEvent};
@@ -43,6 +43,8 @@ pub enum Event<'a> {
         from: Member,
         /// The message.
         message: PeerMessage<'a>,
+        /// What the sender has added to the message.
+        postscript: Option<Postscript>,
     },
     /// Part of a message from another replica has arrived.
     Receiving {
@@ -65,6 +67,13 @@ pub enum Event<'a> {
     Transfer(TransferEvent),
     /// The checkpoint that this node is writing has made progress.
     Checkpoint(CheckpointEvent),
+}
+
+impl<'a> Event<'a> {
+    /// The event for a frame with this `body` that another replica has sent.
+    pub fn message(from: Member, body: &'a [u8]) -> Result<Self, MessageError> {
+        PeerMessage::parse(body).map(|(message, postscript)| Self::Message { from, message, postscript })
+    }
 }
 
 /// Why a node must stop. The node leaves its files as they are.

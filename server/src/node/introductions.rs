@@ -124,7 +124,7 @@ impl Node {
             return; // This node's identity may not be on disk.
         }
         if let Some(cluster) = self.formation.identity().cluster_id() {
-            effects.send(to, &PeerMessage::Stored(cluster));
+            effects.send(to, &PeerMessage::Stored(cluster), None);
         }
     }
 

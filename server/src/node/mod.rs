@@ -60,7 +60,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use quorate_protocol::entry;
-use quorate_protocol::peer::{Ack, PeerMessage};
+use quorate_protocol::peer::{Ack, PeerMessage, Postscript};
 use quorate_protocol::response::{MessageCounts, Obstacle, Outcome, Refusal};
 use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, Term};
 
@@ -74,6 +74,7 @@ use batches::Batches;
 use checkpoints::Checkpoints;
 use configuring::Configuring;
 use disk_watch::DiskWatch;
+use divergence::Comparisons;
 use formation::Formation;
 use freshness::Freshness;
 use health::Health;
@@ -125,6 +126,7 @@ pub struct Node {
     recovered: Option<Recovered>,
     replica: Option<Replica>,
     store: Store,
+    comparisons: Comparisons,
     memory: MemoryLimit,
     reader: LogReader,
     counters: Arc<LogCounters>,
@@ -190,7 +192,7 @@ impl Node {
     /// or has only one member. Otherwise it starts when the cluster forms.
     pub fn new(mut settings: NodeSettings, state: State, counters: Arc<LogCounters>) -> Self {
         settings.lease = settings.lease.filter(|lease| !lease.is_zero());
-        let State { identity, recovered, store, checkpoints, reader } = state;
+        let State { identity, recovered, store, checksum, checkpoints, reader } = state;
         let mut node = Self {
             formation: Formation::new(
                 identity,
@@ -200,6 +202,7 @@ impl Node {
             ),
             replica: None,
             store,
+            comparisons: Comparisons::new(checksum),
             memory: MemoryLimit::new(settings.memory_bytes_max),
             reader,
             counters,
@@ -244,6 +247,7 @@ impl Node {
         };
         node.users.read(&node.store);
         node.start_replica_if_formed();
+        node.log_divergence();
         node
     }
 
@@ -276,12 +280,15 @@ impl Node {
                 self.users.forget(client);
                 self.transfer_requests.retain(|waiting| waiting.requester.client != client);
             }
-            Event::Message { from, message: PeerMessage::Stored(cluster) } => {
+            Event::Message { from, message: PeerMessage::Stored(cluster), postscript } => {
                 if self.formation.stored_by(from.node, cluster) {
                     self.identity_changed(effects);
                 }
+                if let Some(Postscript::Checksums(samples)) = postscript {
+                    self.compare(from, samples, effects);
+                }
             }
-            Event::Message { from, message } => {
+            Event::Message { from, message, postscript } => {
                 if self.replica.is_none() && self.formation.is_shown_by(from.node) {
                     self.identity_changed(effects);
                 }
@@ -289,7 +296,7 @@ impl Node {
                 if let PeerMessage::CheckpointAck(ack) = &message {
                     self.note_checkpoint_ack(from.node, ack);
                 }
-                self.step(now, Input::Message { from, message: &message });
+                self.step(now, Input::message(from, &message, postscript.as_ref()));
                 match &message {
                     PeerMessage::Ack(ack) => self.measure(now, from.node, ack),
                     PeerMessage::Append(append) => self.heard_append(now, from.node, append.commit),
@@ -503,6 +510,7 @@ impl Node {
             self.sweep_transfers(now, effects);
             self.users.tick(now);
             self.watch_health(now);
+            self.send_checksums(now, effects);
         }
     }
 
@@ -589,9 +597,9 @@ impl Node {
                 if let Some(first) = message.first_entry() {
                     self.lag.sent(to, first, now);
                 }
-                let message = message.to_wire();
+                let (message, postscript) = (message.to_wire(), message.postscript());
                 self.sent.count(&message);
-                effects.send(to, &message);
+                effects.send(to, &message, postscript.as_ref());
             }
             Output::ReadLog { to, from, .. } if from < self.reader.first() => {
                 self.step(now, Input::LogRead { to, read: LogRead::Dropped });
@@ -668,6 +676,7 @@ impl Node {
                     self.users_changed(entry.index, effects);
                 }
                 self.answer(now, entry, applied, effects);
+                self.comparisons.checksum.add(entry);
                 self.memory.applied(entry.index);
                 self.ending.applied(entry.index);
                 effects.applied(entry);

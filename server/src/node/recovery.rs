@@ -26,6 +26,7 @@ use quorate_protocol::{Durability, Incarnation, Index, Term};
 
 use super::NodeSettings;
 use super::checkpoints::Checkpoints;
+use super::divergence::Checksum;
 use crate::directory::{
     self, BootId, DataDirectory, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile,
 };
@@ -62,6 +63,8 @@ pub struct State {
     pub store: Store,
     /// The state from which the replica starts.
     pub recovered: Recovered,
+    /// The checksum of the entries that were applied after the checkpoint.
+    pub(super) checksum: Checksum,
     /// The newest two checkpoints, and how many bytes of entries follow them.
     pub(super) checkpoints: Checkpoints,
 }
@@ -168,6 +171,7 @@ impl Start<'_> {
         // say so. `into_formed` adds this replica as the first member. The log may have added others since.
         let identity = directory.identity.clone().into_formed();
         let held = directory::load_held(disk, path)?;
+        let has_withdrawn = directory::is_diverged(disk, path)?;
         let opener = LogOpener::new(self.disk, &directory, &identity, &base, held, self.log)?;
         let (log, recovery, older) = opener.open()?;
         base.remove_skipped(disk, &directory)?;
@@ -186,11 +190,12 @@ impl Start<'_> {
         if directory.identity.durability == Durability::Os {
             directory::begin_run(disk, path, self.boot)?;
         }
-        let Replay { store, terms, members, tail, applied, checkpoints, .. } = replay;
+        let Replay { store, terms, members, tail, applied, checksum, checkpoints, .. } = replay;
         let DataDirectory { vote, lock, .. } = directory;
         let (promise, led, led_since) = (vote.promise(), vote.led(), vote.led_since());
-        let recovered = Recovered { promise, led, led_since, terms, members, held, applied, tail };
-        let state = State { identity, reader, store, recovered, checkpoints };
+        let recovered =
+            Recovered { promise, led, led_since, terms, members, held, applied, tail, has_withdrawn };
+        let state = State { identity, reader, store, recovered, checksum, checkpoints };
         Ok(Opened { lock, vote, log, state })
     }
 

@@ -13,6 +13,7 @@ use quorate_protocol::response::{CheckpointTransfer, Obstacle};
 use quorate_protocol::{Index, NodeId, NodeSet};
 
 use super::checkpoints::members_at;
+use super::divergence::Checksum;
 use super::transfer_worker::{Installed, TransferCommand, TransferEvent};
 use super::{Effects, Node, NodeError};
 use crate::checkpoint::Owner;
@@ -149,6 +150,7 @@ impl Node {
         );
         store.keep_history(self.settings.watch_history_bytes);
         effects.discard(std::mem::replace(&mut self.store, store));
+        self.comparisons.checksum = Checksum::after(index);
         self.watches.store_replaced();
         self.users_replaced(effects);
         self.answer_skipped(index, effects);

@@ -45,7 +45,7 @@ impl Replica {
         let may_commit = self.reachable(now) >= self.quorums().quorum();
         let waits = may_commit && self.commit < leader.first_of_term;
         let is_changing = match self.pending_changes() {
-            0 => self.members.unsettled().is_some() || may_commit && !self.members.is_settled(self.commit),
+            0 => self.members.lacks_settle_entry() || may_commit && !self.members.is_settled(self.commit),
             // If too few members are left to commit the last change, this one need not wait for it.
             1..UNCOMMITTED_CHANGES_MAX => self.could_commit_change(self.reachable_voters(now)),
             _ => true,
@@ -107,7 +107,9 @@ impl Replica {
     /// Records in the log that the last configuration is committed. From this entry on, quorums are counted
     /// only among the members of that configuration.
     pub(super) fn settle_configuration(&mut self) {
-        if self.is_leader() && self.members.needs_settling(self.commit) && !self.is_handing_over() {
+        let is_due =
+            || self.members.lacks_settle_entry() && self.members.is_configuration_committed(self.commit);
+        if self.is_leader() && is_due() && !self.is_handing_over() {
             self.append(&Payload::Settle);
         }
     }

@@ -20,10 +20,11 @@ use std::time::Duration;
 
 use quorate_protocol::peer::{PeerMessage, RequestVote, TimeoutNow, Vote};
 use quorate_protocol::response::Obstacle;
-use quorate_protocol::{Leadership, NodeId, NodeSet, Quorums, Term};
+use quorate_protocol::{Leadership, NodeId, Quorums, Term};
 
 use crate::mutant::{Mutant, is_on};
 
+use super::ballots::{Ballot, Ballots};
 use super::voting::Voters;
 use super::{Follower, Inquiry, Promise, Replica, Role, Standing, Time};
 
@@ -33,11 +34,11 @@ pub(super) struct Candidate {
     /// Whether the node asks for pre-votes now, and not for votes.
     pub(super) pre_vote: bool,
     /// The nodes that granted their vote, this node included.
-    pub(super) votes: NodeSet,
+    pub(super) votes: Ballots,
     /// The nodes that answered a request for a pre-vote, this node included. A refusal counts, too: it shows
     /// that the node was not in a later term. With enough answers, this node may lead again in a term that it
     /// has led before ([`Silenced`]).
-    pub(super) answers: NodeSet,
+    pub(super) answers: Ballots,
 }
 
 /// The pre-votes that a follower collects because its leader asked for them. The node remains a follower
@@ -45,7 +46,7 @@ pub(super) struct Candidate {
 #[derive(Clone, Debug)]
 pub(super) struct RequestedPreVote {
     /// The nodes that would vote for this node, itself included.
-    votes: NodeSet,
+    votes: Ballots,
     /// The number of pre-votes needed from the voting members of the newest configuration.
     needed: u8,
     /// Pre-votes that arrive after this time do not count.
@@ -147,7 +148,7 @@ impl Replica {
     /// elected no other node, and has committed nothing without this node's disk. Without this exception, a
     /// restart during a change to a quorum of 1 would need all nodes, although a restart before or after the
     /// change does not.
-    fn is_elected_by(&self, votes: NodeSet) -> bool {
+    fn is_elected_by(&self, votes: &Ballots) -> bool {
         let is_asked = |voters: &Voters| !(self.led_last && voters.need_vote_of(self.settings.node));
         self.have_quorum_in(is_asked, votes, votes_needed)
     }
@@ -202,7 +203,7 @@ impl Replica {
     /// Whether this node answers requests for votes. Even learners and removed nodes answer, because they may
     /// lack the log entry that makes them voting members. Only candidates that have this entry count their
     /// votes. But a node does not vote while a replica with the same number and another data directory is a
-    /// voting member, as that replica may have voted in the same term.
+    /// voting member: candidates of older releases count votes by node number.
     fn gives_votes(&self) -> bool {
         self.is_voting() || !self.members.may_have_voter(self.commit, self.settings.node)
     }
@@ -252,10 +253,10 @@ impl Replica {
     fn ask_for_votes(&mut self, now: Time, pre_vote: bool, reason: CampaignReason) {
         self.leader = None;
         self.role =
-            Role::Candidate(Candidate { pre_vote, votes: NodeSet::default(), answers: NodeSet::default() });
+            Role::Candidate(Candidate { pre_vote, votes: Ballots::default(), answers: Ballots::default() });
         self.restart_election_timer(now);
         self.request_votes(pre_vote, reason);
-        self.count_vote(now, self.settings.node, true);
+        self.count_vote(now, self.own_ballot(), true);
     }
 
     fn request_votes(&mut self, pre_vote: bool, reason: CampaignReason) {
@@ -282,7 +283,7 @@ impl Replica {
         self.ask_for_votes(now, false, reason);
     }
 
-    fn count_vote(&mut self, now: Time, from: NodeId, granted: bool) {
+    fn count_vote(&mut self, now: Time, from: Ballot, granted: bool) {
         let Role::Candidate(candidate) = &mut self.role else { return };
         let pre_vote = candidate.pre_vote;
         if granted {
@@ -291,9 +292,9 @@ impl Replica {
         if pre_vote {
             candidate.answers.insert(from);
         }
-        let (votes, answers) = (candidate.votes, candidate.answers);
-        if !self.is_elected_by(votes) {
-            if self.have_quorum(answers, Quorums::quorum) {
+        let Candidate { votes, answers, .. } = candidate.clone();
+        if !self.is_elected_by(&votes) {
+            if self.have_quorum(&answers, Quorums::quorum) {
                 self.lead_on();
             }
             return;
@@ -355,7 +356,7 @@ impl Replica {
             }
         }
         let vote = Vote { term: self.promise.term, pre_vote: request.pre_vote, granted };
-        self.send_small(from, PeerMessage::Vote(vote));
+        self.send_ballot(from, PeerMessage::Vote(vote));
     }
 
     /// The reason why a vote was refused.
@@ -445,7 +446,7 @@ impl Replica {
         self.is_leader() || within(self.heard_leader) || may_have_granted
     }
 
-    pub(super) fn receive_vote(&mut self, now: Time, from: NodeId, vote: &Vote) {
+    pub(super) fn receive_vote(&mut self, now: Time, from: Ballot, vote: &Vote) {
         if !self.is_elected() {
             return;
         }
@@ -453,7 +454,7 @@ impl Replica {
             return self.enter_term(now, vote.term, None);
         }
         if vote.pre_vote && vote.granted && vote.term == self.promise.term {
-            self.note_offer(now, from);
+            self.note_offer(now, from.member.node);
         }
         if vote.pre_vote && vote.granted && self.count_requested_pre_vote(now, from) {
             return self.use_requested_pre_vote(now);
@@ -469,19 +470,19 @@ impl Replica {
 
     /// Counts a pre-vote if the leader has asked this follower to collect pre-votes. Returns whether the
     /// follower has enough of them now.
-    fn count_requested_pre_vote(&mut self, now: Time, from: NodeId) -> bool {
+    fn count_requested_pre_vote(&mut self, now: Time, from: Ballot) -> bool {
         let may_campaign = self.may_campaign(); // The log may have changed since this node was asked.
         let Role::Follower(Follower { requested_pre_vote: Some(requested_pre_vote), .. }) = &mut self.role
         else {
             return false;
         };
         requested_pre_vote.votes.insert(from);
-        let RequestedPreVote { votes, needed, deadline, .. } = *requested_pre_vote;
-        let is_electable = self.have_quorum(votes, votes_needed);
+        let RequestedPreVote { votes, needed, deadline, .. } = requested_pre_vote.clone();
+        let is_electable = self.have_quorum(&votes, votes_needed);
         // Only the votes of the newest members are compared with `needed`, because the leader wants a
         // successor that can also commit writes. A node that is being removed still votes, but its copies of
         // new writes do not count.
-        let counted = self.voters().next().map_or(0, |newest| newest.among(votes));
+        let counted = self.count(&self.voting.newest, &votes);
         may_campaign && now < deadline && counted >= usize::from(needed) && is_electable
     }
 
@@ -497,7 +498,7 @@ impl Replica {
         }
         if let Some(leader) = self.leader {
             let offer = Vote { term: self.promise.term, pre_vote: true, granted: true };
-            self.send_small(leader, PeerMessage::Vote(offer));
+            self.send_ballot(leader, PeerMessage::Vote(offer));
         }
     }
 
@@ -519,7 +520,7 @@ impl Replica {
             return self.campaign(now, CampaignReason::LeadershipTransfer);
         }
         let deadline = now + self.settings.election_timeout;
-        let votes = NodeSet::from_iter([self.settings.node]);
+        let votes = Ballots::default();
         follower.requested_pre_vote = Some(RequestedPreVote { votes, needed, deadline, campaigns });
         self.elections.pre_votes += 1;
         let wants = if campaigns { "transfers its leadership to this node" } else { "looks for a successor" };
@@ -527,7 +528,7 @@ impl Replica {
         self.request_votes(true, CampaignReason::LeadershipTransfer);
         // This node's own pre-vote may be enough: if the leader was removed, this node may be the only
         // member.
-        if self.count_requested_pre_vote(now, self.settings.node) {
+        if self.count_requested_pre_vote(now, self.own_ballot()) {
             self.use_requested_pre_vote(now);
         }
     }

@@ -12,6 +12,7 @@ use crate::mutant::{Mutant, is_on};
 
 use super::election::Candidate;
 use super::hand_over::{BelowQuorum, LeadershipTransfer, TransferRetry};
+use super::membership::CHANGES_MAX;
 use super::reads::Confirmations;
 use super::repair::list;
 use super::sending::Sender;
@@ -80,7 +81,7 @@ struct Head {
     commit: Index,
     /// Entries up to this index are applied and durable on this node. So the log files contain them, unless a
     /// checkpoint has replaced them.
-    settled: Index,
+    in_files: Index,
     window_bytes_max: usize,
 }
 
@@ -90,7 +91,7 @@ impl Replica {
     pub(super) fn lead(&mut self) {
         (self.failed_campaigns, self.silenced, self.led_last) = (0, None, false);
         let voters: Vec<NodeId> = match &self.role {
-            Role::Candidate(Candidate { pre_vote: false, votes, .. }) => votes.iter().collect(),
+            Role::Candidate(Candidate { pre_vote: false, votes, .. }) => votes.nodes().iter().collect(),
             _ => Vec::new(),
         };
         let others = self.nodes().iter().filter(|node| *node != self.settings.node);
@@ -187,8 +188,7 @@ impl Replica {
         let others = self.nodes().iter().filter(|node| *node != self.settings.node);
         let new = others.filter(|node| !leader.followers.contains_key(node));
         let new: Vec<_> = new.map(|node| (node, self.new_progress(node))).collect();
-        let own = Member { node: self.settings.node, incarnation: self.settings.incarnation };
-        let (nodes, standing, groups) = (self.nodes(), self.standing(), self.groups_of(own));
+        let (nodes, standing, groups) = (self.nodes(), self.standing(), self.groups_of(self.member()));
         let may_go_on_alone = self.may_go_on_alone();
         let Role::Leader(leader) = &mut self.role else { return };
         leader.followers.retain(|node, _| nodes.contains(*node));
@@ -248,10 +248,8 @@ impl Replica {
         // While one admission is uncommitted, no other may begin. The exception is a node whose disk was
         // replaced again: the pending admission is for a disk that is gone, and might never be committed.
         let pending = self.members.admission_after(self.commit);
-        // An admission waits until the log records that the last configuration is committed. Until then, a
-        // candidate may still need votes of the earlier members, and would mistake the newly admitted replica
-        // for one of them.
-        let is_configuring = self.members.unsettled().is_some();
+        // Like every change, an admission waits until the log records that the last configuration is committed.
+        let is_configuring = self.members.lacks_settle_entry() || self.pending_changes() >= CHANGES_MAX;
         let is_leaving = leader.leadership_transfer.is_some() && !is_on(Mutant::AdmitsWhileHandingOver);
         if is_leaving
             || is_configuring
@@ -260,11 +258,11 @@ impl Replica {
         {
             return Err(AdmitError::Busy);
         }
-        // The new replica may not know that its node's earlier disk is a voting member until it has stored
-        // the log entry that says so. Until then, it answers requests for votes, and could vote in a term in
-        // which the earlier disk has voted (R26). So it cannot be admitted yet.
+        // The replica will vote in the place of its node's earlier disk, so it must refuse candidates whose logs
+        // are older than this leader's term or its last change (R27).
         let held = progress.map_or(0, |progress| progress.durable);
-        if self.members.is_configured() && held < self.members.last_change().max(leader.first_of_term) {
+        let is_checked = self.members.is_configured() || !is_on(Mutant::FormerDiskVotes);
+        if is_checked && held < self.members.last_change().max(leader.first_of_term) {
             return Err(AdmitError::NotCaughtUp(node));
         }
         // With fewer than `need` reachable replicas, the admission might never be committed. It would then
@@ -522,7 +520,7 @@ impl Replica {
             leadership: self.leaderships,
             last: self.last_to_send(),
             commit: self.commit,
-            settled: self.applied.min(self.durable),
+            in_files: self.applied.min(self.durable),
             window_bytes_max: self.settings.window_bytes_max,
         }
     }
@@ -553,7 +551,7 @@ impl Head {
             let Some((last, entries)) = tail.run(progress.next, limits::APPEND_BYTES_MAX) else {
                 progress.flow = Flow::Reading { pending: true };
                 let to = ReadFor { node: to, leadership: self.leadership };
-                let through = if is_on(Mutant::UncommittedLogSent) { Index::MAX } else { self.settled };
+                let through = if is_on(Mutant::UncommittedLogSent) { Index::MAX } else { self.in_files };
                 let (from, bytes_max) = (progress.next, limits::APPEND_BYTES_MAX);
                 debug_assert!(from <= through, "entries not committed or not durable are in memory");
                 return outputs.push(Output::ReadLog { to, from, through, bytes_max });

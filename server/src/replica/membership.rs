@@ -5,6 +5,9 @@
 //! node's earlier incarnation. A **configuration** replaces all members and the quorum. Until a change is
 //! known to be committed, the quorums of the members before and after it are both needed.
 //!
+//! A configuration has **settled** when an entry `Settle` after it is known to be committed. Every node that
+//! can be elected then knows that the configuration is committed, so removed nodes can be stopped.
+//!
 //! A node also stores the members in separate files whenever they change, because its log may be damaged.
 //! Without these files, the node could not tell a member from a replica whose disk was replaced.
 
@@ -15,10 +18,11 @@ use quorate_protocol::{Configuration, Incarnation, Index, Member, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Roster;
+use crate::mutant::{Mutant, is_on};
 
 /// The number of changes of the members that are kept one by one, each with its log index. If there are more,
 /// the oldest committed ones are merged into one list of members, and their indexes are forgotten.
-const CHANGES_MAX: usize = 32;
+pub(super) const CHANGES_MAX: usize = 32;
 
 /// Whether a replica counts as a voting member, as far as this node can tell from its own log and commit
 /// index. When a disk is replaced, the old and the new replica have the same node number, but different
@@ -27,14 +31,11 @@ const CHANGES_MAX: usize = 32;
 pub enum Standing {
     /// A voting member. Its votes, its copies of entries and its answers to heartbeats all count.
     Member,
-    /// A replica with a new disk, whose admission is in the log, but may be uncommitted. Its copies count
-    /// only for the admission and later entries. Its votes count, because it votes only after it knows that
-    /// its admission is committed (R27). The replica keeps this standing if a later uncommitted change
-    /// removes its node.
+    /// A replica with a new disk, whose admission is in the log, but may be uncommitted. It counts in the
+    /// quorums after the admission, and votes once it knows that the admission is committed (R27).
     Incoming,
-    /// The replica that will be replaced once the admission of its node's new disk is committed. It still
-    /// votes, because the admission may be truncated. But it does not campaign, and nodes that have the
-    /// admission in their logs ignore its votes and its copies.
+    /// The replica that will be replaced once the admission of its node's new disk is committed. It counts in
+    /// the quorums before the admission, which may be truncated. But it does not campaign.
     Outgoing,
     /// A node that becomes a voting member with a configuration that may be uncommitted. It counts in the
     /// quorums of the new configuration, but not in those of the old one.
@@ -51,12 +52,6 @@ impl Standing {
     /// Whether a replica with this standing gives votes.
     pub fn votes(self) -> bool {
         matches!(self, Self::Member | Self::Outgoing | Self::Added | Self::Leaving)
-    }
-
-    /// Whether other replicas count the votes of a replica with this standing. To repair a damaged log, they
-    /// also rely on what such a replica says about the end of its own log.
-    pub fn is_believed(self) -> bool {
-        matches!(self, Self::Member | Self::Incoming | Self::Added | Self::Leaving)
     }
 
     /// Whether the leader counts the replica as one that can hold new writes. An [`Incoming`](Self::Incoming)
@@ -205,13 +200,13 @@ impl Membership {
     fn settle(&mut self, index: Index) -> bool {
         // A later leader may append a second entry that says the same. Only the first one counts, because the
         // second one may be truncated.
-        if self.settle == 0 || self.unsettled().is_some() {
+        if self.lacks_settle_entry() {
             self.settle = index;
         }
-        let is_settled =
+        let is_before =
             |(at, change): &&(Index, Change)| *at < index && matches!(change, Change::Configure(_));
-        let settled = self.changes.iter().rev().find(is_settled).map_or(0, |(at, _)| *at);
-        self.commit(settled)
+        let configured = self.changes.iter().rev().find(is_before).map_or(0, |(at, _)| *at);
+        self.commit(configured)
     }
 
     fn forget_the_oldest(&mut self) {
@@ -306,21 +301,15 @@ impl Membership {
                 Standing::Outgoing
             }
             (true, false) => Standing::Leaving,
-            (false, false) if self.is_admitted_before_it_leaves(commit, member) => Standing::Incoming,
             (false, false) => Standing::NonMember,
         }
     }
 
-    /// Whether `member` was admitted as the newest disk of its node, and a later change has removed that
-    /// node. Only an admission that may be uncommitted counts.
-    fn is_admitted_before_it_leaves(&self, commit: Index, member: Member) -> bool {
-        let committed = self.last_committed(commit);
-        let disk = |(at, change): &(Index, Change)| match change {
-            Change::Admit(admitted) if *at > committed && admitted.node == member.node => Some(*admitted),
-            _ => None,
-        };
-        let last_disk = self.changes.iter().rev().find_map(disk);
-        last_disk == Some(member) && self.incarnation(member.node).is_none()
+    /// Whether an entry after the index `after`, and not after `through`, admits `member`.
+    pub(super) fn admits(&self, after: Index, through: Index, member: Member) -> bool {
+        self.changes
+            .iter()
+            .any(|(at, change)| after < *at && *at <= through && *change == Change::Admit(member))
     }
 
     /// Whether a change that may be uncommitted has admitted another disk of the same node in the place of
@@ -405,19 +394,14 @@ impl Membership {
     }
 
     /// The indexes of the changes after `committed`, in ascending order.
-    ///
-    /// If a node's new disk is replaced again before its admission is committed, the log has several
-    /// admissions of this node in a row. They count as one change, at the index of the last one. The disks
-    /// that the earlier ones admitted are gone, and never became voting members.
     pub(crate) fn changes_after(&self, committed: Index) -> impl Iterator<Item = Index> {
-        let is_followed = |at: usize| match (&self.changes[at].1, self.changes.get(at + 1)) {
-            (Change::Admit(its), Some((_, Change::Admit(next)))) => its.node == next.node,
-            _ => false,
+        let is_skipped = |at: usize| {
+            is_on(Mutant::PassingDiskCounted)
+                && matches!(&self.changes[at..], [(_, Change::Admit(its)), (_, Change::Admit(next)), ..]
+                    if its.node == next.node)
         };
-        let changes = self.changes.iter().enumerate();
-        changes
-            .filter(move |(at, (index, _))| *index > committed && !is_followed(*at))
-            .map(|(_, (at, _))| *at)
+        let changes = self.changes.iter().map(|(index, _)| *index).enumerate();
+        changes.filter(move |(at, index)| *index > committed && !is_skipped(*at)).map(|(_, index)| index)
     }
 
     /// Returns the log indexes at which to look up the former members to which this node still connects. Each
@@ -452,32 +436,20 @@ impl Membership {
         self.changes.last().map_or(self.base_at, |(at, _)| *at)
     }
 
-    /// The index of the last configuration, if no entry in the log records yet that it is committed.
-    pub(super) fn unsettled(&self) -> Option<Index> {
-        let is_configuration = |(_, change): &&(Index, Change)| matches!(change, Change::Configure(_));
-        let last = self.changes.iter().rev().find(is_configuration).map(|(at, _)| *at);
-        last.filter(|at| *at > self.settle)
+    /// Whether this node knows no entry `Settle` after the last configuration. A checkpoint does not say
+    /// whether it has replaced one, so a leader that has started from it appends another.
+    pub(super) fn lacks_settle_entry(&self) -> bool {
+        self.is_configured() && self.settle <= self.configured_at()
     }
 
-    /// The index of the entry which records that the last configuration is committed, if the log has one.
-    pub(super) fn settled_at(&self) -> Option<Index> {
-        (self.settle > 0 && self.unsettled().is_none()).then_some(self.settle)
+    /// The index of the entry `Settle` after the last configuration, if this node knows one.
+    pub(super) fn settle_entry(&self) -> Option<Index> {
+        (self.settle > self.configured_at()).then_some(self.settle)
     }
 
-    /// Whether a leader must record in the log that the last configuration is committed, if the commit index
-    /// is `commit`. This is also needed if the configuration comes from a checkpoint, because a checkpoint
-    /// does not say whether the log has such a record.
-    pub(super) fn needs_settling(&self, commit: Index) -> bool {
-        match self.unsettled() {
-            Some(index) => index <= self.last_committed(commit),
-            None => self.settle == 0 && matches!(self.base, Roster::Configured(_)),
-        }
-    }
-
-    /// Whether all members that can be elected know that the last configuration is committed, if the commit
-    /// index is `commit`.
+    /// Whether the last configuration is known to have settled, if the commit index is `commit`.
     pub fn is_settled(&self, commit: Index) -> bool {
-        self.unsettled().is_none() && self.settle <= commit
+        !self.lacks_settle_entry() && self.settle <= commit
     }
 
     /// Whether the last configuration is known to be committed, if the commit index is `commit`.

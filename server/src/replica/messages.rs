@@ -1,7 +1,7 @@
 //! What a replica is told ([`Input`]), and what it asks its caller to do ([`Output`]).
 
 use bytes::Bytes;
-use quorate_protocol::peer::{Append, CheckpointChunk, PeerMessage};
+use quorate_protocol::peer::{Append, CheckpointChunk, PeerMessage, Postscript};
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Index, Member, NodeId, Term};
 use thiserror::Error;
@@ -24,6 +24,15 @@ pub enum Input<'a> {
         from: Member,
         /// The message.
         message: &'a PeerMessage<'a>,
+    },
+    /// A vote, or where a replica's log ends, has arrived with [`Postscript::Committed`].
+    Ballot {
+        /// The sender.
+        from: Member,
+        /// The message.
+        message: &'a PeerMessage<'a>,
+        /// How far the sender knows the log to be committed.
+        committed: Index,
     },
     /// Part of a long message has arrived, which shows that the sender is alive. On a slow connection, the
     /// rest may take longer than an election timeout.
@@ -73,6 +82,16 @@ pub enum Input<'a> {
     /// The checkpoint at this index, which this node has received, was damaged. Its file was removed. This
     /// answers [`Output::InstallPart`].
     PartDamaged(Index),
+}
+
+impl<'a> Input<'a> {
+    /// The input for a message that has arrived with this postscript.
+    pub fn message(from: Member, message: &'a PeerMessage<'a>, postscript: Option<&Postscript>) -> Self {
+        match postscript {
+            Some(&Postscript::Committed(committed)) => Self::Ballot { from, message, committed },
+            _ => Self::Message { from, message },
+        }
+    }
 }
 
 /// The result of a read of the log for a follower.
@@ -176,6 +195,13 @@ pub enum Message {
         /// The bytes of the piece.
         bytes: Bytes,
     },
+    /// A vote, or where this replica's log ends.
+    Ballot {
+        /// The message.
+        message: PeerMessage<'static>,
+        /// How far this replica knows the log to be committed.
+        committed: Index,
+    },
     /// Any other message.
     Small(PeerMessage<'static>),
 }
@@ -188,7 +214,15 @@ impl Message {
             Self::Chunk { head, bytes } => {
                 PeerMessage::CheckpointChunk(CheckpointChunk { bytes, ..head.clone() })
             }
-            Self::Small(message) => message.clone(),
+            Self::Ballot { message, .. } | Self::Small(message) => message.clone(),
+        }
+    }
+
+    /// What is sent after the message.
+    pub fn postscript(&self) -> Option<Postscript> {
+        match self {
+            Self::Ballot { committed, .. } => Some(Postscript::Committed(*committed)),
+            _ => None,
         }
     }
 

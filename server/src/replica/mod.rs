@@ -30,6 +30,7 @@
 //! If the settings name a fixed leader, there are no elections: no node asks for votes or gives them. The
 //! module `node` decides how much of the log is kept for followers.
 
+mod ballots;
 mod configure;
 mod counting;
 mod election;
@@ -79,6 +80,7 @@ pub use settings::{Promise, Recovered, Settings, led_since};
 pub use tail::Tail;
 pub use terms::Terms;
 
+use ballots::Ballot;
 use election::{Candidate, Silenced, Timeouts};
 use follower::Follower;
 use leader::Leader;
@@ -132,6 +134,8 @@ pub struct Replica {
     /// Whether this node, while it led, has asked a follower to campaign. This is reset when this node
     /// follows another leader.
     has_given_way: bool,
+    /// See [`withdraw`](Self::withdraw).
+    has_withdrawn: bool,
     tail: Tail,
     last: Index,
     durable: Index,
@@ -193,6 +197,7 @@ impl Replica {
             silenced: None,
             led_last: false,
             has_given_way: false,
+            has_withdrawn: recovered.has_withdrawn,
             elections: ElectionStatus::default(),
             terms: recovered.terms,
             tail: recovered.tail,
@@ -212,6 +217,7 @@ impl Replica {
             settings,
         };
         let leads = match replica.settings.leadership {
+            _ if replica.has_withdrawn => false,
             Leadership::Configured(node) => {
                 replica.leader = Some(node);
                 node == replica.settings.node
@@ -236,13 +242,15 @@ impl Replica {
             | Input::CheckpointOpened { to, .. }
             | Input::Piece(PieceEvent::Read { to, .. })
                 if to.leadership != self.leaderships && !is_on(Mutant::UncommittedLogSent) => {}
+            Input::Tick | Input::Message { .. } | Input::Ballot { .. } if self.has_withdrawn => {}
             Input::Tick => self.tick(now),
             Input::Connected(member) => self.connected(member),
             Input::Disconnected(node) => {
                 self.connected.remove(&node);
                 self.with_progress(node, |progress| progress.disconnect());
             }
-            Input::Message { from, message } => self.receive(now, from, message),
+            Input::Message { from, message } => self.receive(now, from, message, 0),
+            Input::Ballot { from, message, committed } => self.receive(now, from, message, committed),
             Input::Receiving { from, began } => self.hear_part(now, from, began),
             Input::Durable(durable) => self.synced(durable),
             Input::LogRead { to, read } => self.log_read(to.node, read),
@@ -263,6 +271,18 @@ impl Replica {
     /// which writes it still proposes.
     pub fn set_obstacle(&mut self, obstacle: Option<Obstacle>) {
         self.obstacle = obstacle;
+    }
+
+    /// Stops leading, following and voting for good. To the others, this replica is like one that is down.
+    pub fn withdraw(&mut self) {
+        self.elections.stepped_down += u64::from(self.is_leader());
+        self.has_withdrawn = true;
+        self.follow(None);
+    }
+
+    /// Whether [`withdraw`](Self::withdraw) was called, now or before a restart.
+    pub fn has_withdrawn(&self) -> bool {
+        self.has_withdrawn
     }
 
     /// Whether this node leads and can reach enough replicas to commit writes.
@@ -359,13 +379,16 @@ impl Replica {
     /// that the admission of the new disk is committed. Otherwise the node could vote twice in a term: once
     /// with each disk (R26, R27).
     pub fn is_voting(&self) -> bool {
-        self.standing().votes() || is_on(Mutant::WipedNodeVotes)
+        self.standing().votes() && !self.has_withdrawn || is_on(Mutant::WipedNodeVotes)
     }
 
     /// Whether this node is a voting member, as far as its own log tells.
     fn standing(&self) -> Standing {
-        let own = Member { node: self.settings.node, incarnation: self.settings.incarnation };
-        self.members.standing(self.commit, own)
+        self.members.standing(self.commit, self.member())
+    }
+
+    fn member(&self) -> Member {
+        Member { node: self.settings.node, incarnation: self.settings.incarnation }
     }
 
     /// Whether this node's outgoing connection leads to a replica that has the member's node number, but
@@ -510,25 +533,28 @@ impl Replica {
         }
     }
 
-    fn receive(&mut self, now: Time, from: Member, message: &PeerMessage<'_>) {
+    fn receive(&mut self, now: Time, from: Member, message: &PeerMessage<'_>, committed: Index) {
         if self.obstacle == Some(Obstacle::DiskStalled) && term_of(message) > self.promise.term {
             return; // The disk does not answer, so it could not store the new term (R5).
         }
+        let ballot = Ballot { member: from, committed };
         match message {
             PeerMessage::Append(append) => self.receive_append(now, from.node, append),
             PeerMessage::Ack(ack) => self.receive_ack(now, from, ack),
             PeerMessage::Reject(reject) => self.receive_reject(now, from, reject),
-            // This node's connection leads to a replica with the candidate's number, but another data
-            // directory. That replica would count the vote for itself, so no vote is sent.
-            PeerMessage::RequestVote(_) if self.is_linked_to_another(from) => {}
+            // This node's connection leads to a replica with the sender's number, but another data directory.
+            // That replica would take the answer for its own, so none is sent.
+            PeerMessage::RequestVote(_) | PeerMessage::Inquire(_) if self.is_linked_to_another(from) => {}
             PeerMessage::RequestVote(request) => self.receive_request_vote(now, from.node, request),
-            PeerMessage::Vote(vote) if self.believes(from) => self.receive_vote(now, from.node, vote),
+            PeerMessage::Vote(vote) if self.counts_anywhere(ballot) => self.receive_vote(now, ballot, vote),
             PeerMessage::TimeoutNow(message) => self.receive_timeout_now(now, from.node, message),
             PeerMessage::Inquire(inquire) => self.receive_inquire(now, from.node, inquire),
             // The leader's answer counts even if a configuration has removed the leader, because it leads
             // until another node is elected.
-            PeerMessage::Position(position) if self.believes(from) || self.leader == Some(from.node) => {
-                self.receive_position(now, from.node, position);
+            PeerMessage::Position(position)
+                if self.counts_anywhere(ballot) || self.leader == Some(from.node) =>
+            {
+                self.receive_position(now, ballot, position);
             }
             PeerMessage::Vote(_) | PeerMessage::Position(_) => {}
             PeerMessage::CheckpointChunk(chunk) => self.receive_chunk(now, from.node, chunk),
@@ -536,12 +562,6 @@ impl Replica {
             // This message is about the forming of a cluster, which the module `node` handles.
             PeerMessage::Stored(_) => {}
         }
-    }
-
-    /// Whether this node counts the sender's votes, and believes what the sender says about the end of its
-    /// log. It does so only if the sender is a voting member (R26).
-    fn believes(&self, from: Member) -> bool {
-        self.members.standing(self.commit, from).is_believed() || is_on(Mutant::WipedNodeVotes)
     }
 
     /// Appends an entry to the log. When a turn of the event loop ends, all its entries are written together.

@@ -18,13 +18,12 @@
 //! If the settings name a fixed leader and its log is damaged, the log is not repaired, because this leader
 //! can never be a follower.
 
-use std::collections::BTreeMap;
-
 use quorate_protocol::peer::{Inquire, PeerMessage, Position};
 use quorate_protocol::{Index, NodeId, Quorums, Term};
 
 use crate::mutant::{Mutant, is_on};
 
+use super::ballots::{Ballot, Ballots};
 use super::{Follower, Output, Replica, Role, Time};
 
 /// A request for the leader's last index. A follower with a damaged log sends it to learn how far the log
@@ -43,8 +42,10 @@ pub(super) struct LogEndQuestion {
 #[derive(Clone, Debug)]
 pub(super) struct Inquiry {
     pub(super) pre_vote: bool,
-    /// The replicas that have said where their logs end, each with the term and index of its last entry.
-    pub(super) positions: BTreeMap<NodeId, (Term, Index)>,
+    /// The replicas that have said where their logs end.
+    pub(super) answers: Ballots,
+    /// The term and index of the last entry in the newest of their logs.
+    pub(super) highest: (Term, Index),
 }
 
 impl Replica {
@@ -121,7 +122,7 @@ impl Replica {
         let needed = self.voters().map(|voters| Self::positions_needed(voters.quorums)).max().unwrap_or(0);
         let others: Vec<_> = self.nodes().iter().filter(|node| *node != own).collect();
         let answered: Vec<_> = match &self.role {
-            Role::Inquirer(inquiry) => inquiry.positions.keys().copied().collect(),
+            Role::Inquirer(inquiry) => inquiry.answers.nodes().iter().collect(),
             _ => Vec::new(),
         };
         let so_far = if answered.is_empty() { "none".into() } else { list(&answered) };
@@ -148,7 +149,7 @@ impl Replica {
     /// and none of them enters a new term.
     pub(super) fn inquire(&mut self, now: Time, pre_vote: bool) {
         self.leader = None;
-        self.role = Role::Inquirer(Inquiry { pre_vote, positions: BTreeMap::new() });
+        self.role = Role::Inquirer(Inquiry { pre_vote, answers: Ballots::default(), highest: (0, 0) });
         self.restart_election_timer(now);
         let term = if pre_vote { self.promise.term + 1 } else { self.promise.term };
         let question = self.timeouts.number();
@@ -178,22 +179,23 @@ impl Replica {
         let (term, last_index, last_term) = (self.promise.term, self.last, self.terms.last_term());
         let position = Position { term, pre_vote, question, last_index, last_term };
         self.with_progress(to, |progress| progress.whole_from = last_index);
-        self.send_small(to, PeerMessage::Position(position));
+        self.send_ballot(to, PeerMessage::Position(position));
     }
 
-    pub(super) fn receive_position(&mut self, now: Time, from: NodeId, position: &Position) {
+    pub(super) fn receive_position(&mut self, now: Time, from: Ballot, position: &Position) {
         if position.term > self.promise.term {
             return self.enter_term(now, position.term, None);
         }
-        self.hear_where_it_ends(from, position);
+        self.hear_where_it_ends(from.member.node, position);
         let term = self.promise.term;
         let Role::Inquirer(inquiry) = &mut self.role else { return };
         if position.pre_vote != inquiry.pre_vote || !position.pre_vote && position.term != term {
             return;
         }
-        inquiry.positions.insert(from, (position.last_term, position.last_index));
-        let (pre_vote, answered) = (inquiry.pre_vote, inquiry.positions.keys().copied().collect());
-        if !self.have_quorum(answered, Self::positions_needed) {
+        inquiry.answers.insert(from);
+        inquiry.highest = inquiry.highest.max((position.last_term, position.last_index));
+        let Inquiry { pre_vote, answers, highest } = inquiry.clone();
+        if !self.have_quorum(&answers, Self::positions_needed) {
             return;
         }
         if pre_vote {
@@ -204,8 +206,6 @@ impl Replica {
             }
             return;
         }
-        let Role::Inquirer(inquiry) = &self.role else { return };
-        let highest = inquiry.positions.values().max().copied().unwrap_or_default();
         self.lower_held(now, highest);
     }
 

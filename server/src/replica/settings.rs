@@ -81,6 +81,8 @@ pub struct Recovered {
     pub applied: Index,
     /// The entries after `applied`. All of them are durable on this node, but they may be uncommitted (R17).
     pub tail: Tail,
+    /// Whether the replica had [withdrawn](super::Replica::withdraw).
+    pub has_withdrawn: bool,
 }
 
 impl Recovered {

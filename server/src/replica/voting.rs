@@ -5,9 +5,8 @@
 //! the change and a leader that has it always share a voter (R27). If several changes may be uncommitted, a
 //! quorum is needed among the members before and after each of them.
 //!
-//! Votes and answers are counted by node number. If a disk is being replaced, the votes of the replica with
-//! the new disk also count among the old members. This is safe, because it votes only once it knows that its
-//! admission is committed.
+//! A member is one data directory, so an admission is a change like any other. [`ballots`](super::ballots)
+//! counts votes in these groups, and [`counting`](super::counting) counts copies and confirmations.
 
 use std::ops::RangeInclusive;
 
@@ -28,7 +27,7 @@ pub(super) struct Voting {
     pub(super) pending: SmallVec<[(Index, Voters); 1]>,
     /// All members, learners included, and removed nodes that may not know yet that they were removed.
     nodes: NodeSet,
-    /// Whether the last configuration is committed, but not all members that can be elected know that.
+    /// Whether the last configuration is not known to have settled.
     is_unsettled: bool,
 }
 
@@ -37,6 +36,8 @@ pub(super) struct Voting {
 pub(super) struct Voters {
     pub(super) nodes: NodeSet,
     pub(super) quorums: Quorums,
+    /// The last index of the log at which these are the members.
+    pub(super) last: Index,
 }
 
 /// The groups of voting members to which a replica belongs. Bit 0 stands for the members before the first
@@ -89,7 +90,7 @@ impl Voting {
         let voters = |index| {
             let roster = members.roster(index);
             let nodes = roster.voters().iter().map(|member| member.node).collect();
-            Voters { nodes, quorums: roster.quorums(settings.quorums) }
+            Voters { nodes, quorums: roster.quorums(settings.quorums), last: index }
         };
         let changes = members.changes_after(members.last_committed(commit));
         let mut pending: SmallVec<_> = changes.map(|change| (change, voters(change - 1))).collect();
@@ -137,29 +138,6 @@ impl Replica {
     /// The voting members among which quorums are counted now.
     pub(super) fn voters(&self) -> impl Iterator<Item = Voters> {
         self.voting.all()
-    }
-
-    /// Whether `nodes` are a quorum in every group of voting members that counts now. `needed` returns the
-    /// size of such a quorum.
-    pub(super) fn have_quorum(&self, nodes: NodeSet, needed: fn(Quorums) -> u8) -> bool {
-        self.have_quorum_in(|_| true, nodes, needed)
-    }
-
-    /// Like [`have_quorum`](Self::have_quorum), but only for the groups that `is_asked` selects.
-    pub(super) fn have_quorum_in(
-        &self,
-        is_asked: impl Fn(&Voters) -> bool,
-        nodes: NodeSet,
-        needed: fn(Quorums) -> u8,
-    ) -> bool {
-        let is_changing = !self.voting.pending.is_empty();
-        self.voters().enumerate().filter(|(_, voters)| is_asked(voters)).all(|(at, voters)| {
-            let (have, is_newest) = (voters.among(nodes), at == 0);
-            have >= usize::from(needed(voters.quorums))
-                || is_on(Mutant::OldMembersNotAsked) && !is_newest
-                || is_on(Mutant::NewMembersNotAsked) && is_newest && is_changing
-                || is_on(Mutant::NewElectionQuorumTooEarly) && have >= usize::from(needed(self.quorums()))
-        })
     }
 
     /// Puts a change of the members into effect, and tells the caller to store the members (R26).
@@ -265,7 +243,7 @@ impl Replica {
     /// lower of two terms: the term in which this node learned of the commit, and the term of the log entry
     /// that records the commit, if there is one.
     fn members_committed_by(&self) -> Term {
-        let settled_in = self.members.settled_at().and_then(|index| self.terms.term(index));
+        let settled_in = self.members.settle_entry().and_then(|index| self.terms.term(index));
         settled_in.unwrap_or(Term::MAX).min(self.known_members.term)
     }
 

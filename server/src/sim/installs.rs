@@ -133,7 +133,12 @@ fn send(node: &mut SimNode, checkpoint: &Checkpoint, term: Term, offset: usize, 
         round: u64::from(bytes.is_empty()),
         bytes,
     };
-    node.handle(Event::Message { from: peer(1), message: PeerMessage::CheckpointChunk(chunk) }).unwrap();
+    node.handle(Event::Message {
+        from: peer(1),
+        message: PeerMessage::CheckpointChunk(chunk),
+        postscript: None,
+    })
+    .unwrap();
 }
 
 /// The follower's last answer about the checkpoint.
@@ -175,7 +180,8 @@ fn go_on(node: &mut SimNode, checkpoint: &Checkpoint, term: Term) {
     let entries = write_of(term, index + 1);
     let append =
         Append { term, previous_index: index, previous_term, commit: index, round: 1, entries: &entries };
-    node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append) }).unwrap();
+    node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append), postscript: None })
+        .unwrap();
     while node.work_log() || node.deliver().unwrap() {}
 }
 
@@ -194,7 +200,8 @@ fn append_uncommitted(disk: &SimDisk, held: &[Bytes]) -> Vec<Bytes> {
         round: 1,
         entries: &entries.concat(),
     };
-    node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append) }).unwrap();
+    node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append), postscript: None })
+        .unwrap();
     while node.work_log() || node.deliver().unwrap() {}
     entries
 }

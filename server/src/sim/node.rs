@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::entry;
-use quorate_protocol::peer::PeerMessage;
+use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Durability, Incarnation, Index, Leadership, Member, NodeId, NodeSet, Quorums, Term};
 
@@ -152,7 +152,7 @@ fn encoded(message: &impl serde::Serialize) -> Vec<u8> {
 }
 
 impl Effects for SimEffects {
-    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>) {
+    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, _: Option<&Postscript>) {
         self.acts.push(Act::Send(to, encoded(message)));
     }
 

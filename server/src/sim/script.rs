@@ -117,7 +117,7 @@ impl Script {
         for id in &others {
             if let Some(cluster) = node.node.introduction().stored {
                 let message = PeerMessage::Stored(cluster);
-                node.handle(Event::Message { from: peer(*id), message })?;
+                node.handle(Event::Message { from: peer(*id), message, postscript: None })?;
             }
         }
         if let Part::Leader(leader) = &mut self.part {
@@ -181,6 +181,7 @@ impl Script {
                             node.handle(Event::Message {
                                 from: peer(to.get()),
                                 message: PeerMessage::Ack(ack),
+                                postscript: None,
                             })?;
                         }
                     }
@@ -301,7 +302,7 @@ impl Leader {
             entries: &entries,
         };
         self.next = self.log.len() as Index + 1;
-        node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append) })
+        node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append), postscript: None })
     }
 
     fn term_of(&self, index: Index) -> Term {

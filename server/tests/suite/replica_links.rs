@@ -8,10 +8,12 @@ use crate::support::{
     Addresses, PROGRAM, Raw, Server, client, command, hello, node, replica_hello, wait_for,
 };
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Reply, Role};
+use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, ReplicaIdentity, Reply, Role};
 use quorate_protocol::peer::{Append, PeerMessage};
 use quorate_protocol::request::{Mutation, Write};
-use quorate_protocol::{ClusterId, Durability, Incarnation, Index, Leadership, Quorums, frame};
+use quorate_protocol::{
+    ClusterId, Durability, Incarnation, Index, Leadership, Quorums, REPLICA_VERSION, frame,
+};
 use tempfile::TempDir;
 
 const CLUSTER: &str = "links";
@@ -105,9 +107,8 @@ impl Follower {
     }
 }
 
-/// Introduces the test as the leader. Returns the link and the cluster's id.
-fn introduce(mut link: Raw) -> Option<(Raw, ClusterId)> {
-    let leader = ReplicaIdentity {
+fn leader() -> ReplicaIdentity {
+    ReplicaIdentity {
         node: node(1),
         incarnation: Incarnation(1),
         quorums: Quorums::new(2, 2).unwrap(),
@@ -119,8 +120,12 @@ fn introduce(mut link: Raw) -> Option<(Raw, ClusterId)> {
         founders: Vec::new(),
         formed: false,
         advertise: "127.0.0.1:1".into(),
-    };
-    link.send(&replica_hello(CLUSTER, &leader));
+    }
+}
+
+/// Introduces the test as the leader. Returns the link and the cluster's id.
+fn introduce(mut link: Raw) -> Option<(Raw, ClusterId)> {
+    link.send(&replica_hello(CLUSTER, &leader()));
     let Reply::Welcome(welcome) = link.message() else { return None };
     Some((link, welcome.replica?.stored?))
 }
@@ -177,4 +182,17 @@ fn what_a_link_still_holds_when_there_is_another_is_not_heard() {
     sending.join().unwrap();
     drop(socket);
     assert_eq!(follower.progress().0, last, "the old link was heard after the new one");
+}
+
+#[test]
+fn a_hello_for_another_node_is_told_who_answers_and_leaves_the_link_of_its_sender_alone() {
+    let (follower, mut link) = Follower::start();
+    let (mut stray, mut bytes) = (Raw::connect(follower.pair.addresses.peer(2)), Vec::new());
+    let hello = Hello { cluster: CLUSTER, authentication: &[], role: Role::Replica(leader()) };
+    ReplicaHello::new(REPLICA_VERSION, hello, "", node(4)).encode(&mut bytes);
+    stray.send(&bytes);
+    assert!(matches!(stray.message(), Reply::Welcome(welcome) if welcome.node == node(2)));
+    assert_eq!(stray.body(), None, "it is closed");
+    link.send(&append(1));
+    wait_for("the entry", || (follower.progress() == (1, 1)).then_some(()));
 }

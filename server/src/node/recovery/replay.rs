@@ -10,6 +10,7 @@ use crate::log::inspect::check_order;
 use crate::log::{LogReader, Recovery};
 use crate::mutant::{Mutant, is_on};
 use crate::node::checkpoints::Checkpoints;
+use crate::node::divergence::Checksum;
 use crate::replica::{Membership, Tail, Terms};
 use crate::store::{AHEAD, Decoded, Store};
 
@@ -25,6 +26,7 @@ pub(super) struct Replay {
     pub(super) tail: Tail,
     pub(super) applied: Index,
     committed: Index,
+    pub(super) checksum: Checksum,
     pub(super) checkpoints: Checkpoints,
 }
 
@@ -39,8 +41,8 @@ impl Replay {
         checkpoints: Checkpoints,
     ) -> Result<Self, RecoveryError> {
         let (terms, applied, committed) = (base.terms(), base.index(), recovery.committed);
-        let tail = Tail::default();
-        let mut replay = Self { store, terms, members, tail, applied, committed, checkpoints };
+        let (tail, checksum) = (Tail::default(), Checksum::after(applied));
+        let mut replay = Self { store, terms, members, tail, applied, committed, checksum, checkpoints };
         let from = if is_on(Mutant::ReplayFromCheckpoint) { applied.saturating_sub(1) } else { applied };
         replay.read(reader, from, recovery.last)?;
         Ok(replay)
@@ -97,6 +99,7 @@ impl Replay {
         self.store.look_ahead(batch.iter().map(|(_, decoded)| decoded));
         for (entry, decoded) in batch.drain(..) {
             self.store.apply_decoded(&decoded);
+            self.checksum.add(&entry);
             self.checkpoints.replayed(entry.index, entry.bytes.len(), self.store.bytes());
             self.applied = entry.index;
         }

@@ -299,7 +299,7 @@ fn elect_with_write(world: &mut World) -> u8 {
             while let Some((from, bytes)) = world.machine(id).inbox.pop_front() {
                 let (from, now) = (world.identity(from.get()), world.now);
                 let Machine { node, effects, .. } = world.machine(id);
-                node.handle(now, Event::Message { from, message: parse(&bytes).unwrap() }, effects);
+                node.handle(now, Event::message(from, &bytes).unwrap(), effects);
                 let is_elected = node.replica().is_some_and(Replica::is_leader);
                 if is_elected {
                     let request = Request { id: 1, deadline_ms: 1000, operation: set("a", "1") };

@@ -78,8 +78,8 @@ fn copy_to_all(world: &mut World, leader: u8) {
     for (from, bytes) in std::mem::take(&mut world.machine(leader).inbox) {
         let (from, now) = (world.identity(from.get()), world.now);
         let machine = world.machine(leader);
-        let message = parse(&bytes).unwrap();
-        machine.node.handle(now, Event::Message { from, message }, &mut machine.effects);
+        let (message, postscript) = PeerMessage::parse(&bytes).unwrap();
+        machine.node.handle(now, Event::Message { from, message, postscript }, &mut machine.effects);
     }
     world.finish(leader);
 }

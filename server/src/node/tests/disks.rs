@@ -31,8 +31,7 @@ fn a_promise_is_stored_before_anything_is_sent() {
     let mut promises = 0;
     world.meet(1, 2).unwrap();
     for (from, bytes) in std::mem::take(&mut world.machine(2).inbox) {
-        let acts =
-            acts(&mut world, 2, Event::Message { from: member(from.get()), message: parse(&bytes).unwrap() });
+        let acts = acts(&mut world, 2, Event::message(member(from.get()), &bytes).unwrap());
         let promise = acts.iter().position(|act| matches!(act, Act::Promise));
         let send = acts.iter().position(|act| matches!(act, Act::Send(..)));
         promises += usize::from(promise.is_some());
@@ -61,7 +60,7 @@ fn a_node_that_cannot_store_its_promise_stops_and_says_nothing() {
     world.meet(1, 2).unwrap();
     world.machine(1).inbox.clear();
     let (from, bytes) = world.machine(2).inbox.pop_back().unwrap();
-    world.event(2, Event::Message { from: member(from.get()), message: parse(&bytes).unwrap() });
+    world.event(2, Event::message(member(from.get()), &bytes).unwrap());
     assert!(matches!(world.machine(2).error, Some(NodeError::Directory(_))));
     assert!(world.machine(1).inbox.is_empty() && world.machine(2).commands.is_empty());
 }
@@ -80,7 +79,7 @@ fn a_node_that_cannot_store_its_promise_answers_no_read_with_what_it_has_not_app
     let append =
         Append { term: 2, previous_index: 1, previous_term: 1, commit: 2, round: 1, entries: &entries };
     let from = member(1);
-    world.event(2, Event::Message { from, message: PeerMessage::Append(append) });
+    world.event(2, Event::Message { from, message: PeerMessage::Append(append), postscript: None });
     assert!(matches!(world.machine(2).error, Some(NodeError::Directory(_))));
     assert!(world.answers(2).is_empty());
 }
@@ -94,7 +93,8 @@ fn a_node_that_has_failed_answers_no_read_that_comes_before_it_has_ended() {
     entry::encode(1, 2, &Payload::Write { session: None, write }, &mut entries);
     let append =
         Append { term: 2, previous_index: 1, previous_term: 1, commit: 2, round: 1, entries: &entries };
-    world.event(2, Event::Message { from: member(1), message: PeerMessage::Append(append) });
+    world
+        .event(2, Event::Message { from: member(1), message: PeerMessage::Append(append), postscript: None });
     assert!(matches!(world.machine(2).error, Some(NodeError::Directory(_))));
     // The node has failed, but still serves its connections for a moment. It must refuse this read, because
     // the store lacks an entry that the replica counts as applied.
@@ -150,7 +150,7 @@ fn a_failed_sync_stops_the_node_before_anything_more_is_answered() {
     for event in [
         Event::Log(LogEvent::Failed(failed_sync())),
         Event::Log(durable),
-        Event::Message { from: member(from.get()), message: parse(&bytes).unwrap() },
+        Event::message(member(from.get()), &bytes).unwrap(),
     ] {
         machine.node.handle(now, event, &mut machine.effects);
     }

@@ -11,6 +11,7 @@ mod configuring;
 mod copies;
 mod deposed;
 mod disks;
+mod divergence;
 mod freshness;
 mod half_formed;
 mod removal;
@@ -132,8 +133,11 @@ struct Recorder {
 }
 
 impl Effects for Recorder {
-    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>) {
-        self.acts.push_back(Act::Send(to, encoded(message)));
+    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
+        self.acts.push_back(Act::Send(
+            to,
+            [encoded(message), postscript.map(encoded).unwrap_or_default()].concat(),
+        ));
     }
 
     fn respond(&mut self, client: ClientId, response: &Response<'_>) {
@@ -178,6 +182,10 @@ impl Effects for Recorder {
 
     fn store_members(&mut self, members: &Membership) -> Result<(), DirectoryError> {
         crate::directory::store_members(&RealDisk, &self.directory, members)
+    }
+
+    fn store_diverged(&mut self) -> Result<(), DirectoryError> {
+        crate::directory::store_diverged(&RealDisk, &self.directory)
     }
 
     fn store_held(&mut self, held: Option<(Term, Index)>) -> Result<(), DirectoryError> {
@@ -476,7 +484,7 @@ impl World {
     fn deliver(&mut self, to: u8) {
         while let Some((from, bytes)) = self.machine(to).inbox.pop_front() {
             let from = self.identity(from.get());
-            self.event(to, Event::Message { from, message: parse(&bytes).unwrap() });
+            self.event(to, Event::message(from, &bytes).unwrap());
         }
     }
 

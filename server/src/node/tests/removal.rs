@@ -116,7 +116,10 @@ fn clients_can_read_the_addresses_if_there_is_a_leader_besides_as_many_members_a
     }
     let term = world.machine(away).node.replica().unwrap().term() + 1;
     let heartbeat = Append { term, previous_index: 0, previous_term: 0, commit: 0, round: 1, entries: &[] };
-    world.event(away, Event::Message { from: member(newest), message: PeerMessage::Append(heartbeat) });
+    world.event(
+        away,
+        Event::Message { from: member(newest), message: PeerMessage::Append(heartbeat), postscript: None },
+    );
     let welcome = world.machine(away).node.welcome(false);
     assert_eq!(parse::<Welcome>(&encoded(&welcome)).unwrap(), welcome);
     let is_named = |id| welcome.nodes.iter().any(|its| its.node == node_id(id));

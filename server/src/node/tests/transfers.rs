@@ -336,7 +336,7 @@ fn pass_with_long_lines(world: &mut World) {
     for (id, messages) in world.ids().zip(under_way) {
         for (from, bytes) in messages {
             let from = world.identity(from.get());
-            world.event(id, Event::Message { from, message: parse(&bytes).unwrap() });
+            world.event(id, Event::message(from, &bytes).unwrap());
         }
     }
     for id in world.ids() {

@@ -133,7 +133,7 @@ fn a_follower_finds_the_first_user_although_the_entry_arrives_in_one_turn_with_t
     let machine = world.machine(3);
     messages.append(&mut machine.inbox);
     for (_, bytes) in &messages {
-        let event = Event::Message { from: leader, message: parse(bytes).unwrap() };
+        let event = Event::message(leader, bytes).unwrap();
         machine.node.handle(now, event, &mut machine.effects);
     }
     world.finish(3);
@@ -158,7 +158,10 @@ fn a_user_that_is_applied_in_one_turn_with_a_truncation_has_its_rights_at_once()
     for (commit, entries) in [(previous_index, &entries[..0]), (index, &entries[..])] {
         let append =
             Append { term: term + 1, previous_index, previous_term: term, commit, round: 1, entries };
-        world.event(3, Event::Message { from: leader, message: PeerMessage::Append(append) });
+        world.event(
+            3,
+            Event::Message { from: leader, message: PeerMessage::Append(append), postscript: None },
+        );
     }
     connect(&mut world, 3, 1, &token("applied"));
     let answer = world.ask_without_rest(3, local("a/1"));

@@ -66,7 +66,7 @@ fn another_turn_is_due_while_there_are_answers_that_the_last_one_had_no_room_for
         match world.machine(3).inbox.pop_front() {
             Some((from, bytes)) => {
                 let from = world.identity(from.get());
-                world.event(3, Event::Message { from, message: parse(&bytes).unwrap() });
+                world.event(3, Event::message(from, &bytes).unwrap());
             }
             None => {
                 world.work_log(3);

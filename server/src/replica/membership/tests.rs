@@ -119,13 +119,13 @@ fn a_configuration_has_settled_when_the_entry_that_says_so_is_committed() {
     let mut membership = founders();
     assert!(membership.is_settled(0) && membership.configured_at() == 0);
     membership.set(5, configures(&configuration(2, &[(1, 11), (2, 22)], &[])));
-    assert_eq!((membership.unsettled(), membership.is_settled(9)), (Some(5), false));
+    assert_eq!((membership.lacks_settle_entry(), membership.is_settled(9)), (true, false));
     assert!(membership.set(7, Some(MembershipChange::Settle)), "entry 5 is committed");
-    assert_eq!((membership.change_after(0), membership.unsettled()), (None, None));
+    assert_eq!((membership.change_after(0), membership.settle_entry()), (None, Some(7)));
     assert_eq!([6, 7].map(|commit| membership.is_settled(commit)), [false, true]);
 
     assert!(!membership.truncate(6), "the next leader settles it again");
-    assert_eq!((membership.unsettled(), membership.is_settled(9)), (Some(5), false));
+    assert_eq!((membership.lacks_settle_entry(), membership.is_settled(9)), (true, false));
     assert_eq!(membership.change_after(0), None, "it is committed all the same");
 }
 
@@ -135,7 +135,7 @@ fn a_configuration_stays_settled_if_only_a_repeated_entry_that_says_so_is_trunca
     membership.set(5, configures(&configuration(2, &[(1, 11), (2, 22)], &[])));
     [6, 9].into_iter().for_each(|index| _ = membership.set(index, Some(MembershipChange::Settle)));
     assert!(!membership.truncate(8));
-    assert_eq!((membership.unsettled(), membership.is_settled(6)), (None, true));
+    assert_eq!((membership.settle_entry(), membership.is_settled(6)), (Some(6), true));
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn that_a_configuration_is_committed_says_nothing_about_a_later_admission() {
     let mut membership = founders();
     membership.set(5, configures(&next));
     membership.set(6, admits(3, 99));
-    assert!(membership.set(7, Some(MembershipChange::Settle)) && membership.unsettled().is_none());
+    assert!(membership.set(7, Some(MembershipChange::Settle)) && !membership.lacks_settle_entry());
     assert_eq!(membership.change_after(0), Some(6));
     assert_eq!(membership.standing(5, member(3, 99)), Standing::Incoming, "it must not vote yet");
 }
@@ -234,16 +234,17 @@ fn a_disk_that_was_replaced_does_not_count_again_when_its_node_is_removed() {
     membership.set(5, admits(3, 99));
     membership.set(9, configures(&configuration(2, &[(1, 11), (2, 22)], &[])));
     let standings = [33, 99].map(|its| membership.standing(0, member(3, its)));
-    assert_eq!(standings, [Standing::Outgoing, Standing::Incoming]);
+    assert_eq!(standings, [Standing::Outgoing, Standing::NonMember]);
+    assert!(membership.has_at(8, member(3, 99)) && membership.admits(4, 5, member(3, 99)));
 }
 
 #[test]
 fn a_leader_settles_a_configuration_that_it_knows_only_from_a_checkpoint() {
-    assert!(!founders().needs_settling(9));
+    assert!(!founders().lacks_settle_entry());
     let mut membership = Membership::configured(configuration(1, &[(1, 11)], &[]));
-    assert!(membership.needs_settling(9));
+    assert!(membership.lacks_settle_entry() && !membership.is_settled(9));
     membership.set(10, Some(MembershipChange::Settle));
-    assert!(!membership.needs_settling(10));
+    assert!(!membership.lacks_settle_entry());
     assert_eq!([9, 10].map(|commit| membership.is_settled(commit)), [false, true]);
 }
 

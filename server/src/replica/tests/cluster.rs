@@ -2,12 +2,13 @@
 //! entries wait before the disk, and completed syncs wait to be reported.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::entry::Entry;
 use quorate_protocol::response::Obstacle;
-use quorate_protocol::{Index, Leadership, Member as NodeIdentity, NodeId, Term};
+use quorate_protocol::{Incarnation, Index, Leadership, Member as NodeIdentity, NodeId, Term};
 
 use super::super::{
     Checkpoint, Input, LogCommand, LogRead, Membership, Message, Output, PieceCommand, PieceEvent, Promise,
@@ -187,7 +188,7 @@ impl Disk {
             tail.push(applied + 1, last, self.entries[applied as usize..].concat().into());
         }
         let Self { promise, led, led_since, held, .. } = *self;
-        Recovered { promise, led, led_since, terms, members, held, applied, tail }
+        Recovered { promise, led, led_since, terms, members, held, applied, tail, has_withdrawn: false }
     }
 }
 
@@ -266,7 +267,7 @@ impl Member {
 
     /// Checks and loads a received checkpoint.
     fn install(&mut self, index: Index) -> Input<'static> {
-        let (of, bytes) = std::mem::take(&mut self.disk.part);
+        let (of, bytes) = mem::take(&mut self.disk.part);
         assert_eq!(of, index);
         let bytes = Bytes::from(bytes);
         let entries: Result<Vec<_>, _> = quorate_protocol::entry::iterate(&bytes).collect();
@@ -530,9 +531,8 @@ impl Cluster {
 
     /// Gives a message to a node without taking it from a link.
     pub(super) fn receive(&mut self, from: u8, to: u8, message: &Message) {
-        let message = message.to_wire();
-        let from = self.identity(from);
-        self.turn(to, |replica, now| replica.step(now, Input::Message { from, message: &message }));
+        let (from, message, postscript) = (self.identity(from), message.to_wire(), message.postscript());
+        self.turn(to, |replica, now| replica.step(now, Input::message(from, &message, postscript.as_ref())));
     }
 
     /// Delivers the waiting messages of a link, each in its own turn.
@@ -561,7 +561,7 @@ impl Cluster {
 
     /// Reports completed syncs to a node, in one turn.
     pub(super) fn tell_synced(&mut self, id: u8) {
-        let completed = std::mem::take(&mut self.member(id).disk.completed);
+        let completed = mem::take(&mut self.member(id).disk.completed);
         self.turn(id, |replica, now| {
             for (generation, index) in completed {
                 let (disk, sync) = (Duration::from_millis(2), Duration::from_millis(1));
@@ -723,7 +723,7 @@ impl Cluster {
             }
         }
         let member = self.member(id);
-        let mut disk = std::mem::take(&mut member.disk);
+        let mut disk = mem::take(&mut member.disk);
         disk.sync(kept);
         disk.submitted.clear();
         disk.completed.clear();
@@ -747,13 +747,23 @@ impl Cluster {
         self.restart(id, 0, applied);
     }
 
-    /// Kills a node and restarts it with an empty disk, which gives it a new incarnation.
-    pub(super) fn wipe(&mut self, id: u8) {
+    /// Kills a node and restarts it with an empty disk, which gives it a new incarnation. Returns the data
+    /// directory that it had.
+    pub(super) fn wipe(&mut self, id: u8) -> (Incarnation, Disk) {
+        let next = Incarnation(self.identity(id).incarnation.0 + 100);
+        self.swap(id, (next, Disk::default()))
+    }
+
+    /// Kills a node and restarts it with another data directory. Returns the one that it had.
+    pub(super) fn swap(&mut self, id: u8, (incarnation, disk): (Incarnation, Disk)) -> (Incarnation, Disk) {
         self.isolate(id);
-        let member = self.member(id);
-        member.disk = Disk::default();
-        member.settings.incarnation.0 += 100;
-        self.restart(id, 0, 0);
+        let (member, applied) = (self.member(id), disk.commit());
+        let had = (
+            mem::replace(&mut member.settings.incarnation, incarnation),
+            mem::replace(&mut member.disk, disk),
+        );
+        self.restart(id, 0, applied);
+        had
     }
 
     /// Kills and restarts a node. Everything that was not durable is lost, and so are the messages on its

@@ -5,6 +5,7 @@
 
 mod elections;
 mod removed_leaders;
+mod returning_disks;
 
 use std::collections::BTreeSet;
 
@@ -293,6 +294,11 @@ fn recovered(payloads: &[Payload<'_>]) -> Recovered {
 
 /// Whether node 1 is elected with these entries in its log if exactly these others vote for it.
 fn is_elected_by(voters: &[u8], payloads: &[Payload<'_>]) -> bool {
+    is_elected_knowing(0, voters, payloads)
+}
+
+/// Like [`is_elected_by`], but the voters know that the log is committed up to this index.
+fn is_elected_knowing(committed: Index, voters: &[u8], payloads: &[Payload<'_>]) -> bool {
     let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 2) };
     let mut replica = Replica::new(settings, recovered(payloads));
     turn(&mut replica, Time::ZERO, Input::Tick);
@@ -301,7 +307,7 @@ fn is_elected_by(voters: &[u8], payloads: &[Payload<'_>]) -> bool {
     for (term, pre_vote) in [(1, true), (2, false)] {
         let vote = PeerMessage::Vote(Vote { term, pre_vote, granted: true });
         for voter in voters {
-            turn(&mut replica, now, Input::Message { from: member(*voter), message: &vote });
+            turn(&mut replica, now, Input::Ballot { from: member(*voter), message: &vote, committed });
         }
     }
     replica.is_leader()
@@ -334,7 +340,7 @@ fn an_admission_from_before_a_node_became_a_member_again_does_not_cost_its_vote(
 #[test]
 fn the_vote_of_an_admitted_disk_counts_although_its_node_may_be_removed_since() {
     // Entry 3 admits the new disk of node 4. Node 1, the candidate, does not know that this entry is
-    // committed. Node 4 knows it, as it would not vote otherwise.
+    // committed. Node 4 knows it, and says so with its vote.
     let (three, former) = (configuration(2, &[1, 2, 3], &[]), MemberRole::Voter(Incarnation(104)));
     let former = ConfiguredMember { node: node(4), role: former, address: "host:4".into() };
     let four = three.clone_with(three.members().iter().cloned().chain([former]).collect()).unwrap();
@@ -344,8 +350,9 @@ fn the_vote_of_an_admitted_disk_counts_although_its_node_may_be_removed_since() 
         Payload::Admit(member(4)),
         Payload::Configure(three), // It removes node 4, and may be uncommitted.
     ];
-    assert!(is_elected_by(&[2, 4], &history), "they are three of nodes 1 to 4, and two of nodes 1 to 3");
-    assert!(!is_elected_by(&[2], &history));
+    assert!(is_elected_knowing(3, &[2, 4], &history), "they are three of nodes 1 to 4, and two of 1 to 3");
+    assert!(!is_elected_knowing(3, &[2], &history));
+    assert!(!is_elected_knowing(2, &[2, 4], &history), "the former disk of node 4 may have voted, too");
 }
 
 #[test]

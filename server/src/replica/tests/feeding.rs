@@ -11,7 +11,7 @@ use super::*;
 fn bytes_under_way(cluster: &mut Cluster, to: u8) -> usize {
     let sizes = cluster.link(1, to).queue.iter().map(|message| match message {
         Message::Append { entries, .. } => entries.len(),
-        Message::Chunk { .. } | Message::Small(_) => 0,
+        Message::Chunk { .. } | Message::Ballot { .. } | Message::Small(_) => 0,
     });
     sizes.sum()
 }

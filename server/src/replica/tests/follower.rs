@@ -46,7 +46,9 @@ fn synced(replica: &mut Replica, generation: u64, index: Index) -> Vec<Output> {
 
 fn sent(outputs: &[Output]) -> Vec<PeerMessage<'static>> {
     let sent = outputs.iter().filter_map(|output| match output {
-        Output::Send { message: Message::Small(message), .. } => Some(message.clone()),
+        Output::Send { message: Message::Small(message) | Message::Ballot { message, .. }, .. } => {
+            Some(message.clone())
+        }
         _ => None,
     });
     sent.collect()

@@ -133,7 +133,7 @@ impl Script {
             "settle" => cluster.settle(),
             "crash" => cluster.crash(id(args)?),
             "damage" => cluster.damage(id(args)?, args.next_pos().ok_or("after which entry?")?.parse()?),
-            "wipe" => cluster.wipe(id(args)?),
+            "wipe" => _ = cluster.wipe(id(args)?),
             "checkpoint" => cluster.take_checkpoint(id(args)?),
             "work" => {
                 let some = ids(args)?;

@@ -258,7 +258,10 @@ fn a_disk_that_hangs_is_given_no_vote_to_store() {
         let message = PeerMessage::RequestVote(request);
         let said = turn(&mut replica, Time::ZERO, Input::Message { from: member(2), message: &message });
         let refusal = PeerMessage::Vote(Vote { term: 5, pre_vote, granted: false });
-        assert_eq!(said, [Output::Send { to: node(2), message: Message::Small(refusal) }]);
+        assert_eq!(
+            said,
+            [Output::Send { to: node(2), message: Message::Ballot { message: refusal, committed: 0 } }]
+        );
     }
 }
 

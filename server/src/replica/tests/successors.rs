@@ -225,7 +225,13 @@ fn a_vote_is_sent_to_no_other_incarnation_than_the_one_that_asked() {
     turn(&mut replica, Time::ZERO, Input::Connected(newcomer));
     let said = turn(&mut replica, Time::ZERO, Input::Message { from: newcomer, message: &message });
     let vote = PeerMessage::Vote(Vote { term: 1, pre_vote: false, granted: true });
-    assert!(said.contains(&Output::Send { to: node(3), message: Message::Small(vote) }), "{said:?}");
+    assert!(
+        said.contains(&Output::Send {
+            to: node(3),
+            message: Message::Ballot { message: vote, committed: 0 }
+        }),
+        "{said:?}"
+    );
 }
 
 #[test]

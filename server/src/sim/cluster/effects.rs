@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use quorate_protocol::entry::Entry;
-use quorate_protocol::peer::PeerMessage;
+use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, NodeSet, Term};
 
@@ -140,9 +140,10 @@ fn encoded(message: &impl serde::Serialize) -> Rc<[u8]> {
 }
 
 impl Effects for SimEffects {
-    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>) {
+    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
         let (said, round) = (Said::of(message), RoundSaid::of(message));
-        self.effect(Effect::Send { to: place_of(to), said, round, message: encoded(message) });
+        let message = postscript.map_or_else(|| encoded(message), |its| encoded(&(message, its)));
+        self.effect(Effect::Send { to: place_of(to), said, round, message });
     }
 
     fn respond(&mut self, client: ClientId, response: &Response<'_>) {

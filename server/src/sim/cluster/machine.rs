@@ -531,10 +531,9 @@ impl Life {
             Arrived::Tick => Event::Tick,
             Arrived::Connected(to) => Event::Connected(*to),
             Arrived::Disconnected(to) => Event::Disconnected(node(*to)),
-            Arrived::Message { from, message } => Event::Message {
-                from: *from,
-                message: parse(message).expect("what a node sends can be read"),
-            },
+            Arrived::Message { from, message } => {
+                Event::message(*from, message).expect("what a node sends can be read")
+            }
             Arrived::Request { client, message } => Event::Request {
                 client: *client,
                 request: parse(message).expect("what a client sends can be read"),

@@ -69,7 +69,7 @@ pub(super) fn shown_payload(entry: &Entry<'_>) -> String {
 }
 
 pub(super) fn shown_peer_message(bytes: &[u8]) -> String {
-    match parse::<PeerMessage<'_>>(bytes) {
+    match PeerMessage::parse(bytes).map(|(message, _)| message) {
         Ok(PeerMessage::Append(append)) => {
             let entries: Vec<_> = entry::iterate(append.entries).flatten().collect();
             let mut text = format!("{:?}", Append { entries: &[], ..append });

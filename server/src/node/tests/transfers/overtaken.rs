@@ -59,7 +59,10 @@ fn feed_from_the_log(world: &mut World) -> Index {
     let reader = world.machine(2).log.reader();
     let append = |previous_index, commit, entries: &[u8], world: &mut World| {
         let append = Append { term: 1, previous_index, previous_term: 1, commit, round: 0, entries };
-        world.event(3, Event::Message { from: member(1), message: PeerMessage::Append(append) });
+        world.event(
+            3,
+            Event::Message { from: member(1), message: PeerMessage::Append(append), postscript: None },
+        );
     };
     while previous_index < commit {
         let entries = reader.read_through(previous_index + 1, commit, 100_000).unwrap();
@@ -120,7 +123,7 @@ fn a_leader_begins_no_older_checkpoint_than_one_that_was_just_installed() {
     for event in [
         Event::Transfer(TransferEvent::Installed(Box::new(Installed { header, info, store }))),
         Event::Transfer(TransferEvent::Opened { to, checkpoint: None }),
-        Event::Message { from: member(other), message: PeerMessage::Append(append) },
+        Event::Message { from: member(other), message: PeerMessage::Append(append), postscript: None },
     ] {
         machine.node.handle(now, event, &mut machine.effects);
     }

@@ -151,11 +151,13 @@ pub(super) fn noted_configurations(disk: &Disk) -> u64 {
 
 fn towards_node(replica: &Replica, disk: &Disk, node: NodeId) -> u64 {
     let votes = match &replica.role {
-        Role::Candidate(candidate) => (candidate.votes.contains(node), candidate.answers.contains(node)),
+        Role::Candidate(candidate) => {
+            (candidate.votes.nodes().contains(node), candidate.answers.nodes().contains(node))
+        }
         _ => (false, false),
     };
     let position = match &replica.role {
-        Role::Inquirer(inquiry) => inquiry.positions.get(&node),
+        Role::Inquirer(inquiry) => inquiry.answers.nodes().contains(node).then_some(inquiry.highest),
         _ => None,
     };
     let is_voted_for = replica.promise.voted_for == Some(node);

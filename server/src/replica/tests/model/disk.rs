@@ -106,6 +106,7 @@ impl Disk {
             held: self.held,
             applied: commit,
             tail,
+            has_withdrawn: false,
         }
     }
 }

@@ -106,7 +106,7 @@ impl Envelope {
     pub(super) fn is_pre_vote(&self) -> bool {
         match &self.message {
             Message::Small(PeerMessage::RequestVote(request)) => request.pre_vote,
-            Message::Small(PeerMessage::Vote(vote)) => vote.pre_vote,
+            Message::Ballot { message: PeerMessage::Vote(vote), .. } => vote.pre_vote,
             _ => false,
         }
     }
@@ -122,7 +122,7 @@ impl Envelope {
 
     /// Whether the message reports a promise.
     pub(super) fn is_vote(&self) -> bool {
-        matches!(&self.message, Message::Small(PeerMessage::Vote(_) | PeerMessage::Position(_)))
+        matches!(&self.message, Message::Ballot { .. })
     }
 
     pub(super) fn is_answer(&self) -> bool {
@@ -186,7 +186,9 @@ pub(super) fn gives_up_alone(replica: &Replica) -> bool {
 
 /// Whether a leader's next turn records that a configuration is committed.
 pub(super) fn is_about_to_settle(replica: &Replica) -> bool {
-    replica.is_leader() && replica.members.unsettled().is_some_and(|index| index <= replica.commit)
+    replica.is_leader()
+        && replica.members.lacks_settle_entry()
+        && replica.members.configured_at() <= replica.commit
 }
 
 /// Whether a node leads or may campaign. Nodes that are not voting members never campaign, although they
@@ -372,7 +374,7 @@ impl Node {
                 return;
             }
             let from = Member { node, incarnation };
-            self.replica.step(self.clock, Input::Message { from, message: &message });
+            self.replica.step(self.clock, Input::Ballot { from, message: &message, committed: Index::MAX });
         }
     }
 
@@ -384,7 +386,7 @@ impl Node {
             self.clock += LONG;
         }
         let from = Member { node: envelope.from, incarnation: envelope.incarnation };
-        self.replica.step(self.clock, Input::Message { from, message: &message });
+        self.replica.step(self.clock, Input::message(from, &message, envelope.message.postscript().as_ref()));
     }
 
     fn restart(&mut self, carried: &mut Carried) {

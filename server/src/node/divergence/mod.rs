@@ -1,0 +1,148 @@
+//! The last line of defence: finds replicas that have applied different entries (R31).
+//!
+//! No fault that the rules allow for leads there. A bug does, or a data directory that was edited or set back.
+//!
+//! Each replica sends its [`Checksum`] to every other one, and judges only by its own comparisons. It does not
+//! ask the leader, which may be the one that differs. A replica that differs from a majority of the voting
+//! members withdraws, and its data directory records that. It goes on sending its checksum, so that the others
+//! can name it.
+
+mod checksum;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use quorate_protocol::peer::{PeerMessage, Postscript};
+use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet};
+
+use super::{Effects, Node};
+use crate::replica::Time;
+
+pub(super) use checksum::Checksum;
+
+/// A replica sends its checksum at this interval.
+const COMPARE_EVERY: Duration = Duration::from_millis(500);
+
+/// Other replicas have applied other entries than this one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Divergence {
+    /// The entries differ at this index or before it; 0 if that is not known any more.
+    pub(crate) index: Index,
+    /// The replicas whose entries differ from those of this node. May be empty after a restart.
+    pub(crate) nodes: NodeSet,
+    /// Whether this node differs from a majority. It then neither serves nor votes.
+    pub(crate) is_outvoted: bool,
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nodes = self.nodes.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
+        match self.index {
+            0 => write!(f, "this node has applied other entries than a majority of the members")?,
+            index => {
+                write!(f, "this node has applied other entries than {nodes}, at or before entry {index}")?
+            }
+        }
+        f.write_str(match self.is_outvoted {
+            true => {
+                ", so it neither serves nor votes: stop it, and move its data directory aside, which may hold \
+                 writes that the others lack. Then start it with an empty one, and run 'quorate admit'"
+            }
+            false => {
+                ": a node that differs from a majority stops serving, and needs a new data directory. If none \
+                 does, compare their data with 'quorate-server dump'"
+            }
+        })
+    }
+}
+
+/// This node's checksum, and how it compares with those of the other replicas.
+#[derive(Debug)]
+pub(super) struct Comparisons {
+    pub(super) checksum: Checksum,
+    others: BTreeMap<NodeId, Comparison>,
+    sent: Time,
+}
+
+/// How the data directory that has last sent a checksum for its node compares with this one.
+#[derive(Debug)]
+struct Comparison {
+    incarnation: Incarnation,
+    samples: Vec<(Index, u32)>,
+    /// The index up to which a difference was first found. Later samples may not reach back as far.
+    differs_at: Option<Index>,
+}
+
+impl Comparisons {
+    pub(super) fn new(checksum: Checksum) -> Self {
+        Self { checksum, others: BTreeMap::new(), sent: Time::ZERO }
+    }
+
+    /// The replicas that differ from this one, each with an index up to which it does.
+    fn differing(&self) -> impl Iterator<Item = (Member, Index)> {
+        let member = |node: &NodeId, its: &Comparison| Member { node: *node, incarnation: its.incarnation };
+        self.others.iter().filter_map(move |(node, its)| Some((member(node, its), its.differs_at?)))
+    }
+}
+
+impl Node {
+    /// How this node's applied entries differ from those of other replicas; `None` if no difference is known.
+    pub(crate) fn divergence(&self) -> Option<Divergence> {
+        let is_outvoted = self.replica.as_ref()?.has_withdrawn();
+        let index = self.comparisons.differing().map(|(_, index)| index).max();
+        let nodes = self.comparisons.differing().map(|(member, _)| member.node).collect();
+        (is_outvoted || index.is_some()).then(|| Divergence { index: index.unwrap_or(0), nodes, is_outvoted })
+    }
+
+    /// Sends this node's checksum to the other replicas, if that is due.
+    pub(super) fn send_checksums(&mut self, now: Time, effects: &mut impl Effects) {
+        let (Some(replica), Some(cluster)) = (&self.replica, self.formation.identity().cluster_id()) else {
+            return;
+        };
+        if now.saturating_sub(self.comparisons.sent) < COMPARE_EVERY || self.is_failing() {
+            return;
+        }
+        let Comparisons { checksum, others, sent } = &mut self.comparisons;
+        *sent = now;
+        others.retain(|node, _| replica.nodes().contains(*node));
+        for to in self.connected.keys() {
+            let samples = checksum.samples(others.get(to).map_or(&[], |its| &its.samples));
+            effects.send(*to, &PeerMessage::Stored(cluster), Some(&Postscript::Checksums(samples)));
+        }
+    }
+
+    /// Compares a replica's checksum with that of this node.
+    pub(super) fn compare(&mut self, from: Member, samples: Vec<(Index, u32)>, effects: &mut impl Effects) {
+        let Some(replica) = self.replica.as_mut().filter(|its| its.nodes().contains(from.node)) else {
+            return;
+        };
+        let Comparisons { checksum, others, .. } = &mut self.comparisons;
+        let known = others.get(&from.node).filter(|its| its.incarnation == from.incarnation);
+        let known = known.and_then(|its| its.differs_at);
+        let differs_at = known.or_else(|| checksum.first_difference(&samples));
+        others.insert(from.node, Comparison { incarnation: from.incarnation, samples, differs_at });
+        if differs_at.is_none() {
+            return;
+        }
+        let against = self.comparisons.differing().filter(|(its, _)| replica.members().has(*its)).count();
+        let withdraws = against > usize::from(replica.quorums().replicas() / 2) && !replica.has_withdrawn();
+        if withdraws {
+            replica.withdraw();
+            if let Err(error) = effects.store_diverged() {
+                tracing::error!(
+                    "cannot record that this node differs, so do not restart it as it is: {error}"
+                );
+            }
+        }
+        if withdraws || known.is_none() {
+            self.log_divergence();
+        }
+    }
+
+    pub(super) fn log_divergence(&self) {
+        if let Some(divergence) = self.divergence() {
+            tracing::error!("{divergence}");
+        }
+    }
+}

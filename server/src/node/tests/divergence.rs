@@ -1,0 +1,117 @@
+//! Tests of replicas that have applied different entries (R31).
+
+use quorate_protocol::entry::{self, Payload};
+use quorate_protocol::peer::Append;
+
+use super::*;
+
+fn wait(world: &mut World, seconds: u32) {
+    for _ in 0..20 * seconds {
+        world.advance(HEARTBEAT);
+        world.settle();
+    }
+}
+
+/// Commits a write. The followers `misled` get another one in its place, with the same term and index.
+fn mislead(world: &mut World, leader: u8, misled: &[u8]) -> Index {
+    let status = world.status(leader);
+    let Status { term, last, commit, .. } = status.status();
+    let (mut entries, write) = (Vec::new(), Write::One(Mutation::Set { key: b"a", value: b"other" }));
+    entry::encode(term, last + 1, &Payload::Write { session: None, write }, &mut entries);
+    for id in misled {
+        let append =
+            Append { term, previous_index: last, previous_term: term, commit, round: 0, entries: &entries };
+        world.event(
+            *id,
+            Event::Message { from: member(leader), message: PeerMessage::Append(append), postscript: None },
+        );
+    }
+    world.ask(leader, set("a", "value")).receipt().index
+}
+
+fn others(world: &World, id: u8) -> Vec<u8> {
+    world.ids().filter(|other| *other != id).collect()
+}
+
+/// The nodes from which a node differs, and whether it has withdrawn.
+fn verdict(world: &mut World, id: u8) -> Option<(Vec<u8>, bool)> {
+    let divergence = world.machine(id).node.divergence()?;
+    Some((divergence.nodes.iter().map(NodeId::get).collect(), divergence.is_outvoted))
+}
+
+fn replica(world: &mut World, id: u8) -> &Replica {
+    world.machine(id).node.replica().unwrap()
+}
+
+#[test]
+fn a_follower_that_differs_is_named_by_all_and_takes_no_part_until_it_has_a_new_directory() {
+    let (mut world, leader) = World::elected(3, 2);
+    let odd = others(&world, leader)[0];
+    let index = mislead(&mut world, leader, &[odd]);
+    wait(&mut world, 2);
+    let rest = others(&world, odd);
+    assert_eq!(verdict(&mut world, odd), Some((rest.clone(), true)));
+    rest.iter().for_each(|id| assert_eq!(verdict(&mut world, *id), Some((vec![odd], false))));
+    let said = world.machine(odd).node.divergence().unwrap().to_string();
+    assert!(said.contains(&format!("entry {index}")) && said.contains("quorate admit"), "{said}");
+
+    world.restart(odd);
+    assert_eq!(verdict(&mut world, odd), Some((vec![], true)), "its directory remembers");
+    world.meet_all();
+    wait(&mut world, 1);
+    assert!(!world.ask(leader, set("b", "value")).receipt().holders.contains(node_id(odd)));
+    assert_eq!(replica(&mut world, odd).last(), index);
+
+    world.replace(odd);
+    world.meet_all();
+    wait(&mut world, 2);
+    world.ids().for_each(|id| assert_eq!(verdict(&mut world, id), None));
+}
+
+#[test]
+fn a_replica_that_has_withdrawn_helps_to_elect_no_leader() {
+    let (mut world, leader) = World::elected(3, 2);
+    let followers = others(&world, leader);
+    mislead(&mut world, leader, &followers[..1]);
+    wait(&mut world, 2);
+    world.isolate(leader);
+    wait(&mut world, 5);
+    followers.iter().for_each(|id| assert_eq!(replica(&mut world, *id).leader(), None));
+}
+
+#[test]
+fn a_leader_that_differs_from_a_majority_withdraws_and_the_others_go_on() {
+    let (mut world, leader) = World::elected(3, 2);
+    let followers = others(&world, leader);
+    mislead(&mut world, leader, &followers);
+    wait(&mut world, 5);
+    assert_eq!(verdict(&mut world, leader), Some((followers.clone(), true)));
+    let next = replica(&mut world, followers[0]).leader().unwrap().get();
+    assert!(next != leader && !replica(&mut world, leader).is_leader());
+    assert_eq!(value(&world.ask(next, get(Consistency::Linearizable, "a"))).1.unwrap().1, "other");
+}
+
+#[test]
+fn without_a_majority_against_them_replicas_that_differ_say_so_and_go_on() {
+    for (m, misled) in [(2, &[2][..]), (4, &[3, 4])] {
+        let mut world = World::formed(m, 2);
+        mislead(&mut world, 1, misled);
+        wait(&mut world, 2);
+        assert_eq!(verdict(&mut world, 1), Some((misled.to_vec(), false)));
+        world.ids().for_each(|id| assert!(verdict(&mut world, id).is_some_and(|(_, is_out)| !is_out)));
+        world.ask(1, set("b", "value")).receipt();
+    }
+}
+
+#[test]
+fn a_difference_is_found_among_the_entries_that_a_restart_has_applied_again() {
+    let mut world = World::formed(3, 2);
+    mislead(&mut world, 1, &[3]);
+    for _ in 0..3 {
+        world.ask(1, set("b", "value"));
+    }
+    world.ids().for_each(|id| world.restart(id));
+    world.meet_all();
+    wait(&mut world, 2);
+    assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
+}

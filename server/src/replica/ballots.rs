@@ -1,0 +1,97 @@
+//! Counts the answers that a node gets from others: votes, pre-votes, and where their logs end.
+//!
+//! An answer belongs to one data directory. It counts in each group of voting members that contains this
+//! directory, and says nothing for another directory of the same node (R26).
+//!
+//! A node may not know that an admission in its log is committed. It then needs a quorum among the members
+//! before the admission, too, although their directory of that node may be gone. So each answer names how far
+//! its sender knows the log to be committed. If that includes the sender's admission, the earlier directory
+//! has lost its place for good, and the answer also counts in that place (R27).
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::peer::PeerMessage;
+use quorate_protocol::{Index, Member, NodeId, NodeSet, Quorums};
+
+use crate::mutant::{Mutant, is_on};
+
+use super::voting::Voters;
+use super::{Message, Output, Replica};
+
+/// The sender of an answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ballot {
+    pub(super) member: Member,
+    /// How far the sender knew the log to be committed when it answered. Older releases do not say, so it is 0
+    /// for them.
+    pub(super) committed: Index,
+}
+
+/// The senders of all answers to one question.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ballots(pub(super) BTreeMap<Member, Index>);
+
+impl Ballots {
+    pub(super) fn insert(&mut self, ballot: Ballot) {
+        self.0.insert(ballot.member, ballot.committed);
+    }
+
+    /// The nodes that have answered, whether they count or not.
+    pub(super) fn nodes(&self) -> NodeSet {
+        self.0.keys().map(|member| member.node).collect()
+    }
+}
+
+impl Replica {
+    /// This node's own answer, as it would send it now.
+    pub(super) fn own_ballot(&self) -> Ballot {
+        Ballot { member: self.member(), committed: self.members.last_committed(self.commit) }
+    }
+
+    /// Sends a vote, or where this node's log ends.
+    pub(super) fn send_ballot(&mut self, to: NodeId, message: PeerMessage<'static>) {
+        let committed = self.own_ballot().committed;
+        self.outputs.push(Output::Send { to, message: Message::Ballot { message, committed } });
+    }
+
+    /// Whether an answer counts in any group of voting members.
+    pub(super) fn counts_anywhere(&self, ballot: Ballot) -> bool {
+        self.voters().any(|voters| self.counts_in(&voters, ballot))
+    }
+
+    fn counts_in(&self, voters: &Voters, Ballot { member, committed }: Ballot) -> bool {
+        let committed = if is_on(Mutant::FormerDiskVotes) { Index::MAX } else { committed };
+        self.members.has_at(voters.last, member)
+            || self.members.admits(voters.last, committed, member)
+            || is_on(Mutant::WipedNodeVotes)
+    }
+
+    /// How many members of a group have answered.
+    pub(super) fn count(&self, voters: &Voters, ballots: &Ballots) -> usize {
+        let ballots = ballots.0.iter().map(|(&member, &committed)| Ballot { member, committed });
+        voters.among(ballots.filter(|its| self.counts_in(voters, *its)).map(|its| its.member.node).collect())
+    }
+
+    /// Whether a quorum has answered in every group of voting members that counts now. `needed` returns the
+    /// size of such a quorum.
+    pub(super) fn have_quorum(&self, ballots: &Ballots, needed: fn(Quorums) -> u8) -> bool {
+        self.have_quorum_in(|_| true, ballots, needed)
+    }
+
+    /// Like [`have_quorum`](Self::have_quorum), but only for the groups that `is_asked` selects.
+    pub(super) fn have_quorum_in(
+        &self,
+        is_asked: impl Fn(&Voters) -> bool,
+        ballots: &Ballots,
+        needed: fn(Quorums) -> u8,
+    ) -> bool {
+        let is_changing = !self.voting.pending.is_empty();
+        self.voters().enumerate().filter(|(_, voters)| is_asked(voters)).all(|(at, voters)| {
+            let (have, is_newest) = (self.count(&voters, ballots), at == 0);
+            have >= usize::from(needed(voters.quorums))
+                || is_on(Mutant::OldMembersNotAsked) && !is_newest
+                || is_on(Mutant::NewMembersNotAsked) && is_newest && is_changing
+                || is_on(Mutant::NewElectionQuorumTooEarly) && have >= usize::from(needed(self.quorums()))
+        })
+    }
+}
