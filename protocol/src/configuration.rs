@@ -147,7 +147,11 @@ impl From<Configuration> for Unchecked {
 /// from it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ConfigurationChange {
-    /// Gives a member a new address. A node that is not a member yet becomes a learner.
+    /// Gives a member an address. This is refused unless the leader reaches the member there. A leader first
+    /// transfers its leadership to get a new address, unless it is the only voting member.
+    ///
+    /// A node that is not a member yet becomes a learner, also if it does not run. Ask again to learn whether
+    /// the leader reaches it.
     SetAddress {
         /// The node.
         node: NodeId,
@@ -174,8 +178,9 @@ pub struct Members {
     /// The index of the log entry that set this configuration; 0 for the configuration with which the cluster
     /// formed.
     pub index: Index,
-    /// Whether the change to this configuration is complete. If not, quorums are still counted in the earlier
-    /// configuration, too.
+    /// Whether the node knows that this configuration is committed. If not, the change may be undone, and
+    /// quorums are still counted in the earlier configuration, too. Only the answer to
+    /// [`Remove`](ConfigurationChange::Remove) says that a removed node can be stopped.
     pub settled: bool,
     /// The configuration.
     pub configuration: Configuration,

@@ -216,13 +216,15 @@ fn a_member_whose_data_directory_was_replaced_is_not_said_to_vote() {
 }
 
 #[test]
-fn a_node_does_not_get_the_address_of_another() {
+fn a_new_node_gets_the_address_of_a_member_only_if_that_is_down() {
     let cluster = cluster(3, 2);
-    for command in ["add", "replace"] {
-        let refused = error(&quorate(&cluster.address, &["members", command, "3=127.0.0.1:7502"]).code(1));
-        assert!(refused.contains("127.0.0.1:7502 is the address of node 2"), "{refused}");
-    }
+    cluster.run(4, 9, 0);
+    let add = ["members", "add", "4=127.0.0.1:7502"];
+    let refused = error(&quorate(&cluster.address, &add).code(1));
+    assert!(refused.contains("127.0.0.1:7502 is the address of node 2"), "{refused}");
     assert!(made(&cluster).is_empty());
+    cluster.lock().running.remove(&node(2));
+    quorate(&cluster.address, &add).success();
 }
 
 #[test]

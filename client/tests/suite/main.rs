@@ -5,6 +5,7 @@ mod alone;
 mod calls;
 mod closing;
 mod command_line;
+mod command_line_addresses;
 mod command_line_cluster;
 mod command_line_credentials;
 mod command_line_import;

@@ -5,6 +5,9 @@
 //! stopped, because the other members can elect a leader without them. If the leader itself was removed, the
 //! answer also waits until another node leads. Until then, the cluster still needs the removed leader,
 //! because too few of the other members may be running to elect a new one.
+//!
+//! A request that changes nothing and removes no node only waits until the configuration is committed. At
+//! n = m, a change cannot settle while a node is dead, and such a request is a step of replacing that node.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,27 +20,38 @@ use quorate_protocol::{
     MemberRole, Members, NodeId, NodeSet, Quorums,
 };
 
+use super::addresses::Trial;
 use super::requests::Requester;
 use super::{Effects, Node};
 use crate::replica::{ConfigureError, ReadState, ReadTicket, Replica, Time};
 
-/// A change of the members or the quorum, whose client waits for the answer. The change is in the log, but
-/// may not be complete yet: quorums are then still counted among the earlier members, too.
+/// A change of the members or the quorum, whose client waits for the answer.
 #[derive(Debug)]
-pub(super) struct Configuring {
+pub(super) enum Configuring {
+    Trial(Trial),
+    Change(Change),
+}
+
+/// A change that is in the log, but may not be complete yet: quorums are then still counted among the earlier
+/// members, too.
+#[derive(Debug)]
+pub(super) struct Change {
     requester: Requester,
     /// The index of the log entry with the configuration.
     index: Index,
     /// Whether the change removes this node.
     removes_this: bool,
+    /// Whether the answer waits until the change has settled, and not only until it is committed.
+    must_settle: bool,
     /// Set if the log already had the requested configuration. Other replicas must then confirm that this
     /// node still leads, because a later leader may have changed the configuration.
     confirmation: Option<ReadTicket>,
 }
 
 impl Configuring {
+    /// Whether this ends with the connection of `client`. A trial does not, as it has to move a link back.
     pub(super) fn is_of(&self, client: super::ClientId) -> bool {
-        self.requester.client == client
+        matches!(self, Self::Change(its) if its.requester.client == client)
     }
 }
 
@@ -73,10 +87,8 @@ impl Node {
     /// that was added meanwhile. If the replica turns out not to be a member, it is
     /// [refused](Self::refuse_unknown) once this node follows a leader that is one.
     pub(super) fn accept_unknown(&mut self, peer: &ReplicaIdentity) {
-        let identity = self.formation.identity();
-        let is_of_this = peer.formed && peer.stored == identity.cluster_id() && peer.node != identity.node;
-        if is_of_this && self.replica.is_some() && !self.knows_members() {
-            self.formation.add_node(peer.node);
+        if self.replica.is_some() && !self.knows_members() {
+            self.formation.accept(peer);
         }
     }
 
@@ -88,7 +100,7 @@ impl Node {
         }
         if let Entry::Vacant(unknown) = self.member_addresses.entry(node) {
             unknown.insert(address.to_owned());
-            effects.connect_to(&self.member_addresses);
+            self.connect(effects);
         }
     }
 
@@ -106,8 +118,8 @@ impl Node {
     /// The members of the cluster, as this node knows them.
     pub(super) fn members(&self) -> Result<Members, Refusal> {
         let Some(replica) = &self.replica else { return Err(self.not_formed()) };
-        let settled = replica.members().is_settled(replica.commit());
-        // `settled` says that the last change of the configuration is complete. A node that joins the cluster
+        let settled = replica.members().is_configuration_committed(replica.commit());
+        // `settled` says that the last configuration cannot be undone any more. A node that joins the cluster
         // then relies on the members in this answer. But the log may still have an uncommitted admission: an
         // entry that gives a member's vote to a new data directory. The answer must leave that entry out. The
         // next leader may truncate it, and the joining node would then count the votes of the wrong replica
@@ -123,7 +135,7 @@ impl Node {
 
     /// The configuration at `index` of the log. Before the first change, it is made of the replicas that
     /// formed the cluster and the addresses in this node's settings.
-    fn configuration_at(&self, replica: &Replica, index: Index) -> Result<Configuration, Refusal> {
+    pub(super) fn configuration_at(&self, replica: &Replica, index: Index) -> Result<Configuration, Refusal> {
         if let Some(configuration) = replica.members().configuration_at(index) {
             return Ok(configuration);
         }
@@ -144,14 +156,29 @@ impl Node {
         change: &ConfigurationChange,
         effects: &mut impl Effects,
     ) {
-        let removes_this = self.is_removed_by(change);
-        match self.begin_to_configure(now, change) {
-            Ok((index, confirmation)) => {
-                self.audit_change(requester.client, &Operation::Configure(change.clone()));
-                self.configuring.push(Configuring { requester, index, removes_this, confirmation });
-            }
-            Err(refusal) => requester.tell(Outcome::Refused(refusal), effects),
+        let begun = self.begin_trial(now, requester, change, effects).and_then(|is_tried| match is_tried {
+            true => Ok(()),
+            false => self.begin_change(now, requester, change),
+        });
+        if let Err(refusal) = begun {
+            requester.tell(Outcome::Refused(refusal), effects);
         }
+    }
+
+    /// Makes a change, and lets its client wait until it is complete.
+    pub(super) fn begin_change(
+        &mut self,
+        now: Time,
+        requester: Requester,
+        change: &ConfigurationChange,
+    ) -> Result<(), Refusal> {
+        let (index, confirmation) = self.begin_to_configure(now, change)?;
+        self.audit_change(requester.client, &Operation::Configure(change.clone()));
+        let removes_this = self.is_removed_by(change);
+        let must_settle = confirmation.is_none() || matches!(change, ConfigurationChange::Remove { .. });
+        let change = Change { requester, index, removes_this, must_settle, confirmation };
+        self.configuring.push(Configuring::Change(change));
+        Ok(())
     }
 
     fn is_removed_by(&self, change: &ConfigurationChange) -> bool {
@@ -193,11 +220,11 @@ impl Node {
                 member.node
             )));
         }
-        let is_connected = |node: &NodeId| self.connected.contains_key(node);
-        if let Some(node) = self.older.common(changed.nodes()).iter().find(is_connected) {
+        // Each connected node gets the entry, also one that the entry removes.
+        if let Some(node) = self.older.iter().find(|node| self.connected.contains_key(node)) {
             return Err(Refusal::NotReady(format!(
                 "node {node} runs an older release, which does not know changes of the members and the quorum: \
-                 upgrade it first"
+                 upgrade it first, or stop it if you remove it"
             )));
         }
         let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
@@ -255,16 +282,23 @@ impl Node {
     /// Answers the clients whose change of the members or the quorum is complete. If this node no longer
     /// leads, it answers that the result is unknown, because the next leader may complete the change.
     pub(super) fn answer_configuring(&mut self, now: Time, effects: &mut impl Effects) {
-        let Some(replica) = self.replica.as_ref().filter(|_| !self.configuring.is_empty()) else { return };
-        let settled = replica.members().is_settled(replica.commit());
+        if self.configuring.is_empty() {
+            return;
+        }
+        self.end_trials(now, effects);
+        let Some(replica) = &self.replica else { return };
+        let is_settled = replica.members().is_settled(replica.commit());
         let (leads, is_stopping) = (replica.is_leader(), self.is_stopping);
         let holders = |index| replica.holders(index).len() as u8;
-        let done = settled.then(|| self.members().ok()).flatten();
+        let committed = self.members().ok().filter(|members| members.settled);
         let mut configuring = std::mem::take(&mut self.configuring);
-        configuring.retain(|Configuring { requester, index, removes_this, confirmation }| {
+        configuring.retain(|waiting| {
+            let Configuring::Change(change) = waiting else { return true };
+            let Change { requester, index, removes_this, must_settle, confirmation } = change;
             let confirmed = confirmation.map_or(ReadState::Ready, |ticket| replica.read_state(&ticket));
             let leads = leads && confirmed != ReadState::Lost;
-            let outcome = match done.as_ref().filter(|_| confirmed == ReadState::Ready) {
+            let is_done = confirmed == ReadState::Ready && (is_settled || !must_settle);
+            let outcome = match committed.as_ref().filter(|_| is_done) {
                 // If the present configuration has a lower index than the client's entry, that entry was
                 // truncated. The client's change was then not made.
                 Some(members) if members.index >= *index && !(*removes_this && leads) => {
@@ -282,7 +316,7 @@ impl Node {
     /// Connects this node to the members that the log names, and to those that are being removed.
     pub(super) fn members_changed(&mut self, effects: &mut impl Effects) {
         self.take_members();
-        effects.connect_to(&self.member_addresses);
+        self.connect(effects);
     }
 
     /// Takes the members and their addresses from the log. Addresses that are not in the log come from the

@@ -8,7 +8,7 @@
 //! Until the cluster has formed, a node that has stored the incarnations refuses a replica whose incarnation
 //! differs. Once the cluster has formed, a replica with a new incarnation can **join**. It learns the members
 //! from the others, and does not vote until an entry in the log admits it (R27). So a node whose disk was
-//! emptied cannot vote twice in a term.
+//! emptied cannot vote twice in a term. If the cluster was restored, the replica takes its origin, too.
 //!
 //! While one incarnation of a node is connected, another one is refused unless it is the voting member. So a
 //! process that is started by mistake with the number of a running node does not disturb that node.
@@ -59,8 +59,17 @@ impl Formation {
         self.nodes = nodes;
     }
 
-    pub(super) fn add_node(&mut self, node: NodeId) {
-        self.nodes.insert(node);
+    /// Allows a replica of this cluster to connect, although this node's log does not name it.
+    pub(super) fn accept(&mut self, peer: &ReplicaIdentity) {
+        if self.is_of_formed_cluster(peer) {
+            self.nodes.insert(peer.node);
+        }
+    }
+
+    /// Whether `peer` says that this node's cluster has formed, and has the same settings.
+    fn is_of_formed_cluster(&self, peer: &ReplicaIdentity) -> bool {
+        let is_of_this = peer.stored.is_some() && peer.stored == self.identity.cluster_id();
+        peer.formed && is_of_this && self.check_settings(&self.identity, peer).is_ok()
     }
 
     /// The nodes that are allowed to connect: the members of the cluster, and nodes that might be members
@@ -124,7 +133,8 @@ impl Formation {
     /// refused because another one with the same node number is connected. Returns whether this node's
     /// identity has changed and must be stored.
     pub(super) fn meet(&mut self, peer: &ReplicaIdentity, has_place: bool) -> Result<bool, HelloRefusal> {
-        self.check(peer)?;
+        let joined = self.joined(peer);
+        self.check(joined.as_ref().unwrap_or(&self.identity), peer)?;
         if !has_place {
             let incumbent = self.address(peer.node).unwrap_or("an unknown address").to_owned();
             let newcomer = peer.advertise.clone();
@@ -132,38 +142,46 @@ impl Formation {
         }
         self.met.insert(peer.node, peer.incarnation);
         self.addresses.insert(peer.node, peer.advertise.clone());
-        let concluded = self.join(peer) || self.conclude();
+        let concluded = joined.is_some() || self.conclude();
+        if let Some(joined) = joined {
+            let own = joined.node;
+            tracing::warn!(
+                "node {own} had another data directory before, so it has no vote for now: once it has caught \
+                 up with the leader, make it a voting member again with 'quorate admit {own}'. If no leader \
+                 can be elected, restore the data of the node that holds most as a new cluster"
+            );
+            self.identity = joined;
+        }
         let stored = peer.stored.is_some_and(|cluster| self.stored_by(peer.node, cluster));
         Ok(concluded || stored)
     }
 
-    /// Joins the cluster if it was formed with an earlier data directory of this node. Returns whether this
-    /// node's identity has changed.
-    fn join(&mut self, peer: &ReplicaIdentity) -> bool {
+    /// The identity with which this node joins the cluster of `peer`, if this node's directory is empty, and the
+    /// cluster was formed with an earlier one.
+    fn joined(&self, peer: &ReplicaIdentity) -> Option<Identity> {
         let own = self.identity.node;
         let former = peer.founders.iter().find(|founder| founder.node == own);
         let is_replaced = former.is_some_and(|former| former.incarnation != self.identity.incarnation)
             && self.identity.leadership != Leadership::Configured(own);
-        if !self.identity.members.is_empty() || !peer.formed || !is_replaced {
-            return false;
+        // A directory that was restored from the cluster's own backup has nothing that the cluster lacks.
+        let is_empty = self.identity.members.is_empty()
+            && self.identity.origin.is_none_or(|its| Some(its) == peer.origin);
+        if !is_empty || !peer.formed || !is_replaced {
+            return None;
         }
         let members = peer.founders.iter().map(|founder| (founder.node, founder.incarnation)).collect();
-        let joined = Identity { members, formed: true, ..self.identity.clone() };
+        let joined = Identity { members, formed: true, origin: peer.origin, ..self.identity.clone() };
+        // With other settings the id differs, too. The refusal then names them.
+        self.check_settings(&joined, peer).ok()?;
         if joined.cluster_id() != peer.stored || !joined.is_consistent() {
             tracing::error!(
                 "this node cannot join the cluster, because node {} has sent a damaged list of the members: \
                  stop that node, and check its data with 'quorate-server check'",
                 peer.node
             );
-            return false;
+            return None;
         }
-        tracing::warn!(
-            "node {own} had another data directory before, so it has no vote for now: once it has caught up \
-             with the leader, make it a voting member again with 'quorate admit {own}'. If no leader can be \
-             elected, restore a backup as a new cluster"
-        );
-        self.identity = joined;
-        true
+        Some(joined)
     }
 
     /// Records that replica `node` has stored the list of members of `cluster`. Returns whether this changes
@@ -183,8 +201,7 @@ impl Formation {
     /// Learns from another replica's introduction whether the cluster has formed. Returns whether this node's
     /// identity has changed and must be stored.
     pub(super) fn is_told_by(&mut self, peer: &ReplicaIdentity) -> bool {
-        let is_of_this = peer.stored.is_some() && peer.stored == self.identity.cluster_id();
-        peer.formed && is_of_this && self.is_formed_elsewhere()
+        self.is_of_formed_cluster(peer) && self.is_formed_elsewhere()
     }
 
     /// Called when a replica has sent a message other than `PeerMessage::Stored`. Such a message shows that
@@ -200,35 +217,21 @@ impl Formation {
         !is_on(Mutant::FormedPeerIgnored) && !std::mem::replace(&mut self.identity.formed, true)
     }
 
-    fn check(&self, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
-        let own = &self.identity;
-        if !self.nodes.contains(peer.node) {
-            return Err(HelloRefusal::UnknownNode(peer.node));
-        }
-        if peer.node == own.node {
-            return Err(HelloRefusal::OtherSettings(format!(
-                "node {0} has reached node {0} at the address of another node: give each node an --id and an \
-                 address of its own",
-                own.node
-            )));
-        }
-        let settings = [
-            ("replicas", own.quorums.replicas().to_string(), peer.quorums.replicas().to_string()),
-            ("quorum", own.quorums.quorum().to_string(), peer.quorums.quorum().to_string()),
-            ("leadership", own.leadership.to_string(), peer.leadership.to_string()),
-            ("durability", own.durability.to_string(), peer.durability.to_string()),
-            ("lease", format!("{} ms", self.lease_ms), format!("{} ms", peer.lease_ms)),
-            ("origin", describe_origin(own.origin), describe_origin(peer.origin)),
-        ];
-        for (name, ours, theirs) in settings {
-            if ours != theirs {
-                let (node, other) = (own.node, peer.node);
-                let advice = match name {
-                    "origin" => "restore all nodes from the same backup",
-                    _ => "start all nodes with the same value",
-                };
+    /// Checks whether a node with the identity `own` accepts `peer`.
+    fn check(&self, own: &Identity, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
+        let other_formation =
+            own.cluster_id().filter(|ours| peer.stored.is_some_and(|theirs| theirs != *ours));
+        let is_known = self.nodes.contains(peer.node);
+        // A node concludes from `UnknownNode` that it was removed, so only its own cluster may say that.
+        match other_formation {
+            Some(ours) if peer.formed || !is_known => return Err(HelloRefusal::OtherFormation(ours)),
+            _ if is_known => self.check_settings(own, peer)?,
+            _ if own.formed || !peer.formed => return Err(HelloRefusal::UnknownNode(peer.node)),
+            _ => {
                 return Err(HelloRefusal::OtherSettings(format!(
-                    "{name} is {ours} on node {node} and {theirs} on node {other}: {advice}"
+                    "node {} is not in the settings of node {1}, which waits for a new cluster to form: check \
+                     the address, or start node {1} with --join and an empty data directory",
+                    peer.node, own.node
                 )));
             }
         }
@@ -242,10 +245,39 @@ impl Formation {
         {
             return Err(HelloRefusal::OtherIncarnation { node: peer.node, expected: *expected });
         }
-        match (own.cluster_id(), peer.stored) {
-            (Some(ours), Some(theirs)) if ours != theirs => Err(HelloRefusal::OtherFormation(ours)),
-            _ => Ok(()),
+        other_formation.map_or(Ok(()), |ours| Err(HelloRefusal::OtherFormation(ours)))
+    }
+
+    fn check_settings(&self, own: &Identity, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
+        let (node, other) = (own.node, peer.node);
+        if other == node {
+            return Err(HelloRefusal::OtherSettings(format!(
+                "node {node} has reached node {node} at the address of another node: give each node an --id \
+                 and an address of its own"
+            )));
         }
+        let differs = |name: &str, ours: String, theirs: String, advice: &str| {
+            let what = format!("{name} is {ours} on node {node} and {theirs} on node {other}: {advice}");
+            Err(HelloRefusal::OtherSettings(what))
+        };
+        let settings = [
+            ("replicas", own.quorums.replicas().to_string(), peer.quorums.replicas().to_string()),
+            ("quorum", own.quorums.quorum().to_string(), peer.quorums.quorum().to_string()),
+            ("leadership", own.leadership.to_string(), peer.leadership.to_string()),
+            ("durability", own.durability.to_string(), peer.durability.to_string()),
+            ("lease", format!("{} ms", self.lease_ms), format!("{} ms", peer.lease_ms)),
+        ];
+        if let Some((name, ours, theirs)) = settings.into_iter().find(|(_, ours, theirs)| ours != theirs) {
+            return differs(name, ours, theirs, "start all nodes with the same value");
+        }
+        // An empty directory takes the origin of a cluster that has formed, and gets the data from its leader.
+        let takes_ours = own.formed && peer.origin.is_none() && peer.founders.is_empty();
+        if own.origin != peer.origin && !takes_ours {
+            let advice =
+                advice_on_origins([(node, own.formed, own.origin), (other, peer.formed, peer.origin)]);
+            return differs("origin", describe_origin(own.origin), describe_origin(peer.origin), &advice);
+        }
+        Ok(())
     }
 
     /// Decides with which replicas the cluster forms, once this node has met all of them. Returns whether
@@ -259,6 +291,21 @@ impl Formation {
         // If this is the only replica, no other one has to confirm the members, and the cluster has formed.
         self.identity.formed = self.stored == self.nodes;
         true
+    }
+}
+
+/// Says what to do about two nodes that began with different data. Each is given with whether its cluster has
+/// formed. The advice gives up only a directory that has never taken a write, or holds the older backup.
+fn advice_on_origins(mut nodes: [(NodeId, bool, Option<Origin>); 2]) -> String {
+    nodes.sort_by_key(|(node, formed, origin)| (*formed, origin.map(|its| its.index), *node));
+    let [(node, ..), (kept, has_formed, _)] = nodes;
+    match has_formed {
+        true => format!(
+            "node {kept} may have writes that no backup has, so keep its data. Start node {node} with its \
+             earlier data directory, or with --join and an empty one. If no leader can be elected then, \
+             restore a new backup of the node that holds most"
+        ),
+        false => format!("to form a new cluster, restore node {node} from the same backup as node {kept}"),
     }
 }
 
@@ -368,6 +415,71 @@ mod tests {
         let mut unrestored = all[0].identity().clone();
         unrestored.origin = None;
         assert_ne!(all[0].identity().cluster_id(), unrestored.cluster_id());
+    }
+
+    /// A node whose directory was restored from the backup that ends with this entry.
+    fn restored(id: u8, incarnation: u64, index: u64) -> Formation {
+        let mut formation = formation(id, incarnation);
+        formation.identity.origin = Some(Origin { index, hash: [7; 32] });
+        formation
+    }
+
+    fn formed(make: impl Fn(u8) -> Formation) -> [Formation; 3] {
+        let mut all = [1, 2, 3].map(make);
+        mingle(&mut all);
+        all
+    }
+
+    #[test]
+    fn an_empty_directory_joins_a_restored_cluster_only_once_that_has_formed() {
+        let mut empty = formation(3, 99);
+        let refusal = empty.meet(&restored(1, 1, 130).introduction(), true).unwrap_err().to_string();
+        assert!(refusal.ends_with("restore node 3 from the same backup as node 1"), "{refusal}");
+        let [mut first, ..] = formed(|id| restored(id, id.into(), 130));
+        assert_eq!(first.meet(&empty.introduction(), true), Ok(false));
+        assert!(empty.meet(&first.introduction(), false).is_err());
+        assert_eq!(empty.identity(), formation(3, 99).identity(), "a refused hello changes nothing");
+        assert_eq!(empty.meet(&first.introduction(), true), Ok(true));
+        assert!(empty.is_formed() && empty.identity().cluster_id() == first.identity().cluster_id());
+    }
+
+    #[test]
+    fn both_sides_advise_to_keep_the_data_of_a_cluster_that_has_formed() {
+        let clusters = [formed(|id| formation(id, id.into())), formed(|id| restored(id, id.into(), 5))];
+        for [mut running, ..] in clusters {
+            let mut restored = restored(3, 99, 130);
+            let (its, theirs) = (running.introduction(), restored.introduction());
+            for refusal in [running.meet(&theirs, true), restored.meet(&its, true)] {
+                let refusal = refusal.unwrap_err().to_string();
+                assert!(refusal.contains("node 1 may have writes that no backup has"), "{refusal}");
+                assert!(refusal.contains("Start node 3 with its earlier data directory"), "{refusal}");
+            }
+        }
+    }
+
+    #[test]
+    fn no_node_is_told_by_another_cluster_that_it_was_removed() {
+        let [mut first, ..] = formed(|id| formation(id, id.into()));
+        let [_, other, _] = formed(|id| restored(id, u64::from(id) + 10, 130));
+        let refusal = HelloRefusal::OtherFormation(first.identity().cluster_id().unwrap());
+        for id in [1, 2, 4] {
+            let peer = ReplicaIdentity { node: node(id), ..other.introduction() };
+            first.accept(&peer);
+            assert_eq!(first.meet(&peer, true), Err(refusal.clone()), "node {id}");
+        }
+        assert!(!first.has_node(node(4)));
+        let peer = ReplicaIdentity { node: node(4), ..other.introduction() };
+        assert!(matches!(formation(1, 99).meet(&peer, true), Err(HelloRefusal::OtherSettings(_))));
+    }
+
+    #[test]
+    fn an_unknown_node_with_other_settings_is_not_accepted() {
+        let [mut first, second, _] = formed(|id| formation(id, id.into()));
+        let added = ReplicaIdentity { node: node(4), ..second.introduction() };
+        first.accept(&ReplicaIdentity { lease_ms: 100, ..added.clone() });
+        assert!(!first.has_node(node(4)));
+        first.accept(&added);
+        assert!(first.has_node(node(4)));
     }
 
     #[test]

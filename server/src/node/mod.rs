@@ -15,6 +15,7 @@
 
 mod ack_level;
 mod acknowledge;
+mod addresses;
 mod audit;
 mod batches;
 mod calls;

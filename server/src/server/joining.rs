@@ -138,7 +138,9 @@ fn load(disk: &dyn Disk, data: &Path) -> Result<Stored, DirectoryError> {
     let identity = Identity::load(disk, data)?;
     if !identity.formed && identity.quorums.replicas() > 1 {
         let differences =
-            "--replica and --quorum for a cluster that has not formed, not with --join".to_owned();
+            "--replica and --quorum for a cluster that has not formed, not with --join, which needs an \
+             empty directory"
+                .to_owned();
         return Err(DirectoryError::OtherSettings { path: data.to_owned(), differences });
     }
     let joined = match directory::load_joined(disk, data) {

@@ -20,7 +20,7 @@ pub(super) fn take_stored(settings: &mut ServerSettings, state: &State) {
     }
     let identity = &state.identity;
     if !identity.formed {
-        return;
+        return warn_of_missing_addresses(settings, settings.node.nodes);
     }
     let members = &state.recovered.members;
     let newest = members.configuration_at(Index::MAX);
@@ -42,9 +42,21 @@ pub(super) fn take_stored(settings: &mut ServerSettings, state: &State) {
     addresses.extend(named.map(|member| (member.node, member.address.clone())));
     addresses.retain(|node, _| nodes.contains(*node));
     settings.node.nodes = nodes;
+    warn_of_missing_addresses(settings, newest.map_or(nodes, |its| its.nodes()));
 }
 
-/// Logs where this replica listens for the others, where it connects to them, and which address is missing.
+fn warn_of_missing_addresses(settings: &ServerSettings, members: NodeSet) {
+    let (own, addresses) = (settings.identity.node, &settings.node.replica_addresses);
+    for node in members.iter().filter(|node| *node != own && !addresses.contains_key(node)) {
+        // With --join, --replica may only name this node.
+        let which = if settings.join.is_some() { format!("node {node}") } else { "this node".to_owned() };
+        tracing::warn!(
+            "the address of node {node} is not known: restart {which} with --replica {node}=HOST:PORT"
+        );
+    }
+}
+
+/// Logs where this replica listens for the others, and where it connects to them.
 pub(super) fn announce(settings: &ServerSettings, listening: &[SocketAddr]) {
     let (own, addresses) = (settings.identity.node, &settings.node.replica_addresses);
     let others: Vec<NodeId> = settings.node.nodes.iter().filter(|node| *node != own).collect();
@@ -66,12 +78,5 @@ pub(super) fn announce(settings: &ServerSettings, listening: &[SocketAddr]) {
                 joined(&known)
             ),
         }
-    }
-    for node in others.iter().filter(|node| !addresses.contains_key(*node)) {
-        // With --join, --replica may only name this node.
-        let which = if settings.join.is_some() { format!("node {node}") } else { "this node".to_owned() };
-        tracing::warn!(
-            "the address of node {node} is not known: restart {which} with --replica {node}=HOST:PORT"
-        );
     }
 }

@@ -1,20 +1,26 @@
 //! Tests of changes of the members and the quorum, and of replicas of an older release, which do not know
 //! such changes.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, ToSocketAddrs};
 use std::ops::Range;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
 
 use crate::alone::alone;
 use crate::support::{
     Addresses, Cluster, PATIENCE, PROGRAM, Raw, Server, command, node, replica_hello, request, wait_for,
 };
-use quorate_client::Client;
+use quorate_client::{Client, Error};
 use quorate_protocol::handshake::{Hello, HelloError, HelloRefusal, ReplicaIdentity, Reply};
 use quorate_protocol::request::{Consistency, Operation, Request, Token};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{
     ConfigurationChange, Members, NodeId, Quorums, REPLICA_VERSION, VERSION, frame, parse,
 };
+use quorate_server::server::Resolver;
 use quorate_server::testing::TestCluster;
 use rustix::process::Signal;
 
@@ -63,6 +69,8 @@ fn ask_node(cluster: &TestCluster, node: NodeId, operation: Operation<'_>) -> Op
     match parse::<Response<'_>>(&body).unwrap().outcome {
         Outcome::Members(members) => Some(*members),
         Outcome::Refused(Refusal::NotReady(_) | Refusal::NotLeader { .. }) | Outcome::Unknown { .. } => None,
+        // On a busy machine, a node may answer too late at its new address.
+        Outcome::Refused(Refusal::BadRequest(why)) if why.contains("no answer in time") => None,
         other => panic!("not expected here: {other:?}"),
     }
 }
@@ -76,14 +84,25 @@ fn set_address(cluster: &TestCluster, node: NodeId, address: String) {
     change(cluster, &ConfigurationChange::SetAddress { node, address });
 }
 
-/// Gives a node a wrong address, at which only clients are served. Waits until the log of `witness` has this
-/// address.
-fn set_wrong_address(cluster: &TestCluster, node: NodeId, witness: NodeId) {
-    let wrong = cluster.address(node).unwrap();
-    set_address(cluster, node, wrong.clone());
-    wait_for("the wrong address in the log", || {
+/// Starts three nodes for which the host name `old` stands for this machine, until the flag is set.
+fn cluster_with_an_old_name() -> (TestCluster, Arc<AtomicBool>) {
+    let is_gone = Arc::new(AtomicBool::new(false));
+    let flag = is_gone.clone();
+    let resolver = Resolver::new(move |address| match flag.load(Ordering::Relaxed) {
+        true => Err(io::ErrorKind::NotFound.into()),
+        false => Ok(address.replace("old", "127.0.0.1").to_socket_addrs()?.collect()),
+    });
+    let builder = TestCluster::builder(3, 2).patience(PATIENCE);
+    (builder.start_with(|settings| settings.resolver = resolver.clone()).unwrap(), is_gone)
+}
+
+/// Gives a node an address with the host name `old`. Waits until the log of `witness` has this address.
+fn set_old_address(cluster: &TestCluster, node: NodeId, witness: NodeId) {
+    let old = cluster.peer_address(node).unwrap().replace("127.0.0.1", "old");
+    set_address(cluster, node, old.clone());
+    wait_for("the old address in the log", || {
         let members = ask_node(cluster, witness, Operation::Members)?;
-        (members.configuration.member(node)?.address == wrong).then_some(())
+        (members.configuration.member(node)?.address == old).then_some(())
     });
 }
 
@@ -126,16 +145,17 @@ fn a_cluster_of_one_grows_to_three_and_goes_on_without_its_first_node() {
 #[test]
 fn a_node_that_was_away_follows_a_leader_that_has_moved_meanwhile() {
     let Some(()) = alone() else { return };
-    let mut cluster = TestCluster::builder(3, 2).patience(PATIENCE).start().unwrap();
+    let (mut cluster, is_gone) = cluster_with_an_old_name();
     let away = node(4); // Its settings name no other node, because it joins the cluster.
     cluster.join(away).unwrap();
     set_address(&cluster, away, cluster.peer_address(away).unwrap());
     cluster.wait_until_ready().unwrap();
     let leader = cluster.leader().unwrap();
     let moved = cluster.nodes().find(|node| ![leader, away].contains(node)).unwrap();
-    set_wrong_address(&cluster, moved, away);
+    set_old_address(&cluster, moved, away);
     cluster.stop(away).unwrap();
     set_address(&cluster, moved, cluster.peer_address(moved).unwrap());
+    is_gone.store(true, Ordering::Relaxed);
     hand_over(&cluster, moved);
     cluster.restart(away).unwrap();
     cluster.wait_until_ready().unwrap();
@@ -144,13 +164,13 @@ fn a_node_that_was_away_follows_a_leader_that_has_moved_meanwhile() {
 #[test]
 fn nodes_that_have_all_moved_find_each_other_by_their_settings() {
     let Some(()) = alone() else { return };
-    let mut cluster = TestCluster::builder(3, 2).patience(PATIENCE).start().unwrap();
-    let leader = cluster.leader().unwrap();
-    let others: Vec<_> = cluster.nodes().filter(|node| *node != leader).collect();
-    set_wrong_address(&cluster, leader, others[0]);
-    set_wrong_address(&cluster, others[0], leader);
-    cluster.stop(others[1]).unwrap();
-    for moved in [leader, others[0]] {
+    let (mut cluster, is_gone) = cluster_with_an_old_name();
+    let [first, second, third] = [1, 2, 3].map(node);
+    set_old_address(&cluster, first, second);
+    set_old_address(&cluster, second, first);
+    is_gone.store(true, Ordering::Relaxed);
+    cluster.stop(third).unwrap();
+    for moved in [first, second] {
         cluster.restart(moved).unwrap();
     }
     cluster.leader().unwrap();
@@ -182,7 +202,7 @@ fn a_node_that_was_removed_while_it_was_down_sends_its_clients_to_the_members() 
 fn start_process(cluster: &Cluster, id: u8, quorum: &str) -> Server {
     let mut command = command(PROGRAM);
     let arguments = cluster.arguments(id).into_iter().skip_while(|argument| argument != "--cluster");
-    command.args(["--quorum", quorum]).args(arguments);
+    command.args(["--quorum", quorum, "--checkpoint-mib", "1"]).args(arguments);
     Server::start(command, &cluster.directory.path().join(format!("node-{id}.log")))
 }
 
@@ -190,10 +210,16 @@ fn start_process(cluster: &Cluster, id: u8, quorum: &str) -> Server {
 fn three_processes(quorum: &str) -> (Cluster, Client) {
     let mut cluster = Cluster::start(0);
     cluster.servers = (1..=3).map(|id| start_process(&cluster, id, quorum)).collect();
+    let client = client_of_processes(&cluster);
+    (cluster, client)
+}
+
+/// Connects to three processes, and waits until they have taken a write.
+fn client_of_processes(cluster: &Cluster) -> Client {
     let servers = [1, 2, 3].map(|id| cluster.addresses.client(id).to_string());
     let client = Client::builder().servers(servers).deadline(PATIENCE).connect().unwrap();
     wait_for("a write", || smol::block_on(client.set("ready", "x")).ok());
-    (cluster, client)
+    client
 }
 
 /// Stops a process, and returns its complete log.
@@ -201,6 +227,111 @@ fn stop_process(server: &mut Server) -> String {
     server.signal(Signal::TERM);
     server.wait_end();
     server.log()
+}
+
+fn data(cluster: &Cluster, id: u8) -> PathBuf {
+    cluster.directory.path().join(format!("node-{id}"))
+}
+
+/// Kills a process, and removes its data.
+fn destroy(cluster: &mut Cluster, id: u8) {
+    cluster.server(id).signal(Signal::KILL);
+    cluster.server(id).wait_end();
+    fs::remove_dir_all(data(cluster, id)).unwrap();
+}
+
+/// Starts a process that joins the cluster of the node `member`.
+fn join_process(cluster: &Cluster, id: u8, member: u8) -> Server {
+    let mut command = command(PROGRAM);
+    command.args(["--id", &id.to_string(), "--data"]).arg(data(cluster, id));
+    command.args(["--listen", &cluster.addresses.client(id).to_string()]);
+    command.args(["--listen-peers", &cluster.addresses.peer(id).to_string()]);
+    command.args(["--join", &cluster.addresses.client(member).to_string()]);
+    Server::start(command, &cluster.directory.path().join(format!("node-{id}.log")))
+}
+
+/// Makes the requests of `quorate members replace`, and then a write that needs all three nodes.
+fn replace(cluster: &Cluster, client: &Client, id: u8) {
+    let change =
+        ConfigurationChange::SetAddress { node: node(id), address: cluster.addresses.peer(id).to_string() };
+    wait_for("the address", || smol::block_on(client.configure(change.clone())).ok());
+    wait_for("the admission", || match smol::block_on(client.admit(node(id))) {
+        // An earlier request with an unknown outcome may have admitted it.
+        Ok(_) | Err(Error::Refused(Refusal::BadRequest(_))) => Some(()),
+        Err(_) => None,
+    });
+    set_quorum(client, 3);
+    wait_for("a write", || smol::block_on(client.set("replaced", "x")).ok());
+}
+
+fn set_quorum(client: &Client, quorum: u8) {
+    wait_for("the quorum", || smol::block_on(client.configure(ConfigurationChange::SetQuorum(quorum))).ok());
+}
+
+#[test]
+fn a_dead_machine_is_replaced_after_a_crash_of_all_although_writes_need_all_nodes() {
+    for has_checkpoint in [false, true] {
+        let (mut cluster, client) = three_processes("2");
+        set_quorum(&client, 3);
+        if has_checkpoint {
+            wait_for("checkpoints", || {
+                smol::block_on(client.set("large", vec![7; 200_000])).ok()?;
+                [1, 2].iter().all(|id| cluster.status(*id).view().checkpoint > 0).then_some(())
+            });
+        }
+        cluster.servers.clear();
+        fs::remove_dir_all(data(&cluster, 3)).unwrap();
+        cluster.servers = [1, 2].map(|id| start_process(&cluster, id, "2")).into();
+        let _new = join_process(&cluster, 3, 1);
+        replace(&cluster, &client, 3);
+    }
+}
+
+#[test]
+fn a_disk_of_a_restored_cluster_is_replaced_with_the_old_settings_and_with_join() {
+    let (mut cluster, client) = three_processes("3");
+    cluster.servers.drain(..).for_each(|mut server| drop(stop_process(&mut server)));
+    let backup = cluster.directory.path().join("backup");
+    let succeed = |command: &mut Command| {
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    succeed(command(PROGRAM).arg("backup").args([&data(&cluster, 1), &backup]));
+    for id in 1..=3 {
+        fs::remove_dir_all(data(&cluster, id)).unwrap();
+        let settings = cluster.arguments(id).into_iter().skip_while(|argument| argument != "--cluster");
+        succeed(command(PROGRAM).arg("restore").arg(&backup).args(["--quorum", "2"]).args(settings));
+    }
+    drop(client); // It knows the id of the old cluster.
+    cluster.servers = (1..=3).map(|id| start_process(&cluster, id, "2")).collect();
+    let client = client_of_processes(&cluster);
+    destroy(&mut cluster, 3);
+    *cluster.server(3) = start_process(&cluster, 3, "2");
+    replace(&cluster, &client, 3);
+    destroy(&mut cluster, 2);
+    *cluster.server(2) = join_process(&cluster, 2, 1);
+    replace(&cluster, &client, 2);
+}
+
+#[test]
+fn a_node_that_joins_does_not_ask_for_the_address_of_a_removed_founder() {
+    let (cluster, client) = three_processes("2");
+    remove_third(&client);
+    let leader = wait_for("the leader", || smol::block_on(client.members()).ok()).identity.node;
+    let mut new = join_process(&cluster, 4, leader.get());
+    new.wait_logged("listening for the other replicas");
+    assert!(!stop_process(&mut new).contains("is not known"));
+}
+
+fn remove_third(client: &Client) {
+    wait_for("the removal", || {
+        let removed = smol::block_on(client.configure(ConfigurationChange::Remove { node: node(3) }));
+        if removed.is_err() {
+            // A leader cannot be removed.
+            let _ = smol::block_on(client.hand_over(Some(node(1))));
+        }
+        removed.ok()
+    });
 }
 
 #[test]
@@ -218,14 +349,7 @@ fn a_node_logs_once_that_it_was_removed() {
     // The members do not wait for a removed node. If it is slow, it misses the entry, and is only refused.
     let log = wait_for("a removal that reaches the node", || {
         let (mut cluster, client) = three_processes("2");
-        wait_for("the removal", || {
-            let removed = smol::block_on(client.configure(ConfigurationChange::Remove { node: node(3) }));
-            if removed.is_err() {
-                // A leader cannot be removed.
-                let _ = smol::block_on(client.hand_over(Some(node(1))));
-            }
-            removed.ok()
-        });
+        remove_third(&client);
         let server = cluster.server(3);
         wait_for("a sign of the removal", || {
             let log = server.log();

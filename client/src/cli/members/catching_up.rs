@@ -16,7 +16,7 @@ use crate::{Client, ErrorKind, NodeId, Role};
 
 /// How long a node may make no progress before the command gives up, as a multiple of `--timeout`. A new node
 /// needs some time to connect and to load a checkpoint.
-const PATIENCE: u32 = 5;
+pub(super) const PATIENCE: u32 = 5;
 
 /// The pause between two status requests to the leader, which show how far the node is.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -1,10 +1,11 @@
 //! The steps of `quorate members add`, `remove` and `replace`.
 
 use quorate_protocol::QuorumError;
+use quorate_protocol::response::Status;
 
 use super::super::arguments::MemberAddress;
 use super::super::exit::{Exit, Failure, say};
-use super::catching_up::caught_up;
+use super::catching_up::{PATIENCE, caught_up};
 use super::failure;
 use crate::{
     Client, Configuration, ConfigurationChange, ConfigurationError, Error, Members, NodeId, Refusal, Role,
@@ -18,20 +19,34 @@ const TRIES_MAX: u32 = 3;
 /// is set.
 pub(super) async fn add(client: &Client, nodes: &[MemberAddress], learner: bool) -> Result<Members, Failure> {
     let mut members = client.members().await.map_err(failure)?;
-    nodes.iter().try_for_each(|new| check_new(&members.configuration, new, learner))?;
-    check_data(client, &members.configuration, nodes).await?;
-    for MemberAddress { node, address } in nodes {
-        let change = ConfigurationChange::SetAddress { node: *node, address: address.clone() };
-        members = client.configure(change).await.map_err(failure)?;
-        if !votes(&members.configuration, *node) {
-            say(format_args!("node {node} is a learner: it gets all writes, and does not vote"));
-        }
+    let status = client.status(false).await.map_err(failure)?;
+    nodes.iter().try_for_each(|new| check_new(&members.configuration, &status.view(), new, learner))?;
+    let learners: Vec<_> = nodes.iter().filter(|new| !votes(&members.configuration, new.node)).collect();
+    let numbers: Vec<_> = learners.iter().map(|new| new.node.to_string()).collect();
+    let with_way_back = |Failure { exit, message }| {
+        Failure::new(
+            exit,
+            format!("{message}. To take it back: `quorate members remove {}`", numbers.join(" ")),
+        )
+    };
+    for new in &learners {
+        let was_member = members.configuration.member(new.node).is_some();
+        let set = set_address(client, new).await;
+        members = set.map_err(|failure| if was_member { with_way_back(failure) } else { failure })?;
+        say(format_args!("node {} is a learner: it gets all writes, and does not vote", new.node));
     }
-    for new in nodes {
-        if !votes(&members.configuration, new.node) {
-            caught_up(client, new).await?;
-            say(format_args!("node {} has caught up", new.node));
+    for new in &learners {
+        if let Err(stopped) = caught_up(client, new).await {
+            // If the leader does not reach the node, it refuses the address now, and says what it finds there.
+            return Err(with_way_back(match client.configure(address_of(new)).await {
+                Err(Error::Refused(Refusal::NotReady(found))) => Failure::new(
+                    Exit::Later,
+                    format!("{found}: start the node or correct the address, and run the command again"),
+                ),
+                _ => stopped,
+            }));
         }
+        say(format_args!("node {} has caught up", new.node));
     }
     if learner {
         return Ok(members);
@@ -41,6 +56,25 @@ pub(super) async fn add(client: &Client, nodes: &[MemberAddress], learner: bool)
         say(format_args!("node {node} is a voting member"));
     }
     Ok(members)
+}
+
+fn address_of(new: &MemberAddress) -> ConfigurationChange {
+    ConfigurationChange::SetAddress { node: new.node, address: new.address.clone() }
+}
+
+/// Records an address. The leader tries it first if the node is a member, and the node may still be starting.
+async fn set_address(client: &Client, new: &MemberAddress) -> Result<Members, Failure> {
+    client.with_deadline(client.deadline * PATIENCE).configure(address_of(new)).await.map_err(failure)
+}
+
+/// Transfers the leadership away from `node`, which leads.
+async fn hand_over(client: &Client, node: NodeId) -> Result<(), Failure> {
+    say(format_args!("node {node} leads: transferring the leadership first"));
+    match client.hand_over(None).await {
+        // If the outcome of the leadership transfer is unknown, the next steps find out which node leads.
+        Ok(_) | Err(Error::OutcomeUnknown(_)) => Ok(()),
+        Err(error) => Err(failure(error)),
+    }
 }
 
 /// Removes nodes. The leader is removed last, so that it transfers its leadership to a node that stays.
@@ -67,13 +101,7 @@ async fn remove_one(client: &Client, node: NodeId) -> Result<Members, Failure> {
     let mut tries = 1;
     loop {
         if leader(client).await? == Some(node) {
-            say(format_args!("node {node} leads: transferring the leadership first"));
-            match client.hand_over(None).await {
-                // If the outcome of the leadership transfer is unknown, the next steps find out which node
-                // leads.
-                Ok(_) | Err(Error::OutcomeUnknown(_)) => {}
-                Err(error) => return Err(failure(error)),
-            }
+            hand_over(client, node).await?;
         }
         let removed = client.configure(ConfigurationChange::Remove { node }).await;
         // A leader refuses to remove itself. After such a refusal, perhaps this node leads again, because the
@@ -98,11 +126,16 @@ pub(super) async fn replace(client: &Client, new: &MemberAddress) -> Result<Memb
     let Some(member) = members.configuration.member(*node) else {
         return refused(format!("node {node} is not a member: use `quorate members add {node}={address}`"));
     };
-    check_address(&members.configuration, new)?;
     let is_voter = member.is_voter();
-    let change = ConfigurationChange::SetAddress { node: *node, address: address.clone() };
-    let members = client.configure(change).await.map_err(failure)?;
+    // Only another leader can tell whether the node is reached at the address.
+    if members.configuration.quorums().replicas() > 1 && leader(client).await? == Some(*node) {
+        hand_over(client, *node).await?;
+    }
+    let members = set_address(client, new).await?;
     say(format_args!("node {node} has the address {address}"));
+    if members.identity.node == *node {
+        say(format_args!("node {node} leads, so no other member has tried this address"));
+    }
     let mut is_new = false;
     for _ in 0..TRIES_MAX {
         let has_vote = caught_up(client, new).await?;
@@ -147,54 +180,37 @@ fn votes(configuration: &Configuration, node: NodeId) -> bool {
 }
 
 /// Checks that a node can be added with the given address, as a learner or as a voting member.
-fn check_new(configuration: &Configuration, new: &MemberAddress, learner: bool) -> Result<(), Failure> {
+fn check_new(
+    configuration: &Configuration,
+    status: &Status<'_>,
+    new: &MemberAddress,
+    learner: bool,
+) -> Result<(), Failure> {
     let MemberAddress { node, address } = new;
-    check_address(configuration, new)?;
-    match configuration.member(*node) {
-        Some(member) if member.is_voter() && learner => {
+    let follower = |node: NodeId| status.followers.iter().find(|its| its.node == node);
+    // The address of a member that does not answer may belong to the new node by now.
+    let is_up = |node: NodeId| follower(node).is_none_or(|its| its.reachable);
+    let mut others = configuration.members().iter().filter(|its| its.node != *node);
+    if let Some(other) = others.find(|its| its.address == *address && is_up(its.node)) {
+        return refused(format!(
+            "{address} is the address of node {}: give node {node} another address",
+            other.node
+        ));
+    }
+    match configuration.member(*node).filter(|member| member.is_voter()) {
+        Some(_) if learner => {
             refused(format!("node {node} is a voting member: remove it before you add it as a learner"))
         }
-        Some(member) if member.is_voter() && member.address != *address => refused(format!(
+        Some(member) if member.address != *address => refused(format!(
             "node {node} is a member with the address {}: to change it, use `quorate members replace \
              {node}={address}`",
             member.address
         )),
-        _ => Ok(()),
-    }
-}
-
-/// Checks that none of the nodes is a voting member whose data directory was replaced. Such a node votes
-/// again only after `quorate members replace` or `quorate admit`, and not after `add`.
-async fn check_data(
-    client: &Client,
-    configuration: &Configuration,
-    nodes: &[MemberAddress],
-) -> Result<(), Failure> {
-    if nodes.iter().all(|new| !votes(configuration, new.node)) {
-        return Ok(());
-    }
-    let status = client.status(false).await.map_err(failure)?;
-    let status = status.view();
-    let is_replaced = |node: NodeId| status.followers.iter().any(|its| its.node == node && !its.voting);
-    match nodes.iter().find(|new| votes(configuration, new.node) && is_replaced(new.node)) {
-        Some(MemberAddress { node, address }) => refused(format!(
+        Some(_) if follower(*node).is_some_and(|its| !its.voting) => refused(format!(
             "node {node} is a member, but its data directory is new: to let it vote, use `quorate members \
              replace {node}={address}`"
         )),
-        None => Ok(()),
-    }
-}
-
-/// Checks that no other member has the address that is given for a node. Otherwise, the other nodes could
-/// reach only one of the two.
-fn check_address(configuration: &Configuration, new: &MemberAddress) -> Result<(), Failure> {
-    let MemberAddress { node, address } = new;
-    match configuration.members().iter().find(|its| its.address == *address && its.node != *node) {
-        Some(other) => refused(format!(
-            "{address} is the address of node {}: give node {node} another address",
-            other.node
-        )),
-        None => Ok(()),
+        _ => Ok(()),
     }
 }
 

@@ -47,6 +47,24 @@ pub(super) fn set_address(node: u8, address: &str) -> ConfigurationChange {
     ConfigurationChange::SetAddress { node: node_id(node), address: address.into() }
 }
 
+/// Says how the last attempt of node `from` to connect to node `to` has ended.
+fn note_link(world: &mut World, from: u8, to: u8, address: &str, found: Result<(), &str>) {
+    let address = address.to_owned();
+    let state = match found {
+        Ok(()) => LinkState::Up { address, incarnation: world.identity(to).incarnation },
+        Err(why) => LinkState::Down { address, fault: LinkFault::NotReached, why: why.into() },
+    };
+    world.machine(from).node.note_link(node_id(to), Some(state));
+    world.finish(from);
+}
+
+fn pass(world: &mut World, heartbeats: u32) {
+    for _ in 0..heartbeats {
+        world.advance(HEARTBEAT);
+        world.settle();
+    }
+}
+
 fn quorum(world: &mut World, node: u8) -> Quorums {
     world.status(node).status().quorums
 }
@@ -200,7 +218,9 @@ fn an_address_that_was_never_committed_is_forgotten() {
     let (mut world, leader) = cluster(3, 2);
     let other = follower(leader);
     let address = |world: &mut World| world.machine(leader).node.member_addresses()[&node_id(other)].clone();
+    note_link(&mut world, leader, other, "elsewhere:1", Ok(()));
     world.request(leader, 1, 1, Operation::Configure(set_address(other, "elsewhere:1")));
+    world.finish(leader);
     assert_eq!(address(&mut world), "elsewhere:1");
     world.isolate(leader);
     let leads = |world: &mut World, id| world.status_without_rest(id).status().role == Role::Leader;
@@ -229,7 +249,7 @@ fn a_learner_that_is_not_there_cannot_vote_yet() {
 fn a_node_that_joins_is_not_told_of_an_admission_that_may_be_truncated() {
     let (mut world, leader) = cluster(3, 2);
     let other = follower(leader);
-    let before = members(&configure(&mut world, leader, set_address(other, "elsewhere:1")));
+    let before = members(&configure(&mut world, leader, set_address(4, "host:4")));
     world.replace(other);
     world.meet_all();
     for _ in 0..3 {
@@ -250,6 +270,8 @@ fn nothing_changes_while_a_connected_node_runs_an_older_release() {
     let other = node_id(follower(leader));
     world.machine(leader).node.note_version(other, VERSION);
     let answer = configure(&mut world, leader, ConfigurationChange::SetQuorum(3));
+    assert_not_ready(&answer, &format!("node {other} runs an older release"));
+    let answer = configure(&mut world, leader, ConfigurationChange::Remove { node: other });
     assert_not_ready(&answer, &format!("node {other} runs an older release"));
     assert!(!world.machine(leader).node.refuses_older_replicas());
     world.machine(leader).node.note_version(other, quorate_protocol::REPLICA_VERSION);
@@ -322,17 +344,17 @@ fn a_leader_that_was_paused_does_not_confirm_a_quorum_that_was_changed_since() {
     let (mut world, old) = cluster(3, 2);
     world.links.retain(|(from, to)| *from != old && *to != old);
     let others: Vec<_> = world.ids().filter(|id| *id != old).collect();
-    let pass = |world: &mut World| {
+    let pass_without_old = |world: &mut World| {
         for _ in 0..60 {
             world.now += HEARTBEAT;
             others.iter().for_each(|id| world.event(*id, Event::Tick));
             world.settle();
         }
     };
-    pass(&mut world);
+    pass_without_old(&mut world);
     let new = *others.iter().find(|id| world.machine(**id).node.replica().unwrap().is_leader()).unwrap();
     world.request(new, 1, 1, Operation::Configure(ConfigurationChange::SetQuorum(1)));
-    pass(&mut world);
+    pass_without_old(&mut world);
     assert_eq!(members(&world.answers(new)[0]).configuration.quorums().quorum(), 1);
 
     world.request(old, 1, 1, Operation::Configure(ConfigurationChange::SetQuorum(2)));
@@ -340,4 +362,76 @@ fn a_leader_that_was_paused_does_not_confirm_a_quorum_that_was_changed_since() {
     world.advance(HEARTBEAT);
     world.advance(world.settings.election_timeout);
     assert!(matches!(world.answers(old)[0].outcome(), Outcome::Unknown { .. }));
+}
+
+#[test]
+fn after_a_crash_of_all_nodes_only_a_removal_waits_for_a_dead_member() {
+    let (mut world, leader) = cluster(3, 2);
+    members(&configure(&mut world, leader, ConfigurationChange::SetQuorum(3)));
+    world.ids().for_each(|id| world.restart(id));
+    for (id, other) in [(1, 2), (2, 1)] {
+        world.meet(id, other).unwrap();
+    }
+    let leader = world.wait_for_leader();
+    assert!(members(&world.ask(leader, Operation::Members)).settled, "a node can join");
+    members(&configure(&mut world, leader, ConfigurationChange::SetQuorum(3)));
+    world.request(leader, 1, 1, Operation::Configure(ConfigurationChange::Remove { node: node_id(4) }));
+    pass(&mut world, 30);
+    assert!(matches!(world.answers(leader)[0].outcome(), Outcome::Unknown { .. }));
+}
+
+#[test]
+fn a_member_that_works_keeps_its_address_unless_it_answers_at_the_new_one() {
+    let (mut world, leader) = cluster(3, 3);
+    let other = follower(leader);
+    let last = world.status(leader).status().last;
+    for (found, words) in [(Some("node 9 answers"), "(node 9 answers)"), (None, "(no answer in time)")] {
+        note_link(&mut world, leader, other, &format!("host:{other}"), Ok(()));
+        world.request(leader, 1, 1, Operation::Configure(set_address(other, "wrong:1")));
+        match found {
+            Some(why) => note_link(&mut world, leader, other, "wrong:1", Err(why)),
+            None => pass(&mut world, 20),
+        }
+        assert_wrong(&world.answers(leader)[0], words);
+    }
+    assert_eq!(world.status(leader).status().last, last, "nothing is appended");
+}
+
+#[test]
+fn a_member_that_is_not_reached_gets_an_address_when_it_answers_there() {
+    let (mut world, leader) = cluster(3, 2);
+    let other = follower(leader);
+    world.request(leader, 1, 1, Operation::Configure(set_address(other, "wrong:1")));
+    world.request(leader, 2, 1, Operation::Configure(set_address(other, "new:1")));
+    assert_wrong(&world.answers(leader)[0], "at wrong:1");
+    note_link(&mut world, leader, other, "new:1", Err("connection refused"));
+    pass(&mut world, 3);
+    assert!(world.answers(leader).is_empty(), "it may still be starting");
+    note_link(&mut world, leader, other, "new:1", Ok(()));
+    pass(&mut world, 3);
+    let changed = members(&world.answers(leader)[0]).configuration;
+    assert_eq!(changed.member(node_id(other)).unwrap().address, "new:1");
+}
+
+#[test]
+fn a_recorded_address_is_confirmed_only_if_the_member_answers_there() {
+    let (mut world, leader) = cluster(3, 2);
+    let other = follower(leader);
+    let address = format!("host:{other}");
+    let ask = |world: &mut World, at: &str, found| {
+        note_link(world, leader, other, at, found);
+        configure(world, leader, set_address(other, &address))
+    };
+    assert_not_ready(&ask(&mut world, &address, Err("node 9 answers")), "node 9 answers");
+    assert_wrong(&ask(&mut world, "moved:1", Ok(())), "it answers at moved:1");
+    members(&ask(&mut world, &address, Ok(())));
+}
+
+#[test]
+fn a_leader_lets_another_one_try_its_new_address() {
+    let (mut world, first) = cluster(3, 2);
+    assert_not_ready(&configure(&mut world, first, set_address(first, "new:1")), "another node has to lead");
+    let next = world.wait_for_leader();
+    assert_ne!(next, first);
+    assert_eq!(members(&world.ask(next, Operation::Members)).index, 0);
 }

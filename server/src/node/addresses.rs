@@ -1,0 +1,164 @@
+//! Tries an address before it is recorded for a member (R27).
+//!
+//! A wrong address in the log would cut a member off, and at n = m the log could then take no correction. So
+//! the leader first moves its own link to the requested address. It makes the change only if the member
+//! answers there. Otherwise it moves the link back, and tells the client what it has found.
+//!
+//! A leader cannot try its own address, so it transfers its leadership first. A node that is no member yet
+//! gets its address untried, because the members refuse it until the log names it.
+
+use std::time::Duration;
+
+use quorate_protocol::request::Operation;
+use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::{ConfigurationChange, Index, Leadership, NodeId};
+
+use super::configuring::Configuring;
+use super::requests::Requester;
+use super::{Effects, LinkState, Node};
+use crate::replica::Time;
+
+/// The longest trial. The member may start meanwhile.
+const TRIAL_MAX: Duration = Duration::from_secs(30);
+
+/// The longest trial for a member that works at another address, in election timeouts. The member gets no
+/// entries while the leader waits at a wrong address.
+const DETOUR_TIMEOUTS: u32 = 4;
+
+/// A request for an address at which the leader has to reach the member first.
+#[derive(Debug)]
+pub(super) struct Trial {
+    requester: Requester,
+    node: NodeId,
+    address: String,
+    /// Whether the member has this address already.
+    is_recorded: bool,
+    /// The address at which the member answered when the trial began, if it did.
+    worked_at: Option<String>,
+    until: Time,
+}
+
+impl Node {
+    /// Begins to try the address that `change` gives to a member. Returns `false` if there is nothing to try.
+    pub(super) fn begin_trial(
+        &mut self,
+        now: Time,
+        requester: Requester,
+        change: &ConfigurationChange,
+        effects: &mut impl Effects,
+    ) -> Result<bool, Refusal> {
+        let ConfigurationChange::SetAddress { node, address } = change.clone() else { return Ok(false) };
+        let identity = self.formation.identity();
+        let is_elected = identity.leadership == Leadership::Elected;
+        let Some(replica) = self.replica.as_ref().filter(|its| is_elected && its.is_leader()) else {
+            return Ok(false);
+        };
+        let current = self.configuration_at(replica, Index::MAX)?;
+        let Some(member) = current.member(node) else { return Ok(false) };
+        let is_recorded = member.address == address;
+        if node == identity.node {
+            let is_alone = current.voters().all(|(voter, _)| voter == node);
+            return if is_recorded || is_alone { Ok(false) } else { Err(self.let_another_try(now)) };
+        }
+        let is_heard =
+            self.follower(node).is_some_and(|its| its.is_heard(now, self.settings.election_timeout));
+        let worked_at = match self.link(node) {
+            Some(LinkState::Up { address, .. }) if is_heard => Some(address.clone()),
+            _ => None,
+        };
+        // The leader has one link to each member, so the newest request gets it.
+        for earlier in &mut self.configuring {
+            if let Configuring::Trial(its) = earlier
+                && (its.node == node && its.address != address)
+            {
+                its.until = now;
+            }
+        }
+        let longest =
+            if worked_at.is_some() { DETOUR_TIMEOUTS * self.settings.election_timeout } else { TRIAL_MAX };
+        let trial = Trial { requester, node, address, is_recorded, worked_at, until: now + longest };
+        self.configuring.push(Configuring::Trial(trial));
+        self.connect(effects);
+        Ok(true)
+    }
+
+    /// Begins a leadership transfer. The client then asks the next leader, which tries this node's address.
+    fn let_another_try(&mut self, now: Time) -> Refusal {
+        let transfer = self.replica.as_mut().and_then(|replica| replica.hand_over(now, None).err());
+        let state = transfer.map_or("it is transferring its leadership".into(), |error| error.to_string());
+        Refusal::NotReady(format!("another node has to lead, and to reach it at the new address; {state}"))
+    }
+
+    /// Ends the trials that have a result.
+    pub(super) fn end_trials(&mut self, now: Time, effects: &mut impl Effects) {
+        let mut has_ended = false;
+        for mut waiting in std::mem::take(&mut self.configuring) {
+            if let Configuring::Trial(trial) = &mut waiting
+                && let Some(result) = self.result_of(now, trial)
+            {
+                has_ended = true;
+                // A link that has worked stays as it was, also if the log has an older address.
+                let address = if result.is_ok() { Some(&trial.address) } else { trial.worked_at.as_ref() };
+                if let (Some(known), Some(address)) = (self.member_addresses.get_mut(&trial.node), address) {
+                    known.clone_from(address);
+                }
+                if let Err(refusal) = result {
+                    trial.requester.tell(Outcome::Refused(refusal), effects);
+                }
+            } else {
+                self.configuring.push(waiting);
+            }
+        }
+        if has_ended {
+            self.connect(effects);
+        }
+    }
+
+    /// Begins the change if the member has answered at the address. `None` if the trial continues.
+    fn result_of(&mut self, now: Time, trial: &mut Trial) -> Option<Result<(), Refusal>> {
+        let Trial { requester, node, ref address, is_recorded, ref worked_at, ref mut until } = *trial;
+        if self.is_stopping {
+            return Some(Err(Refusal::Stopping));
+        }
+        if self.led.is_none() {
+            return Some(Err(Refusal::NotLeader { leader: self.leader_hint() }));
+        }
+        let is_over = now >= *until || requester.is_overdue(now);
+        let not_reached = |why: &str| format!("the leader does not reach node {node} at {address} ({why})");
+        let unchanged = |why| Refusal::BadRequest(format!("{}, so nothing was changed", not_reached(why)));
+        let refusal = match self.link(node) {
+            Some(LinkState::Up { address: at, .. }) if at == address => {
+                let change = ConfigurationChange::SetAddress { node, address: address.clone() };
+                // The client may have lost its rights meanwhile.
+                let begun = self.check_rights(requester.client, &Operation::Configure(change.clone()));
+                let begun = begun.and_then(|()| self.begin_change(now, requester, &change));
+                // The change may need this member, which counts only once it has answered on the new link.
+                *until = (*until).min(now + self.settings.election_timeout);
+                return Some(begun).filter(|begun| is_over || !matches!(begun, Err(Refusal::NotReady(_))));
+            }
+            Some(LinkState::Up { address: at, .. }) if is_recorded => {
+                unchanged(&format!("it answers at {at}"))
+            }
+            Some(LinkState::Down { address: at, why, .. }) if at == address => match is_recorded {
+                true => Refusal::NotReady(not_reached(why)),
+                false if is_over || worked_at.is_some() => unchanged(why),
+                false => return None,
+            },
+            _ if !is_over => return None,
+            _ if is_recorded => Refusal::NotReady(not_reached("no answer yet")),
+            _ => unchanged("no answer in time"),
+        };
+        Some(Err(refusal))
+    }
+
+    /// Connects this node to the members: at the addresses that it tries, and otherwise at those that it knows.
+    pub(super) fn connect(&self, effects: &mut impl Effects) {
+        let mut addresses = self.member_addresses.clone();
+        for waiting in &self.configuring {
+            if let Configuring::Trial(Trial { node, address, .. }) = waiting {
+                addresses.entry(*node).and_modify(|known| known.clone_from(address));
+            }
+        }
+        effects.connect_to(&addresses);
+    }
+}
