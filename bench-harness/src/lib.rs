@@ -55,6 +55,7 @@ pub mod run;
 pub mod session;
 pub mod slo;
 pub mod terminal;
+pub mod token;
 pub mod units;
 pub mod verify;
 pub mod visible;

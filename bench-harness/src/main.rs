@@ -22,6 +22,7 @@ use bench_harness::place::{CreatedDirectories, check_space};
 use bench_harness::plan::{Plan, System, check_open_files};
 use bench_harness::report::{Output, Report, csv, markdown, table};
 use bench_harness::session::{Session, unfinished_search};
+use bench_harness::token::Token;
 use bench_harness::{compare, fail_if, merge, node, predict, terminal};
 use quorate_command_line::message;
 use rustix::process::{Resource, getrlimit};
@@ -70,13 +71,14 @@ fn harness(arguments: Vec<OsString>) -> Result<(), Failure> {
 fn measure(options: &Measure) -> Result<(), Failure> {
     warn(options.without_effect());
     if let Some(directory) = &options.resume {
-        return resume(directory, &options.output_options);
+        return resume(directory, options);
     }
     let plan = options.plan()?;
     if options.dry_run {
         return print(plan.json());
     }
-    run(plan, &options.output_options, options.slo)
+    let token = Token::find(options.token_file.as_deref(), &plan)?;
+    run(plan, &options.output_options, options.slo, token.as_ref())
 }
 
 /// Measures what each quorum of a cluster costs and survives.
@@ -85,7 +87,7 @@ fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
     if options.dry_run {
         return print(plan.json());
     }
-    run(plan, &options.output_options, None)
+    run(plan, &options.output_options, None, None)
 }
 
 /// Measures Quorate and other stores in turn.
@@ -96,7 +98,7 @@ fn versus(options: &Versus) -> Result<(), Failure> {
         return print(plan.json());
     }
     left_out.iter().for_each(|reason| message::say("left out", reason));
-    run(plan, &options.output_options, None)
+    run(plan, &options.output_options, None, None)
 }
 
 /// Compares two reports.
@@ -119,22 +121,28 @@ fn rewrite(options: &Merge) -> Result<(), Failure> {
     Ok(())
 }
 
-fn run(mut plan: Plan, output_options: &OutputOptions, goal: Option<LatencyGoal>) -> Result<(), Failure> {
+fn run(
+    mut plan: Plan,
+    output_options: &OutputOptions,
+    goal: Option<LatencyGoal>,
+    token: Option<&Token>,
+) -> Result<(), Failure> {
     check_open_files(&plan, getrlimit(Resource::Nofile).current).map_err(Failure::WrongUse)?;
-    smol::block_on(meet(&mut plan))?;
+    smol::block_on(meet(&mut plan, token))?;
     let interrupt = Interrupt::listen()?;
     let (environment, _data) = look_around(output_options, &plan)?;
     let output = Output::prepare(output_options.output.as_deref())?;
     let mut report = Report::new(environment, plan);
-    carry_on(&mut report, &output, output_options, goal, &interrupt)
+    carry_on(&mut report, &output, output_options, goal, token, &interrupt)
 }
 
 /// Asks each planned cluster that is already running for its settings, and copies them into the plan.
-async fn meet(plan: &mut Plan) -> Result<(), Failure> {
+async fn meet(plan: &mut Plan, token: Option<&Token>) -> Result<(), Failure> {
     for case in &mut plan.cases {
         if let System::Connected(servers) = &case.system {
-            let found =
-                ClusterInfo::ask(servers).await.map_err(|error| Failure::WrongUse(format!("{error:#}")))?;
+            let found = ClusterInfo::ask(servers, token)
+                .await
+                .map_err(|error| Failure::WrongUse(format!("{error:#}")))?;
             found.describe(case);
         }
     }
@@ -143,9 +151,11 @@ async fn meet(plan: &mut Plan) -> Result<(), Failure> {
 
 /// Continues an unfinished report: makes the runs that it still lacks, or continues its search for the
 /// highest rate (--slo).
-fn resume(directory: &Path, output_options: &OutputOptions) -> Result<(), Failure> {
+fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
+    let output_options = &options.output_options;
     let mut report = Report::load(directory)?;
     report.plan.check().map_err(Failure::WrongUse)?;
+    let token = Token::find(options.token_file.as_deref(), &report.plan)?;
     let interrupt = Interrupt::listen()?;
     let output = Output::prepare(Some(directory))?;
     let (now, _data) = look_around(output_options, &report.plan)?;
@@ -158,7 +168,7 @@ fn resume(directory: &Path, output_options: &OutputOptions) -> Result<(), Failur
     }
     let goal = unfinished_search(&report);
     report.reopen();
-    carry_on(&mut report, &output, output_options, goal, &interrupt)
+    carry_on(&mut report, &output, output_options, goal, token.as_ref(), &interrupt)
 }
 
 fn carry_on(
@@ -166,10 +176,12 @@ fn carry_on(
     output: &Output,
     output_options: &OutputOptions,
     goal: Option<LatencyGoal>,
+    token: Option<&Token>,
     interrupt: &Interrupt,
 ) -> Result<(), Failure> {
     let data_dir = output_options.data_dir();
-    let session = Session { data_dir: &data_dir, output, report, interrupt, live: output_options.live };
+    let session =
+        Session { data_dir: &data_dir, output, report, interrupt, live: output_options.live, token };
     let end = match goal {
         Some(goal) => smol::block_on(session.search(goal)),
         None => smol::block_on(session.measure()),

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use quorate_client::{Builder, Client, Consistency, Durability, NodeStatus, Role};
-use quorate_protocol::{Index, Leadership, Quorums};
+use anyhow::{Context, anyhow, bail};
+use quorate_client::{Builder, Client, Consistency, Durability, Error, ErrorKind, NodeStatus, Refusal, Role};
+use quorate_protocol::{Index, Leadership, Quorums, user};
 use smol::Timer;
 
 use crate::plan::Case;
+use crate::token::Token;
 use crate::units::format_duration;
 
 /// How long a node may take to answer a status request.
@@ -23,8 +24,8 @@ const APPLIED_ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(20);
 
 /// The key for reads that only ask which log entry a node applied last. The answer to every read names this
-/// entry, even if the key does not exist.
-pub(crate) const ANY_KEY: &str = "-";
+/// entry, even if the key does not exist. Every user may read this key.
+pub(crate) const ANY_KEY: &[u8] = user::RESERVED;
 
 /// The nodes' numbers and client addresses.
 #[derive(Clone, Debug)]
@@ -33,6 +34,7 @@ pub struct Members {
     nodes: BTreeMap<u8, String>,
     /// The directory with the clients' certificates. `None` without TLS.
     certificates: Option<PathBuf>,
+    token: Option<Token>,
 }
 
 /// The settings and the leader of a cluster that is already running, as its nodes report them.
@@ -53,7 +55,7 @@ pub struct ClusterInfo {
 impl Members {
     /// Nodes with their client addresses.
     pub fn new(cluster: String, nodes: BTreeMap<u8, String>) -> Self {
-        Self { cluster, nodes, certificates: None }
+        Self { cluster, nodes, certificates: None, token: None }
     }
 
     /// Makes clients connect with the certificates in this directory, if there is one.
@@ -105,11 +107,19 @@ impl Members {
     }
 
     fn builder<S: Into<String>>(&self, servers: impl IntoIterator<Item = S>) -> Builder {
-        let builder = Client::builder().servers(servers).discover(false).cluster(&self.cluster);
-        match &self.certificates {
-            Some(directory) => builder.tls(directory),
-            None => builder,
+        self.credentials().servers(servers).discover(false).cluster(&self.cluster)
+    }
+
+    /// The builder of a client that has only the certificates and the token, if there are any.
+    pub(crate) fn credentials(&self) -> Builder {
+        let mut builder = Client::builder();
+        if let Some(directory) = &self.certificates {
+            builder = builder.tls(directory);
         }
+        if let Some(Token(token)) = &self.token {
+            builder = builder.token(token);
+        }
+        builder
     }
 
     /// The status of every node that answers, with histograms. Nodes that do not answer are left out, as they
@@ -251,17 +261,19 @@ impl ClusterInfo {
     }
 
     /// Asks the nodes at these addresses for their settings. All of them must answer, and one must lead.
-    pub async fn ask(addresses: &[String]) -> anyhow::Result<Self> {
+    pub async fn ask(addresses: &[String], token: Option<&Token>) -> anyhow::Result<Self> {
+        let unnamed = Members { token: token.cloned(), ..Members::new(String::new(), BTreeMap::new()) };
         let mut nodes = BTreeMap::new();
         let mut leading = None;
         for address in addresses {
-            let client = Client::builder()
-                .servers([address])
-                .discover(false)
-                .connect()
-                .with_context(|| format!("the harness cannot create a client for {address}"))?;
-            let status = client.with_deadline(ANSWER_TIME_MAX).status(false).await.with_context(|| {
-                format!("the node at {address} does not report its status: start it, or leave it out")
+            let client = connect(unnamed.builder([address]))?.with_deadline(ANSWER_TIME_MAX);
+            let status = client.status(false).await.map_err(|error| match error {
+                Error::Refused(Refusal::BadRequest(why)) if token.is_none() => anyhow!(
+                    "the node at {address} refuses the harness: {why}; give the token with --token-file FILE, or in \
+                     QUORATE_TOKEN"
+                ),
+                _ if error.kind() == ErrorKind::Refused => anyhow!("the node at {address} refuses the harness: {error}"),
+                _ => anyhow!("the node at {address} does not report its status: start it, or leave it out: {error}"),
             })?;
             let view = status.view();
             if let Some(other) = nodes.insert(view.node.get(), address.clone()) {
@@ -269,7 +281,7 @@ impl ClusterInfo {
             }
             if view.role == Role::Leader {
                 leading = Some(Self {
-                    members: Members::new(view.cluster.to_owned(), BTreeMap::new()),
+                    members: Members { cluster: view.cluster.to_owned(), ..unnamed.clone() },
                     leader: view.node.get(),
                     quorums: view.quorums,
                     durability: view.durability,

@@ -13,6 +13,7 @@ use crate::progress::Progress;
 use crate::report::{Goal, Output, Report, Run, State, Trial};
 use crate::run::{self, RunContext};
 use crate::slo::{RunLength, Search};
+use crate::token::Token;
 use crate::units::named_nodes;
 use crate::verify::Verified;
 
@@ -31,6 +32,8 @@ pub struct Session<'a> {
     pub interrupt: &'a Interrupt,
     /// Whether to show runs on the whole screen.
     pub live: bool,
+    /// The token for clusters that are already running.
+    pub token: Option<&'a Token>,
 }
 
 impl Session<'_> {
@@ -119,6 +122,7 @@ impl Session<'_> {
             environment: &self.report.environment,
             interrupt: self.interrupt,
             progress: &progress,
+            token: self.token,
         };
         let run = match run::run(case, &context).await {
             Ok(run) => run,

@@ -187,7 +187,8 @@ pub fn save(files: &Files, directory: &Path) -> Result<(), CertificatesError> {
 
 /// The fields of an authority's certificate, except its validity. They depend only on the cluster's name and
 /// the key, so the program can sign certificates without parsing the authority's certificate. The authority's
-/// name contains a part of the key's hash, so that errors can tell two authorities apart.
+/// name contains a part of the key's hash, so that errors can tell two authorities apart. Errors advise
+/// `certificates issue` only for an authority whose name begins like this.
 fn params_of_authority(domain: &str, key: &KeyPair) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(vec![domain.to_owned()])?;
     let number = hex(&params.key_identifier(key)[..8]);

@@ -16,7 +16,8 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig};
 use webpki::{EndEntityCert, KeyUsage};
 
-use crate::files::{self, DAMAGED, Files, ISSUE, OwnFiles, wrong};
+use crate::algorithms::{self, KEYS};
+use crate::files::{self, DAMAGED, Files, OwnFiles, wrong};
 use crate::session::aes_128;
 use crate::{AUTHORITY, CERTIFICATE, EXPIRY_WARNING, Identity, KEY, Owner, TlsError, expiry_in_words};
 
@@ -68,8 +69,11 @@ impl Loaded {
         let (mut own, mut validity, mut warning) = (None, None, None);
         if let Some(files) = &files.own {
             let path = directory.join(CERTIFICATE);
-            let chain = files::certificates(&path, &files.certificate)?;
-            let checked = check_names(&path, owner, &names(&chain[0]), &domain);
+            let mut chain = files::certificates(&path, &files.certificate)?;
+            // TLS wants the own certificate first, but some authorities deliver it last.
+            let first = chain.iter().position(|certificate| !is_authority(certificate)).unwrap_or(0);
+            chain[..=first].rotate_right(1);
+            let checked = check_names(&path, owner, &chain[0], &domain);
             if checked.is_err() && authorities.contains(&chain[0]) {
                 let what = format!(
                     "must be of a node or a client, but {AUTHORITY} has the same certificate: copy both files again"
@@ -94,17 +98,23 @@ impl Loaded {
 /// The cluster that the authorities in a file belong to.
 pub(crate) fn domain_of(path: &Path, authorities: &[CertificateDer<'_>]) -> Result<String, TlsError> {
     let mut domains = Vec::new();
-    for authority in authorities {
+    for (place, authority) in (1..).zip(authorities) {
         // Connections look for this name in the certificate of the other side, so it must be a DNS name.
-        match names(authority).into_iter().find(|name| ServerName::try_from(name.as_str()).is_ok()) {
-            Some(domain) => domains.push(domain),
-            None => {
-                return wrong(
-                    path,
-                    "names no cluster: use the file that 'quorate-server certificates init' has made",
-                );
-            }
-        }
+        let Some(domain) =
+            names(authority).into_iter().find(|name| ServerName::try_from(name.as_str()).is_ok())
+        else {
+            let what = match EndEntityCert::try_from(authority) {
+                Ok(_) => "names no cluster".to_owned(),
+                Err(error) => problem(&error),
+            };
+            let keep = "keep only the cluster's own authority, which has the cluster's name as a DNS name in \
+                        subjectAltName, and no root above it";
+            return match authorities.len() {
+                1 => wrong(path, format!("{what}: {keep}")),
+                all => wrong(path, format!("has {all} certificates, and number {place} {what}: {keep}")),
+            };
+        };
+        domains.push(domain);
     }
     domains.dedup();
     match domains.as_slice() {
@@ -124,6 +134,21 @@ pub(crate) fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     certificate.valid_dns_names().chain(certificate.valid_uri_names()).map(str::to_owned).collect()
 }
 
+fn is_authority(certificate: &CertificateDer<'static>) -> bool {
+    let valid_at = Duration::from_secs(dates(certificate).map_or(0, |dates| dates.start));
+    let (chain, valid_at) = (slice::from_ref(certificate), UnixTime::since_unix_epoch(valid_at));
+    verify(chain, &RootCertStore::empty(), KeyUsage::client_auth(), valid_at)
+        == Err(webpki::Error::CaUsedAsEndEntity)
+}
+
+/// How to get another certificate like this one. Only an authority that Quorate has made can use its command.
+fn renewal(certificate: &CertificateDer<'_>) -> &'static str {
+    match algorithms::has(certificate, b"Quorate authority ") {
+        true => "make another with 'quorate-server certificates issue'",
+        false => "get another from your authority",
+    }
+}
+
 /// Checks that a node or client can use its own certificate. `chain` also has the intermediate certificates
 /// between it and the authority. Returns a warning if the certificate is used although it is not valid now.
 fn check_uses(
@@ -140,9 +165,9 @@ fn check_uses(
     let mut invalid = None;
     for usage in usages {
         let checked = verify_now(chain, roots, usage, when_invalid);
-        invalid = checked.or_else(|error| wrong(path, explain(&error)))?.or(invalid);
+        invalid = checked.or_else(|error| wrong(path, explain(&error, &chain[0])))?.or(invalid);
     }
-    Ok(invalid.map(|error| format!("{} {}", path.display(), explain(&error))))
+    Ok(invalid.map(|error| format!("{} {}", path.display(), explain(&error, &chain[0]))))
 }
 
 /// Checks a certificate for one usage, such as opening connections. If its only problem is that it has
@@ -169,8 +194,20 @@ fn verify_now(
     }
 }
 
-fn check_names(path: &Path, owner: Owner, names: &[String], domain: &str) -> Result<(), TlsError> {
-    let what = match (owner, Identity::find(names, domain)) {
+fn check_names(
+    path: &Path,
+    owner: Owner,
+    certificate: &CertificateDer<'static>,
+    domain: &str,
+) -> Result<(), TlsError> {
+    EndEntityCert::try_from(certificate).or_else(|error| wrong(path, explain(&error, certificate)))?;
+    let (names, renewal) = (names(certificate), renewal(certificate));
+    let needed = match owner {
+        Owner::Node(node) => format!("DNS:{}, DNS:{domain}", Identity::Node(node).name(domain)),
+        Owner::Client => format!("URI:{}", Identity::Client("NAME".into()).name(domain)),
+    };
+    let small: Vec<_> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
+    let what = match (owner, Identity::find(&names, domain)) {
         (Owner::Client, Some(_)) => return Ok(()),
         (Owner::Node(node), Some(Identity::Node(named))) if named == node => {
             // A side that connects checks that the certificate has the cluster's name, whichever node
@@ -178,18 +215,28 @@ fn check_names(path: &Path, owner: Owner, names: &[String], domain: &str) -> Res
             if names.iter().any(|name| name == domain) {
                 return Ok(());
             }
-            format!("names the node, but lacks the DNS name of the cluster, \"{domain}\": {ISSUE}")
+            format!(
+                "names the node, but lacks the DNS name of the cluster, \"{domain}\" in small letters: {renewal}"
+            )
         }
-        (Owner::Node(node), Some(Identity::Node(named))) => format!(
-            "is the certificate of node {named}, and this is node {node}: correct --id, or {ISSUE} --node {node}"
-        ),
+        (Owner::Node(node), Some(Identity::Node(named))) => {
+            format!("is the certificate of node {named}, and this is node {node}: correct --id, or {renewal}")
+        }
         (Owner::Node(node), Some(whose)) => {
-            format!("is the certificate of {whose}, and this is node {node}: {ISSUE} --node {node}")
+            format!("is the certificate of {whose}, and this is node {node}: {renewal}")
         }
-        (_, None) if names.is_empty() => format!("names no node and no client: {ISSUE}"),
+        (_, None) if names.is_empty() => {
+            format!("names no node and no client, as its subjectAltName lacks {needed}: {renewal}")
+        }
+        (_, None) if Identity::find(&small, &domain.to_ascii_lowercase()).is_some() => format!(
+            "names {}, and {AUTHORITY} \"{domain}\", but only a client's own name may have capitals: get \
+             certificates with small letters",
+            quoted(&names)
+        ),
         (_, None) => format!(
-            "names {}, but {AUTHORITY} is of the cluster \"{domain}\": use files of one cluster",
-            quoted(names)
+            "names {}, but {AUTHORITY} is of the cluster \"{domain}\": use files of one cluster, with {needed} \
+             in subjectAltName",
+            quoted(&names)
         ),
     };
     wrong(path, what)
@@ -207,25 +254,58 @@ fn verify(
     Ok(())
 }
 
-fn explain(error: &webpki::Error) -> String {
-    use webpki::Error::{
-        CaUsedAsEndEntity, CertExpired, CertNotValidYet, EmptyEkuExtension, InvalidSignatureForPublicKey,
-        RequiredEkuNotFoundContext, UnknownIssuer,
-    };
+/// What is wrong with the file of the certificate `own`, and what to do.
+fn explain(error: &webpki::Error, own: &CertificateDer<'static>) -> String {
+    use webpki::Error::{CertExpired, CertNotValidYet, UnknownIssuer};
+    let (problem, renewal) = (problem(error), renewal(own));
     match error {
-        CertExpired { .. } => format!("has expired: {ISSUE}"),
-        CertNotValidYet { .. } => format!("is not valid yet: check the clock of this machine, or {ISSUE}"),
-        UnknownIssuer | InvalidSignatureForPublicKey => {
-            format!("is of another authority than {AUTHORITY}: use files of one authority")
+        CertExpired { time, .. } | CertNotValidYet { time, .. }
+            if dates(own).is_some_and(|dates| dates.contains(&time.as_secs())) =>
+        {
+            format!("has an intermediate certificate that {problem}: {renewal}")
         }
-        RequiredEkuNotFoundContext(_) | EmptyEkuExtension => format!(
-            "is for another use: a node's certificate must be for servers and clients, and a client's for \
-             clients; {ISSUE}"
+        CertNotValidYet { .. } => format!("{problem}: check the clock of this machine, or {renewal}"),
+        UnknownIssuer => format!(
+            "{problem}: use files of one authority, or append the intermediate certificates that lead to it"
         ),
-        CaUsedAsEndEntity => {
-            format!("is the certificate of an authority, and not of a node or a client: {ISSUE}")
+        _ => format!("{problem}: {renewal}"),
+    }
+}
+
+fn problem(error: &webpki::Error) -> String {
+    use webpki::Error as Found;
+    match error {
+        Found::CertExpired { .. } => "has expired".into(),
+        Found::CertNotValidYet { .. } => "is not valid yet".into(),
+        Found::UnknownIssuer => format!("is of another authority than {AUTHORITY}"),
+        Found::InvalidSignatureForPublicKey => format!(
+            "is of another authority than {AUTHORITY} with the same name, or of one with an RSA key of fewer \
+             than 2,048 bits"
+        ),
+        Found::UnsupportedSignatureAlgorithmContext(found) => format!(
+            "is signed with {}, which Quorate does not support, unlike ECDSA or RSA with SHA-256",
+            algorithms::signature(&found.signature_algorithm_id)
+        ),
+        Found::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            format!("is of an authority whose key is not {KEYS}")
         }
-        _ => format!("is damaged, or of a kind that Quorate does not support: {ISSUE}"),
+        Found::RequiredEkuNotFoundContext(_) | Found::EmptyEkuExtension => {
+            "is for another use, as its extendedKeyUsage and that of each intermediate certificate need \
+             clientAuth, and for a node also serverAuth"
+                .into()
+        }
+        Found::CaUsedAsEndEntity => {
+            "is the certificate of an authority, and not of a node or a client".into()
+        }
+        Found::EndEntityUsedAsCa | Found::PathLenConstraintViolated => {
+            "has an intermediate certificate that basicConstraints do not allow to sign".into()
+        }
+        Found::NameConstraintViolation => {
+            "has a name that the nameConstraints of its authority forbid".into()
+        }
+        Found::UnsupportedCriticalExtension => "has a critical extension that Quorate does not know".into(),
+        Found::UnsupportedCertVersion => "is not of X.509 version 3, so it has no subjectAltName".into(),
+        _ => "is damaged, or of a kind that Quorate does not support".into(),
     }
 }
 
@@ -279,7 +359,7 @@ fn expires_soon(path: &Path, chain: &[CertificateDer<'static>], roots: &RootCert
     match verify(chain, roots, KeyUsage::client_auth(), later) {
         Err(webpki::Error::CertExpired { not_after, .. }) => {
             let left = Duration::from_secs(not_after.as_secs().saturating_sub(now));
-            Some(format!("{} {}: {ISSUE}", path.display(), expiry_in_words(left)))
+            Some(format!("{} {}: {}", path.display(), expiry_in_words(left), renewal(&chain[0])))
         }
         _ => None,
     }
@@ -293,11 +373,17 @@ fn certified(
 ) -> Result<Arc<CertifiedKey>, TlsError> {
     let path = directory.join(KEY);
     let key = files::key(&path, &own.key)?;
-    CertifiedKey::from_der(chain, key, &provider()).map(Arc::new).or_else(|error| match error {
+    let is_odd = EndEntityCert::try_from(&chain[0])
+        .is_ok_and(|certificate| algorithms::is_oddly_encoded(&certificate.subject_public_key_info()));
+    CertifiedKey::from_der(chain, key.clone_key(), &provider()).map(Arc::new).or_else(|error| match error {
+        rustls::Error::InconsistentKeys(_) if is_odd => wrong(
+            &directory.join(CERTIFICATE),
+            format!("has its key in compressed form, or with explicit parameters: get another for {KEY} as it is now"),
+        ),
         rustls::Error::InconsistentKeys(_) => {
             wrong(&path, format!("does not belong to {CERTIFICATE}: copy both files from one place"))
         }
-        _ => wrong(&path, format!("has a key of an unknown kind: use ECDSA with P-256; {ISSUE}")),
+        _ => wrong(&path, algorithms::explain_key(&key)),
     })
 }
 
@@ -380,5 +466,9 @@ mod tests {
         ];
         let chain = chain.map(|certificate| certificate.unwrap().into());
         assert_eq!(validity_of(&chain, &roots), Some(start_of(2020)..start_of(2100)));
+        let later = UnixTime::since_unix_epoch(Duration::from_secs(start_of(2150)));
+        let error = verify(&chain, &roots, KeyUsage::client_auth(), later).unwrap_err();
+        let told = "has an intermediate certificate that has expired: get another from your authority";
+        assert_eq!(explain(&error, &chain[0]), told);
     }
 }

@@ -6,7 +6,6 @@
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-use crate::files::ISSUE;
 use crate::{AUTHORITY, CERTIFICATE, TlsError};
 
 /// The text for two sides that have no version of TLS or no algorithm in common. Either side may notice it.
@@ -49,7 +48,7 @@ fn found(error: &CertificateError) -> String {
         NotValidForNameContext, NotValidYet, NotValidYetContext, UnknownIssuer,
     };
     let what = match error {
-        Expired | ExpiredContext { .. } => format!("has expired: {ISSUE} there"),
+        Expired | ExpiredContext { .. } => "has expired: make another there".to_owned(),
         NotValidYet | NotValidYetContext { .. } => {
             "is not valid yet: compare the clocks of both machines".to_owned()
         }
@@ -63,11 +62,10 @@ fn found(error: &CertificateError) -> String {
             "belongs to another cluster, or to a client: check the address".to_owned()
         }
         InvalidPurpose | InvalidPurposeContext { .. } => {
-            format!(
-                "is of the wrong kind: nodes need a node's certificate, clients a client's; {ISSUE} there"
-            )
+            "is of the wrong kind: nodes need a node's certificate, clients a client's; make another there"
+                .to_owned()
         }
-        _ => format!("is damaged, or of a kind that Quorate does not support: {ISSUE} there"),
+        _ => "is damaged, or of a kind that Quorate does not support: make another there".to_owned(),
     };
     format!("the certificate of the other side {what}")
 }
@@ -76,7 +74,7 @@ fn found(error: &CertificateError) -> String {
 fn told(alert: AlertDescription) -> String {
     let what = match alert {
         AlertDescription::CertificateExpired => {
-            format!("has expired or is not valid yet: {ISSUE}, or compare the clocks of both machines")
+            "has expired or is not valid yet: make another, or compare the clocks of both machines".to_owned()
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
             format!(
@@ -86,7 +84,8 @@ fn told(alert: AlertDescription) -> String {
         }
         AlertDescription::BadCertificate => "belongs to another cluster: check the address".to_owned(),
         AlertDescription::UnsupportedCertificate => {
-            format!("is of the wrong kind: nodes need a node's certificate, clients a client's; {ISSUE}")
+            "is of the wrong kind: nodes need a node's certificate, clients a client's; make another"
+                .to_owned()
         }
         AlertDescription::CertificateRequired => {
             return format!(
@@ -99,7 +98,7 @@ fn told(alert: AlertDescription) -> String {
         AlertDescription::CertificateRevoked
         | AlertDescription::CertificateUnknown
         | AlertDescription::AccessDenied => {
-            format!("is damaged, or of a kind that the other side does not support: {ISSUE}")
+            "is damaged, or of a kind that the other side does not support: make another".to_owned()
         }
         _ => return "the other side has ended the connection: its log may say why".to_owned(),
     };

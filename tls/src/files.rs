@@ -13,9 +13,6 @@ use crate::{AUTHORITY, CERTIFICATE, KEY, Owner, TlsError};
 /// The largest file in bytes. Ten certificates of the longest usual kind are far smaller.
 const FILE_BYTES_MAX: u64 = 256 << 10;
 
-/// The advice at the end of most errors about a certificate.
-pub(crate) const ISSUE: &str = "make another with 'quorate-server certificates issue'";
-
 /// What is said about a file that cannot be parsed.
 pub(crate) const DAMAGED: &str = "is damaged or incomplete: copy it again";
 
@@ -40,8 +37,8 @@ pub struct OwnFiles {
 impl Files {
     pub(crate) fn read(directory: &Path, owner: Owner) -> Result<Self, TlsError> {
         let missing = |name: &str| {
-            let what =
-                "is missing: 'quorate-server certificates issue' makes all files of a node or a client";
+            let what = "is missing: 'quorate-server certificates issue' makes all files of a node or a client; \
+                 those of another authority must have the same names";
             wrong(&directory.join(name), what)
         };
         let Some(authority) = read(&directory.join(AUTHORITY))? else { return missing(AUTHORITY) };
@@ -139,7 +136,8 @@ pub(crate) fn key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, T
         return wrong(path, "has a passphrase: remove it with 'openssl pkey -in OLD -out NEW'");
     }
     match PrivateKeyDer::pem_slice_iter(text.as_bytes()).next() {
-        Some(Ok(key)) => Ok(key),
+        // The content tells the format, whatever the label says.
+        Some(Ok(key)) => Ok(PrivateKeyDer::try_from(key.secret_der().to_vec()).unwrap_or(key)),
         None if is_der(bytes) => {
             wrong(path, "is in DER, not in PEM: convert it with 'openssl pkey -inform der -in OLD -out NEW'")
         }

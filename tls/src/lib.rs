@@ -8,6 +8,7 @@
 //! - `identity`: the names of clusters, nodes and clients in certificates.
 //! - `files`: reads the files.
 //! - `certificates`: checks a node's or client's own certificate as the other side would.
+//! - `algorithms`: names the keys and signatures that are not supported.
 //! - `expiry`: warns of certificates that expire soon.
 //! - `session`: the bytes of one connection.
 //! - `explain`: turns errors of TLS into advice.
@@ -20,6 +21,8 @@
 
 #[cfg(not(feature = "rustls"))]
 mod absent;
+#[cfg(feature = "rustls")]
+mod algorithms;
 #[cfg(feature = "rustls")]
 mod certificates;
 mod error;

@@ -19,13 +19,22 @@ struct OverridingOption {
 const PLAN: OverridingOption = OverridingOption {
     option: "--plan",
     says: "decides everything that is measured",
-    compatible: &["--plan", "--dry-run", "--output", "--data-dir", "--format", "--live", "--fail-if"],
+    compatible: &[
+        "--plan",
+        "--dry-run",
+        "--output",
+        "--data-dir",
+        "--format",
+        "--live",
+        "--fail-if",
+        "--token-file",
+    ],
 };
 
 const RESUME: OverridingOption = OverridingOption {
     option: "--resume",
     says: "continues a report with the plan stored in it",
-    compatible: &["--resume", "--data-dir", "--format", "--live", "--fail-if"],
+    compatible: &["--resume", "--data-dir", "--format", "--live", "--fail-if", "--token-file"],
 };
 
 impl Measure {
@@ -56,6 +65,8 @@ impl Measure {
         let mut sentences = self.load.without_effect(self.target.is_some());
         let has_backlog = self.scenario == Some(Scenario::CatchUp);
         sentences.extend(self.load.pointless("--backlog", "--scenario catch-up", has_backlog));
+        let may_connect = !self.connect.is_empty() || self.overriding_option().is_some();
+        sentences.extend(self.load.pointless("--token-file", "--connect", may_connect));
         sentences
     }
 }

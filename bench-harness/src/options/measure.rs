@@ -84,6 +84,11 @@ pub struct Measure {
             "busy_poll", "tls", "link", "fault", "scenario", "data_dir"])]
     pub connect: Vec<String>,
 
+    /// For --connect to a cluster with users: a file with the token of a user who may read and write the keys
+    /// that begin with bench- [default: the token in the variable QUORATE_TOKEN]
+    #[arg(long, value_name = "FILE", help_heading = "Cluster")]
+    pub token_file: Option<PathBuf>,
+
     /// The load.
     #[command(flatten)]
     pub load: LoadOptions,

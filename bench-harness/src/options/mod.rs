@@ -19,6 +19,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use quorate_command_line::arguments;
 use quorate_command_line::reference::Reference;
+use quorate_protocol::user::has_token;
 
 use crate::compare::figures::{self, FIGURES, Figure};
 use crate::failure::Failure;
@@ -233,6 +234,13 @@ pub enum ParsedCommandLine {
 impl Options {
     /// Parses a command line. Its first element is the name of the program.
     pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<ParsedCommandLine, Failure> {
+        let arguments: Vec<_> = arguments.into_iter().collect();
+        // Errors and reports repeat arguments.
+        if arguments.iter().any(|argument| has_token(&argument.to_string_lossy())) {
+            let why = "an argument has the token of a user, and others may see it there: put it into a file, and \
+                       add --token-file FILE";
+            return Err(Failure::WrongUse(why.to_owned()));
+        }
         match arguments::parse::<GivenOptions>(arguments) {
             Ok(GivenOptions { mut options, given }) => {
                 match &mut options.command {

@@ -13,7 +13,7 @@ mod watch;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::anyhow;
-use quorate_client::load::{self, KeyPrefix, QuorateTarget, Reads, TlsTarget};
+use quorate_client::load::{self, KeyPrefix, QuorateTarget, Reads};
 use quorate_client::{Client, Mutation, Range, prefix};
 use quorate_protocol::limits;
 
@@ -33,6 +33,7 @@ use crate::progress::Progress;
 use crate::pulse;
 use crate::report::{Copies, Node, Run, tenths};
 use crate::resources::{Resources, Usage};
+use crate::token::Token;
 use crate::verify::{Verified, verify};
 use crate::visible;
 
@@ -57,6 +58,8 @@ pub struct RunContext<'a> {
     pub interrupt: &'a Interrupt,
     /// Shows the progress to the user.
     pub progress: &'a Progress,
+    /// The token for a cluster that is already running.
+    pub token: Option<&'a Token>,
 }
 
 /// The system that the load generator writes to and reads from.
@@ -136,15 +139,8 @@ async fn started(case: &Case, context: &RunContext<'_>) -> Result<Run, Failure> 
     let mut faults = Faults::of(case);
     faults.set_links(&cluster)?;
     let target = target(case, &cluster.members(), leader);
-    let certificates = cluster.certificates();
-    let (mut system, prefix) = (SystemUnderTest::Started(cluster), KeyPrefix::DEFAULT);
-    let measured = match certificates {
-        Some(certificates) => {
-            let target = TlsTarget { target, certificates };
-            measure(case, context, &mut system, target, prefix, &mut faults).await?
-        }
-        None => measure(case, context, &mut system, target, prefix, &mut faults).await?,
-    };
+    let mut system = SystemUnderTest::Started(cluster);
+    let measured = measure(case, context, &mut system, target, KeyPrefix::DEFAULT, &mut faults).await?;
     let mut run = describe(case, context, &measured)?;
     let delays = follower_delays_us(&case.links, leader, case.replicas);
     run.floor = Floor::of(case.quorum, case.durability, &FloorInputs::new(context.environment, delays));
@@ -164,12 +160,13 @@ async fn started(case: &Case, context: &RunContext<'_>) -> Result<Run, Failure> 
 /// the end.
 async fn connected(case: &Case, servers: &[String], context: &RunContext<'_>) -> Result<Run, Failure> {
     context.progress.phase("connecting");
-    let found = ClusterInfo::ask(servers).await.map_err(|error| Failure::WrongUse(format!("{error:#}")))?;
+    let found = ClusterInfo::ask(servers, context.token)
+        .await
+        .map_err(|error| Failure::WrongUse(format!("{error:#}")))?;
     let mut case = case.clone();
     found.describe(&mut case);
     let prefix = unique_prefix();
-    let target = target(&case, &found.members, found.leader);
-    let run = measure_connected(&case, &found.members, target, prefix, context).await;
+    let run = measure_connected(&case, &found.members, found.leader, prefix, context).await;
     context.progress.phase("removing the keys that were written");
     let removed = remove_keys(&found.members, &prefix).await;
     if let (Err(_), Err(error)) = (&run, &removed) {
@@ -183,11 +180,11 @@ async fn connected(case: &Case, servers: &[String], context: &RunContext<'_>) ->
 async fn measure_connected(
     case: &Case,
     members: &Members,
-    target: QuorateTarget,
+    leader: u8,
     prefix: KeyPrefix,
     context: &RunContext<'_>,
 ) -> Result<Run, Failure> {
-    let mut system = SystemUnderTest::Connected(members.clone());
+    let (mut system, target) = (SystemUnderTest::Connected(members.clone()), target(case, members, leader));
     let measured = measure(case, context, &mut system, target, prefix, &mut Faults::of(case)).await?;
     let mut run = describe(case, context, &measured)?;
     // The figures of this machine are left out. The nodes may run on other machines, and if they run on this
@@ -320,20 +317,22 @@ async fn measure(
 
 /// Where the load generator sends its calls. If the case reads from followers, reads go to all nodes except
 /// `leader`.
-fn target(case: &Case, members: &Members, leader: u8) -> QuorateTarget {
+fn target(case: &Case, members: &Members, leader: u8) -> impl load::Target + Send + use<> {
     let reads = match case.load.read_from {
         ReadFrom::Followers if members.ids().count() > 1 => Reads::Follower {
             servers: members.others(leader).map(|node| members.address(node).to_owned()).collect(),
         },
         _ => Reads::Leader,
     };
-    QuorateTarget {
+    let target = QuorateTarget {
         servers: members.addresses_from(leader),
         deadline: case.load.deadline,
         cluster: Some(members.cluster().to_owned()),
         reads,
         exactly_once: true,
-    }
+    };
+    let members = members.clone();
+    target.with_builder(move || members.credentials())
 }
 
 /// Creates the result of a run. The caller adds what is known only about some kinds of systems, such as lost

@@ -13,8 +13,9 @@ use bench_harness::cluster::{Cluster, Links, Program, Settings};
 use bench_harness::copies;
 use bench_harness::plan::Plan;
 use bench_harness::report::{Report, Run, State};
-use quorate_client::Client;
+use quorate_client::{Client, Mutation};
 use quorate_command_line::hangup;
+use quorate_protocol::user::{Right, User, key_of};
 use quorate_protocol::{Durability, Quorums};
 use rustix::process::Signal;
 
@@ -344,6 +345,49 @@ fn a_cluster_that_ran_before_is_measured_verified_and_left_as_it_was() {
         .map(|item| (item.key, item.value))
         .collect();
     assert_eq!(left, BTreeMap::from([(b"theirs".to_vec(), b"kept".to_vec())]));
+}
+
+#[test]
+fn a_closed_cluster_is_measured_with_a_token_that_nothing_shows() {
+    // The BLAKE3 hash of the token below.
+    const HASH: &str = "0988d1037313da05023f3c191bd9bb9003ecdd64fa5765492c7cd71a74bafe52";
+    let hash = std::array::from_fn(|byte| u8::from_str_radix(&HASH[2 * byte..][..2], 16).unwrap());
+    let secret = format!("Z{}", "z".repeat(42));
+    let token = format!("bench.{secret}");
+    let cluster = quorate_server::testing::TestCluster::builder(3, 2).patience(DEADLINE).start().unwrap();
+    let rights = vec![Right::Read(b"bench-".into()), Right::Write(b"bench-".into())];
+    let [root, bench] =
+        [vec![Right::Administer], rights].map(|rights| User { tokens: vec![hash], rights }.to_value());
+    let keys = [key_of("root"), key_of("bench")];
+    let users =
+        vec![Mutation::Set { key: &keys[0], value: &root }, Mutation::Set { key: &keys[1], value: &bench }];
+    let client = Client::builder().servers(cluster.addresses()).deadline(DEADLINE).connect().unwrap();
+    smol::block_on(client.batch(users)).unwrap();
+
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("token"), format!("{token}\n")).unwrap();
+    let wrong = token.replace('z', "y");
+    for (variable, options, code, words) in [
+        ("", "", 2, "give the token with --token-file FILE"),
+        (&wrong, "", 2, "refuses the harness: "),
+        (&secret, "", 2, "QUORATE_TOKEN is not a token"),
+        ("", &format!("--token-file {token}"), 2, "an argument has the token of a user"),
+        (&token, "", 0, ""),
+        (&wrong, "--token-file token", 0, ""),
+    ] {
+        let mut command = std::process::Command::new(PROGRAM);
+        command.args(["--connect", &cluster.addresses().join(",")]).args(options.split_whitespace());
+        command.args("--output out --duration 1s --warmup 0s --clients 2 --keys 50".split(' '));
+        let output = command.env("QUORATE_TOKEN", variable).current_dir(&directory).output().unwrap();
+        let said = text(&output.stdout) + &text(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{said}");
+        assert!(said.contains(words) && !said.contains(&secret) && !said.contains("start it"), "{said}");
+    }
+    let run = &saved(directory.path()).runs[0];
+    assert!(run.verified.as_ref().unwrap().is_clean() && run.writes.acknowledged > 0);
+    for file in std::fs::read_dir(directory.path().join("out")).unwrap() {
+        assert!(!std::fs::read_to_string(file.unwrap().path()).unwrap_or_default().contains(&secret));
+    }
 }
 
 #[test]

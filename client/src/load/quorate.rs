@@ -59,6 +59,12 @@ pub struct QuorateConnection {
 }
 
 impl QuorateTarget {
+    /// This target, with clients that begin with the settings of `builder`, such as a
+    /// [token](Builder::token). The fields of the target take precedence.
+    pub fn with_builder(self, builder: impl Fn() -> Builder) -> impl Target<Connection = QuorateConnection> {
+        WithBuilder(self, builder)
+    }
+
     /// Creates the connections of the load test's client `number`: one [`Client`] for writes, and a second
     /// one for reads if followers answer them. `builder` is called once for each [`Client`].
     fn connection(
@@ -121,6 +127,20 @@ impl Target for TlsTarget {
         executor: &Rc<LocalExecutor<'static>>,
     ) -> Result<QuorateConnection, CallError> {
         self.target.connection(number, || Client::builder().tls(&self.certificates), executor)
+    }
+}
+
+struct WithBuilder<F>(QuorateTarget, F);
+
+impl<F: Fn() -> Builder> Target for WithBuilder<F> {
+    type Connection = QuorateConnection;
+
+    async fn connect(
+        &self,
+        number: u32,
+        executor: &Rc<LocalExecutor<'static>>,
+    ) -> Result<QuorateConnection, CallError> {
+        self.0.connection(number, &self.1, executor)
     }
 }
 

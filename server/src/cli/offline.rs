@@ -9,18 +9,21 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_command_line::{duration, message};
 use quorate_protocol::Index;
+use serde::Serialize;
 
 #[cfg(feature = "tls")]
 use super::certificates::{self, Certificates};
 use super::configuration::Configuration;
 use super::reference::Reference;
-use super::report::{describe_check, describe_manifest, describe_restored, describe_skipped, fit};
+use super::report::{
+    describe_check, describe_doubt, describe_manifest, describe_restored, describe_skipped, fit,
+};
 use super::schedule;
 use super::settings::{Plan, Settings};
 use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING, PROGRAM, WrongSetting, fail, odd_name, refuse};
 use crate::directory::{self, DirectoryError, SharedLock};
 use crate::disk::Disk;
-use crate::offline::{self, Backup, DumpSettings, Lacking, OfflineError, Restored, Survivor};
+use crate::offline::{self, Backup, Checked, Doubt, DumpSettings, Lacking, OfflineError, Restored, Survivor};
 
 /// The tools that the program can run instead of a replica.
 #[derive(Subcommand, Debug)]
@@ -68,6 +71,10 @@ Exit codes:
     /// SIGTERM or Ctrl-C. A restart makes no extra backup. TO is then a directory that holds all backups,
     /// each named by its time. Each is checked before an older one is removed. A failure is logged, and the
     /// next try follows after the interval, or at the next start.
+    ///
+    /// If the directory shows that it may lack acknowledged writes, for example because its node was removed,
+    /// the backup is made with a warning. With --every, its name then ends with -doubtful, and it replaces no
+    /// good backup. A learner gets only the warning.
     #[command(after_help = "\
 Back up the leader: it holds every acknowledged write, and a follower may hold
 less. The backup may be moved or copied as a directory, and
@@ -90,6 +97,9 @@ Exit codes:
     /// restored from the same backup, each with its own --id and --data, and then started as usual: the nodes
     /// form a cluster once all of them have met. Nodes that were restored from different backups, or not at
     /// all, are refused.
+    ///
+    /// This is not for one node of a cluster that still takes writes: start such a node with an empty
+    /// directory instead.
     ///
     /// Everything in the backup is restored, even the entries after its last known commit index: the last
     /// acknowledged writes may be among them.
@@ -292,13 +302,28 @@ fn report(text: &str, code: ExitCode) -> Result<ExitCode, OfflineError> {
     if io::stdout().is_terminal() { print_and(&fit(text), code) } else { print_and(text, code) }
 }
 
+/// The output of `check --format json`.
+#[derive(Serialize)]
+struct Judged {
+    #[serde(flatten)]
+    checked: Checked,
+    doubt: Option<Doubt>,
+}
+
+fn warn_of(doubt: Option<Doubt>) {
+    if let Some(doubt) = doubt {
+        message::say(PROGRAM, format_args!("warning: {}", describe_doubt(doubt)));
+    }
+}
+
 fn run_check(check: &Check, disk: &dyn Disk) -> Result<ExitCode, OfflineError> {
-    let checked = offline::check(disk, &check.dir)?;
+    let (checked, doubt) = offline::check_and_judge(disk, &check.dir)?;
     let code = if checked.ok { ExitCode::SUCCESS } else { EXIT_FAILURE.into() };
     match check.format {
-        Format::Text => report(&describe_check(&checked), code),
+        Format::Text => report(&describe_check(&checked, doubt), code),
         Format::Json => {
-            let text = serde_json::to_string_pretty(&checked).expect("all keys of a report are names");
+            let text = serde_json::to_string_pretty(&Judged { checked, doubt })
+                .expect("all keys of a report are names");
             print_and(&(text + "\n"), code)
         }
     }
@@ -339,6 +364,7 @@ fn run_backup(backup: &BackUp, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offline
     }
     let Backup { manifest, passed_over } = offline::backup(&**disk, &backup.dir, &backup.to)?;
     passed_over.iter().for_each(|skipped| message::say(PROGRAM, describe_skipped(skipped)));
+    warn_of(Doubt::load(&**disk, &backup.to));
     let text = format!("backup {}\n{}", backup.to.display(), describe_manifest(&manifest));
     report(&text, ExitCode::SUCCESS)
 }
@@ -367,7 +393,9 @@ fn run_restore(
     let fresh = directory::random_incarnation()?;
     let restore = if without_users { offline::restore_without_users } else { offline::restore };
     let restored = restore(disk, &backup, &server.data, &server.identity, fresh, server.segment_bytes)?;
-    let text = describe_restored(&server.data.display().to_string(), &restored);
+    warn_of(offline::check_and_judge(&**disk, &backup).ok().and_then(|(_, doubt)| doubt));
+    let text = describe_restored(&server.data.display().to_string(), &restored)
+        + describe_access(&**disk, &server.data, &restored);
     report(&text, ExitCode::SUCCESS)
 }
 
@@ -393,9 +421,15 @@ fn run_recover(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offl
         return refuse("this is not the cluster's name, so nothing was changed");
     }
     let restored = found.recover(disk, directory::random_incarnation()?)?;
+    report(describe_access(&**disk, &found.to, &restored), ExitCode::SUCCESS)?;
     report(&describe_recovered(&found, &restored), ExitCode::SUCCESS)?;
     // A command is not wrapped, so that it can be copied.
     print_and(&start_command(&found.to, &restored), ExitCode::SUCCESS)
+}
+
+/// Says if a new cluster is open. The old one may have got its users only after this copy was made.
+fn describe_access(disk: &dyn Disk, data: &Path, restored: &Restored) -> &'static str {
+    if restored.has_users(disk, data) { "" } else { "There are no users, so every client has all rights.\n" }
 }
 
 /// Asks for the cluster's name, and returns whether the next line of the input is this name.
@@ -419,6 +453,8 @@ fn describe_survivor(found: &Survivor) -> String {
     let damage = found.damage.as_ref().map_or_else(String::new, |damage| {
         format!("The copy is damaged, so entries after {last} may be missing: {damage}\n")
     });
+    let doubt =
+        found.doubt.map_or_else(String::new, |doubt| format!("Warning: {}.\n", describe_doubt(doubt)));
     let lacking = match found.lacking {
         Lacking::Nothing => {
             "No acknowledged write is lost, unless the members or the quorum were changed while this node was \
@@ -431,14 +467,15 @@ fn describe_survivor(found: &Survivor) -> String {
             n = quorums.quorum(),
             m = quorums.replicas()
         ),
-        Lacking::Unknown => {
-            "Acknowledged writes may be lost: this copy is damaged, or its node was no voting member.".to_owned()
+        Lacking::Unknown if damage.is_empty() && doubt.is_empty() => {
+            "Acknowledged writes may be lost: this node was only just becoming a voting member.".to_owned()
         }
+        Lacking::Unknown => "Acknowledged writes may be lost.".to_owned(),
     };
     format!(
         "{from} has the copy of node {} of the cluster \"{}\".\n\
          Entries up to {committed} are known to be committed. {later}\n\
-         {damage}{lacking}\n\
+         {damage}{doubt}{lacking}\n\
          The new cluster of one node goes to {to}. Nothing in {from} is changed.\n\
          Continue only if the other members are lost for good. They cannot join the new cluster, but if enough of \
          them start again, they continue the old one.\n",

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use crate::checkpoint::Skipped;
 use crate::offline::{
-    Checked, CurrentMember, Finding, Manifest, MemberSummary, Restored, Severity, display_bytes,
+    Checked, CurrentMember, Doubt, Finding, Manifest, MemberSummary, Restored, Severity, display_bytes,
     display_time, hex,
 };
 
@@ -50,7 +50,7 @@ fn replicas_of(count: u8) -> String {
     if count == 1 { "1 replica".into() } else { format!("{count} replicas") }
 }
 
-pub(super) fn describe_check(checked: &Checked) -> String {
+pub(super) fn describe_check(checked: &Checked, doubt: Option<Doubt>) -> String {
     let kind = if checked.backup.is_some() { "backup" } else { "data directory" };
     let mut text = format!("{kind} {}\n", checked.directory);
     if let Some(identity) = &checked.identity {
@@ -128,8 +128,12 @@ pub(super) fn describe_check(checked: &Checked) -> String {
     for finding in &checked.findings {
         describe_finding(&mut text, finding);
     }
+    if let Some(doubt) = doubt {
+        text += &format!("warning: {}\n", describe_doubt(doubt));
+    }
     let wrong = checked.findings.iter().filter(|finding| finding.severity == Severity::Wrong).count();
     text += &match wrong {
+        0 if doubt.is_some() => "no file is damaged, but see the warning\n".to_owned(),
         0 => "nothing is wrong\n".to_owned(),
         1 => "1 thing is wrong\n".to_owned(),
         count => format!("{count} things are wrong\n"),
@@ -153,6 +157,11 @@ fn describe_finding(text: &mut String, finding: &Finding) {
         None => finding.file.clone(),
     };
     *text += &format!("{severity}: {place}: {}\n    {}\n", finding.what, finding.act);
+}
+
+/// The warning about a data directory or a backup that is no good copy of its cluster.
+pub(super) fn describe_doubt(doubt: Doubt) -> String {
+    format!("this copy may lack acknowledged writes: {doubt}. Prefer that of a voting member")
 }
 
 /// The warning about a damaged checkpoint that was left out of a backup.
@@ -243,6 +252,9 @@ pub(super) fn describe_restored(data: &str, restored: &Restored) -> String {
         "start the node with the same settings"
     };
     line(&mut text, "next", rest);
+    let instead = "if the old cluster still takes writes, a restore would lose its newer ones: to repair one \
+                   of its nodes, start that node with an empty directory instead";
+    line(&mut text, "note", instead);
     text
 }
 
@@ -274,17 +286,20 @@ mod tests {
             formed: true,
             members: Vec::new(),
         };
-        let text = describe_check(&Checked {
-            directory: "data".into(),
-            ok: true,
-            identity: Some(identity),
-            membership: Some(MembershipSummary { replicas: 1, quorum: 1, members }),
-            backup: None,
-            vote: None,
-            checkpoints: Vec::new(),
-            log: None,
-            findings: Vec::new(),
-        });
+        let text = describe_check(
+            &Checked {
+                directory: "data".into(),
+                ok: true,
+                identity: Some(identity),
+                membership: Some(MembershipSummary { replicas: 1, quorum: 1, members }),
+                backup: None,
+                vote: None,
+                checkpoints: Vec::new(),
+                log: None,
+                findings: Vec::new(),
+            },
+            None,
+        );
         assert!(text.contains("1 replica, quorum 1, elected leader, fsync; formed\n"), "{text}");
         assert!(text.contains("members     1 (0b) at host-1:7501, 4 (learner) at host-4:7501\n"), "{text}");
     }

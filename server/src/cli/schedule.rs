@@ -19,8 +19,9 @@ use tracing::{error, info, warn};
 
 use super::EXIT_FAILURE;
 use super::log_output::{LogOutput, run_with_log};
-use super::report::describe_skipped;
+use super::report::{describe_doubt, describe_skipped};
 use super::signals::stop_request;
+use crate::directory::SharedLock;
 use crate::disk::{Cut, Disk};
 use crate::offline::{self, Backup, Backups, display_bytes, display_time};
 
@@ -57,7 +58,7 @@ pub(super) fn run(disk: &Arc<dyn Disk>, from: &Path, to: &Path, every: Duration,
             let now = clocks();
             let wait = schedule.wait(now);
             if wait.is_zero() {
-                add(&backups, from, keep, now.unix_seconds, &stop);
+                add(&**disk, &backups, from, keep, now.unix_seconds, &stop);
                 schedule.record(now, clocks());
                 logged = None;
                 continue;
@@ -157,26 +158,30 @@ fn stop_at_signal(log: &LogOutput, stop: Cut) -> io::Result<Receiver<Infallible>
 }
 
 /// Makes a backup at the time `now`, in seconds since 1970, and logs the result.
-fn add(backups: &Backups, from: &Path, keep: usize, now: u64, stop: &Cut) {
+fn add(disk: &dyn Disk, backups: &Backups, from: &Path, keep: usize, now: u64, stop: &Cut) {
     let begun = Instant::now();
+    let newest = || match backups.newest(from) {
+        Some((name, _)) => format!("The newest good one is {name}"),
+        None => "There is no good one".to_owned(),
+    };
     match backups.add(from, keep, now) {
         Ok((name, Backup { manifest, passed_over })) => {
             passed_over.iter().for_each(|skipped| warn!("{}", describe_skipped(skipped)));
             let bytes = manifest.log_bytes + manifest.checkpoint.map_or(0, |checkpoint| checkpoint.bytes);
-            info!(
-                "backup {name} is complete: {} with log entries up to {}, written in {:.1} s",
-                display_bytes(bytes),
-                manifest.last,
-                begun.elapsed().as_secs_f64()
-            );
+            let (bytes, last, took) = (display_bytes(bytes), manifest.last, begun.elapsed().as_secs_f64());
+            let holds = format!("{bytes} with log entries up to {last}, written in {took:.1} s");
+            match backups.doubt(&name) {
+                None => info!("backup {name} is complete: {holds}"),
+                Some(doubt) => {
+                    warn!("backup {name} has {holds}, but {}. {}", describe_doubt(doubt), newest())
+                }
+            }
+            if SharedLock::take(disk, from).is_ok() {
+                warn!("no node runs on {}, so its backups lack the cluster's later writes", from.display());
+            }
         }
         Err(_) if stop.is_cut() => info!("told to stop, so the unfinished backup was removed"),
-        Err(error) => {
-            let newest = backups.newest(from).map_or("There is no earlier one".to_owned(), |(name, _)| {
-                format!("The newest good one is {name}")
-            });
-            error!("backup failed: {error}. {newest}");
-        }
+        Err(error) => error!("backup failed: {error}. {}", newest()),
     }
 }
 

@@ -1,8 +1,10 @@
 //! The reasons for which a data directory is refused, and the action that each one requires.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use rustix::process::{Uid, geteuid};
 use thiserror::Error;
 
 use crate::disk::is_shortage;
@@ -42,9 +44,9 @@ pub enum DirectoryError {
     },
     /// The directory contains data, but its file `identity` is missing.
     #[error(
-        "{} has {found:?}, but its file 'identity' is missing: put that file back. If it is lost, this data \
-         cannot be used, so start this node with an empty directory",
-        path.display()
+        "{} has {found:?}, but its file 'identity' is missing: put that file back. If it is lost, {}",
+        path.display(),
+        Self::REPLACE
     )]
     IdentityMissing {
         /// The directory.
@@ -54,9 +56,9 @@ pub enum DirectoryError {
     },
     /// A file is damaged.
     #[error(
-        "{} is damaged ({why}): put back an intact copy of this file. If there is none, start this node with an \
-         empty directory",
-        path.display()
+        "{} is damaged ({why}): put back an intact copy of this file. If there is none, {}",
+        path.display(),
+        Self::REPLACE
     )]
     Damaged {
         /// The file.
@@ -68,9 +70,9 @@ pub enum DirectoryError {
     /// Writes that the node had acknowledged may be lost.
     #[error(
         "{} may lack acknowledged writes: its node ran with --durability os and was not stopped cleanly, and \
-         {why}. If another node leads, start this one with an empty directory, and make it a voting member \
-         again with 'quorate admit'. Otherwise restore a backup on all nodes",
-        path.display()
+         {why}. So {}",
+        path.display(),
+        Self::REPLACE
     )]
     CacheLost {
         /// The directory.
@@ -91,7 +93,8 @@ pub enum DirectoryError {
     /// Both files with the node's term and vote are missing or damaged (R5).
     #[error(
         "both copies of this node's vote are lost ({first}; {second}). Without them it could help to elect two \
-         leaders, so start it with an empty directory"
+         leaders, so {}",
+        Self::REPLACE
     )]
     VoteLost {
         /// The path of the first copy of the vote, and what is wrong with it.
@@ -181,6 +184,12 @@ impl DirectoryErrorKind {
 }
 
 impl DirectoryError {
+    /// The advice for a directory with which no node can start. An empty directory is harmless only while
+    /// another node leads: otherwise the old one may have the only copy of some writes.
+    pub(crate) const REPLACE: &str = "keep the directory aside. While another node leads, start this one with an \
+                                      empty directory, and run 'quorate admit'. If none can lead, restore a \
+                                      backup of the node that holds most as a new cluster";
+
     /// Whether a file operation failed only because disk space or another resource ran out. A failed sync
     /// does not count, because it is then unknown what the disk holds.
     pub(crate) fn is_shortage(&self) -> bool {
@@ -210,5 +219,56 @@ impl DirectoryError {
 /// Turns an I/O error into one that names the operation and the path.
 pub(crate) fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
     let path = path.to_owned();
-    move |source| DirectoryError::Io { doing, path, source }
+    move |source| DirectoryError::Io { doing, source: naming_the_owner(&path, source, geteuid), path }
+}
+
+/// If access to `path` was denied and it belongs to another than this `user`, makes the error say so. That happens after
+/// a tool or a node was run as root.
+fn naming_the_owner(path: &Path, error: io::Error, user: impl Fn() -> Uid) -> io::Error {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return error;
+    }
+    let user = user().as_raw();
+    // If the file is absent or out of reach, a directory above it has denied the access.
+    let nearest = path.ancestors().find_map(|path| Some((path.display(), path.metadata().ok()?.uid())));
+    let Some((path, owner)) = nearest.filter(|(_, owner)| *owner != user) else { return error };
+    let root = if owner == 0 { " (root)" } else { "" };
+    let text = format!(
+        "{error}; {path} belongs to user {owner}{root}, and this program runs as user {user}: give the data \
+         directory or backup to this user, with 'chown -R'"
+    );
+    io::Error::new(error.kind(), text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_access_names_the_owner_if_that_is_another_user() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, owner) = (directory.path(), geteuid().as_raw());
+        let said = |kind: io::ErrorKind, user| {
+            naming_the_owner(&path.join("LOCK"), kind.into(), || Uid::from_raw(user)).to_string()
+        };
+        let named = format!("{} belongs to user {owner}", path.display());
+        assert!(said(io::ErrorKind::PermissionDenied, owner + 1).contains(&named));
+        assert!(!said(io::ErrorKind::PermissionDenied, owner).contains("belongs"));
+        assert!(!said(io::ErrorKind::NotFound, owner + 1).contains("belongs"));
+    }
+
+    #[test]
+    fn an_empty_directory_is_advised_only_while_another_node_leads_and_the_old_one_is_kept() {
+        for error in [
+            DirectoryError::IdentityMissing { path: "data".into(), found: "log".into() },
+            DirectoryError::Damaged { path: "data".into(), why: "" },
+            DirectoryError::CacheLost { path: "data".into(), why: "" },
+            DirectoryError::VoteLost { first: String::new(), second: String::new() },
+        ] {
+            assert!(
+                error.to_string().contains("keep the directory aside. While another node leads"),
+                "{error}"
+            );
+        }
+    }
 }

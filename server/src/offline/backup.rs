@@ -11,7 +11,8 @@ use quorate_protocol::Index;
 
 use super::manifest::{BackedUpCheckpoint, Manifest};
 use super::{
-    OfflineError, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text, wrong_use,
+    Doubt, OfflineError, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text,
+    wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
 use crate::directory::{
@@ -68,6 +69,10 @@ pub(super) fn backup_at(disk: &dyn Disk, from: &Path, to: &Path, now: u64) -> Re
     // which is then renamed to `backup`.
     let sign = to.join(BACKUP_TEMPORARY);
     disk.create(&sign).map_err(failed("create", &sign))?;
+    // This comes before the copy, as a repair that ends meanwhile would not make the copy whole.
+    if let Some(doubt) = Doubt::of_directory(disk, from, &source) {
+        doubt.store(disk, to)?;
+    }
     disk.sync_directory(to).map_err(failed("sync", to))?;
 
     let (checkpoint, passed_over, log) = copy_data(disk, from, to, &source, may_be_absent)?;

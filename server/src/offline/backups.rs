@@ -4,6 +4,7 @@
 //! DIR/LOCK                  locked while a process adds backups
 //! DIR/2026-12-24T031500Z    a backup, named by the time at which it was begun, UTC
 //! DIR/.2026-12-24T041500Z   a backup that is not finished, or that is being removed
+//! DIR/…Z-doubtful           a backup of a node that was no good copy of its cluster
 //! ```
 //!
 //! # Invariants
@@ -12,6 +13,8 @@
 //!   removed.
 //! - An old backup is removed only if enough newer ones of the same cluster hold at least as much. So if a
 //!   node has lost its data, or begins another cluster, the backups from before remain.
+//! - A doubtful backup replaces only other doubtful ones. Its name does not end with `Z`, so scripts that look
+//!   for the newest backup, or raise an alarm at its age, do not take it for a good one.
 //! - The names sort in the order in which the backups were made, even if the machine's clock was set back.
 //! - Only directories with such names are removed. If the name does not begin with a dot, the directory must
 //!   also have the manifest of a backup.
@@ -25,13 +28,16 @@ use tracing::warn;
 use super::backup::backup_at;
 use super::text::{named_time, time_name};
 use super::{
-    Backup, Manifest, OfflineError, Severity, check, checkpoints_of, list_existing, log_of, refuse_inside,
-    wrong_use,
+    Backup, Doubt, Manifest, OfflineError, Severity, check, checkpoints_of, list_existing, log_of,
+    refuse_inside, wrong_use,
 };
 use crate::checkpoint;
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, DirectoryLock, IDENTITY, Identity, create_durably, failed};
 use crate::disk::{Cut, CutDisk, Disk};
 use crate::log::copy::is_complete;
+
+/// The end of the name of a backup whose [`Doubt`] is a fault.
+const DOUBTFUL: &str = "-doubtful";
 
 /// A directory of backups. No other process adds backups to it as long as this value exists.
 #[derive(Debug)]
@@ -53,6 +59,15 @@ struct Finished {
 }
 
 impl Finished {
+    fn is_doubtful(&self) -> bool {
+        self.name.ends_with(DOUBTFUL)
+    }
+
+    /// Whether this backup can take the place of an older one.
+    fn replaces(&self, old: &Self) -> bool {
+        self.is_complete && self.position() >= old.position() && (old.is_doubtful() || !self.is_doubtful())
+    }
+
     /// The term and index of the last entry that the backup holds. As in an election, the higher term counts
     /// first.
     fn position(&self) -> (Term, Index) {
@@ -107,13 +122,20 @@ impl Backups {
         made
     }
 
-    /// The newest backup of the cluster that the data directory `from` belongs to: its name, and when it was
-    /// begun, in seconds since 1970. If `from` cannot be read, the backups of all clusters count.
+    /// The doubt that the backup with this name has recorded.
+    pub(crate) fn doubt(&self, name: &str) -> Option<Doubt> {
+        Doubt::load(&*self.disk, &self.directory.join(name))
+    }
+
+    /// The newest good backup of the cluster that the data directory `from` belongs to: its name, and when it
+    /// was begun, in seconds since 1970. If `from` cannot be read, the backups of all clusters count.
     pub(crate) fn newest(&self, from: &Path) -> Option<(String, u64)> {
         let node = Identity::load(&*self.disk, from).ok();
         let mut backups = self.finished().ok()?;
         backups.retain(|backup| {
-            backup.is_complete && node.as_ref().is_none_or(|node| backup.is_of_cluster(node))
+            backup.is_complete
+                && !backup.is_doubtful()
+                && node.as_ref().is_none_or(|node| backup.is_of_cluster(node))
         });
         backups.pop().map(|newest| (newest.name, newest.manifest.unix_seconds))
     }
@@ -123,9 +145,9 @@ impl Backups {
         // Directories without a manifest count, too, because the new backup cannot have the name of an
         // existing directory.
         let names = list_existing(&*self.disk, &self.directory)?;
-        let last = names.iter().filter(|name| named_time(name).is_some()).max();
-        let name = next_name(now, last.map(String::as_str));
-        let (unfinished, finished) = (self.hidden(&name), self.directory.join(&name));
+        let last = names.iter().filter(|name| time_of(name).is_some()).max();
+        let mut name = next_name(now, last.map(String::as_str));
+        let unfinished = self.hidden(&name);
         let made = backup_at(&disk, from, &unfinished, now)?;
         let checked = check(&disk, &unfinished)?;
         if let Some(wrong) = checked.findings.iter().find(|finding| finding.severity == Severity::Wrong) {
@@ -134,7 +156,10 @@ impl Backups {
                 wrong.file, wrong.what
             )));
         }
-        disk.rename(&unfinished, &finished).map_err(failed("rename", &unfinished))?;
+        if Doubt::load(&disk, &unfinished).is_some_and(Doubt::is_fault) {
+            name += DOUBTFUL;
+        }
+        disk.rename(&unfinished, &self.directory.join(&name)).map_err(failed("rename", &unfinished))?;
         disk.sync_directory(&self.directory).map_err(failed("sync", &self.directory))?;
         Ok((name, made))
     }
@@ -142,7 +167,7 @@ impl Backups {
     /// All finished backups, oldest first.
     fn finished(&self) -> Result<Vec<Finished>, OfflineError> {
         let load = |name: String| {
-            named_time(&name)?;
+            time_of(&name)?;
             let directory = self.directory.join(&name);
             let manifest = Manifest::load(&*self.disk, &directory).ok()?;
             let is_complete = has_all_files(&*self.disk, &directory, &manifest);
@@ -174,7 +199,7 @@ impl Backups {
     /// needed. A failure is only logged, because it must not prevent new backups.
     fn remove_hidden(&self) {
         for name in self.disk.list(&self.directory).unwrap_or_default() {
-            if name.strip_prefix('.').and_then(named_time).is_none() {
+            if name.strip_prefix('.').and_then(time_of).is_none() {
                 continue;
             }
             let path = self.directory.join(name);
@@ -185,9 +210,14 @@ impl Backups {
     }
 }
 
+/// The time in the name of a backup; `None` for all other names.
+fn time_of(name: &str) -> Option<u64> {
+    named_time(name.strip_suffix(DOUBTFUL).unwrap_or(name))
+}
+
 /// The name of a backup that is begun at the time `now`, after the backup `last`.
 fn next_name(now: u64, last: Option<&str>) -> String {
-    let earliest = last.and_then(named_time).map_or(0, |last| last + 1);
+    let earliest = last.and_then(time_of).map_or(0, |last| last + 1);
     time_name(now.max(earliest))
 }
 
@@ -202,11 +232,10 @@ fn has_all_files(disk: &dyn Disk, directory: &Path, manifest: &Manifest) -> bool
 }
 
 /// The backups to remove so that `keep` remain. `backups` are all of one cluster, oldest first. A backup is
-/// needed until `keep` newer ones are complete and reach at least as far in the log.
+/// needed until `keep` newer ones can take its place.
 fn superfluous(backups: &[Finished], keep: usize) -> impl Iterator<Item = &Finished> {
     let is_superfluous = move |(place, old): &(usize, &Finished)| {
-        let newer = backups[place + 1..].iter();
-        newer.filter(|new| new.is_complete && new.position() >= old.position()).count() >= keep
+        backups[place + 1..].iter().filter(|new| new.replaces(old)).count() >= keep
     };
     backups.iter().enumerate().filter(is_superfluous).map(|(_, old)| old)
 }
@@ -221,7 +250,7 @@ mod tests {
 
     use super::super::tests::{append, batch_of, five, node, node_of};
     use super::*;
-    use crate::directory::DirectoryError;
+    use crate::directory::{DIVERGED, DirectoryError};
     use crate::disk::RealDisk;
 
     /// 2026-12-24 03:15:00 UTC.
@@ -282,6 +311,23 @@ mod tests {
         assert_eq!(listed(&directory), [whole, newest]);
         let caught_up = add(&data);
         assert_eq!(listed(&directory), [caught_up]);
+    }
+
+    #[test]
+    fn doubtful_backups_have_other_names_and_replace_only_each_other() {
+        let directory = node(five);
+        let data = directory.path().join("data");
+        let backups = open(&directory, Cut::default()).unwrap();
+        let add = || backups.add(&data, 1, NOW).unwrap().0;
+        let good = add();
+        fs::write(data.join(DIVERGED), "").unwrap();
+        add();
+        assert_eq!(backups.doubt(&add()), Some(Doubt::Diverged));
+        assert_eq!(listed(&directory), [&good, "2026-12-24T031502Z-doubtful"]);
+        assert_eq!(backups.newest(&data), Some((good, NOW)));
+        fs::remove_file(data.join(DIVERGED)).unwrap();
+        add();
+        assert_eq!(listed(&directory), ["2026-12-24T031503Z"]);
     }
 
     #[test]

@@ -12,11 +12,12 @@ use std::path::Path;
 use quorate_protocol::{Durability, Index, NodeId, Term};
 use serde::Serialize;
 
+use super::doubt::{DOUBT, Doubt};
 use super::manifest::Manifest;
 use super::{OfflineError, checkpoints_of, list_existing, log_of, promised, relative, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{
-    BACKUP, BACKUP_TEMPORARY, BOOT, BOOT_TEMPORARY, BootId, CHECKPOINT, DAMAGED, DirectoryError,
+    BACKUP, BACKUP_TEMPORARY, BOOT, BOOT_TEMPORARY, BootId, CHECKPOINT, DAMAGED, DIVERGED, DirectoryError,
     FILE_SYSTEM_DIRECTORIES, HELD, HELD_TEMPORARY, IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG,
     MEMBERS, MEMBERS_COPY, MEMBERS_TEMPORARY, RESTORE_TEMPORARY, SharedLock, VOTE_TEMPORARY, VOTES,
     check_boot, check_votes, load_joined, load_members,
@@ -29,12 +30,14 @@ use crate::replica::Membership;
 pub use summary::{CurrentMember, IdentitySummary, MemberSummary, MembershipSummary, OriginSummary};
 
 const REFUSES: &str = "no node starts with this directory (exit code 4): put back the file from a copy of \
-                       the directory; if there is none, start this replica with an empty directory";
+                       the directory; if there is none, keep the directory aside; while another node leads, \
+                       start this replica with an empty directory, and otherwise restore the copy that holds most";
 const REFUSES_ALONE: &str = "no node starts with this directory (exit code 4): put back the file from a copy \
-                             of the directory; if there is none, restore a backup into an empty directory";
+                             of the directory; if there is none, keep the directory: 'quorate-server recover' \
+                             may get more from it than if you restore a backup into an empty directory";
 const REPAIRS: &str = "the next start sets the log aside, and gets its entries from the other replicas";
-const LOST_VOTE: &str = "this replica's term and vote are lost, so it does not vote under this identity again: \
-                         start it with an empty directory";
+const LOST_VOTE: &str =
+    "this replica's term and vote are lost, so it does not vote under this identity again";
 const LOST_VOTE_ALONE: &str = "this replica's term and vote are lost, so no node starts with this directory \
                                (exit code 4): make a backup of the directory, and restore the backup into an \
                                empty directory";
@@ -160,6 +163,14 @@ pub struct Finding {
 /// Checks a data directory or a backup. Returns an error only if the directory is neither of them, or is in
 /// use.
 pub fn check(disk: &dyn Disk, directory: &Path) -> Result<Checked, OfflineError> {
+    Ok(check_and_judge(disk, directory)?.0)
+}
+
+/// Makes a [`check()`], and also tells whether the directory is a good copy of its cluster.
+pub(crate) fn check_and_judge(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> Result<(Checked, Option<Doubt>), OfflineError> {
     let names = list_existing(disk, directory)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let is_backup = has(BACKUP) || has(BACKUP_TEMPORARY);
@@ -210,7 +221,12 @@ pub fn check(disk: &dyn Disk, directory: &Path) -> Result<Checked, OfflineError>
         let last_term = log.as_ref().map_or(0, |log| log.last_term);
         check.vote(identity, last_term.max(whole.last().map_or(0, |newest| newest.term)));
     }
-    Ok(check.finish(identity))
+    let doubt = identity.as_ref().and_then(|own| match is_backup {
+        // Backups of releases before 0.1.2 record no doubt, but their entries may show one.
+        true => Doubt::load(disk, directory).or_else(|| Doubt::of_members(own, &members.unwrap_or_default())),
+        false => Doubt::of_directory(disk, directory, own),
+    });
+    Ok((check.finish(identity), doubt))
 }
 
 struct Check<'a> {
@@ -309,7 +325,8 @@ impl<'a> Check<'a> {
                     self.leftover(&directory.join(name), "a list of the members that was not finished")
                 }
                 IDENTITY | HELD | HELD_TEMPORARY | MEMBERS | MEMBERS_COPY | JOINED | DAMAGED | BOOT
-                | BOOT_TEMPORARY | LOCK | LOG | CHECKPOINT | BACKUP | BACKUP_TEMPORARY | VOTE_TEMPORARY => {}
+                | BOOT_TEMPORARY | LOCK | LOG | CHECKPOINT | BACKUP | BACKUP_TEMPORARY | VOTE_TEMPORARY
+                | DOUBT | DIVERGED => {}
                 vote if VOTES.contains(&vote) => {}
                 known if FILE_SYSTEM_DIRECTORIES.contains(&known) => {}
                 _ => self.unknown_file(&directory.join(name)),
@@ -426,17 +443,16 @@ impl<'a> Check<'a> {
         for (copy, name) in copies.iter().zip(VOTES) {
             let Err(why) = copy else { continue };
             let path = self.directory.join(name);
-            if is_any_whole {
-                let act = "the other copy counts, and the next start repairs this one: a crash or a failing disk can \
-                           cause this";
-                self.find(Severity::Wrong, &path, Some(0), *why, act);
-            } else {
-                let act = match self.is_alone {
-                    true => LOST_VOTE_ALONE,
-                    false => LOST_VOTE,
-                };
-                self.find(Severity::Wrong, &path, Some(0), *why, act);
-            }
+            let act = match (is_any_whole, self.is_alone) {
+                (true, _) => {
+                    "the other copy counts, and the next start repairs this one: a crash or a failing \
+                              disk can cause this"
+                        .into()
+                }
+                (false, true) => LOST_VOTE_ALONE.into(),
+                (false, false) => format!("{LOST_VOTE}: {}", DirectoryError::REPLACE),
+            };
+            self.find(Severity::Wrong, &path, Some(0), *why, act);
         }
         let Some(newest) = copies.into_iter().flatten().max_by_key(|stored| stored.sequence) else { return };
         let (term, voted_for) = (newest.promise.term, newest.promise.voted_for);
@@ -447,11 +463,11 @@ impl<'a> Check<'a> {
                  {last_term}"
             );
             let act = match self.is_alone {
-                true => LOST_VOTE_ALONE,
-                false => {
-                    "the vote files are out of date: put back the current ones; if they are lost, start this \
-                     replica with an empty directory"
-                }
+                true => LOST_VOTE_ALONE.into(),
+                false => format!(
+                    "the vote files are out of date: put back the current ones; if they are lost, {}",
+                    DirectoryError::REPLACE
+                ),
             };
             self.find(Severity::Wrong, &self.directory.join(VOTES[0]), None, what, act);
         }

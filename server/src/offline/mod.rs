@@ -6,12 +6,14 @@
 //! - `Backups`: makes one backup after another in a directory, and removes old ones.
 //! - [`restore()`]: creates a data directory from a backup, for a node of a new cluster.
 //! - [`Survivor`]: makes a new cluster of one node from the only copy that is left of a cluster.
+//! - `Doubt`: why intact files may still be no good copy of their cluster.
 //!
 //! # A backup
 //!
 //! ```text
 //! TO/backup                      the manifest, written last                              manifest.rs
 //! TO/backup.tmp                  exists until the backup is finished
+//! TO/doubt                       only if the node was no good copy of its cluster        doubt.rs
 //! TO/checkpoint/<index>.ckpt     the newest checkpoint, unless the node had none yet
 //! TO/log/<first index>.log       the segments with entries after the checkpoint
 //! ```
@@ -37,6 +39,7 @@
 mod backup;
 mod backups;
 mod check;
+mod doubt;
 mod dump;
 mod manifest;
 mod recover;
@@ -50,17 +53,20 @@ use thiserror::Error;
 
 use crate::checkpoint::CheckpointError;
 use crate::directory::{
-    DirectoryError, DirectoryErrorKind, Identity, RESTORE_TEMPORARY, StoredVote, check_votes, naming_the_file,
+    DirectoryError, DirectoryErrorKind, Identity, RESTORE_TEMPORARY, StoredVote, check_votes, failed,
+    naming_the_file,
 };
 use crate::disk::Disk;
 use crate::log::{LogError, ReadError};
 
 pub use backup::{Backup, backup};
 pub(crate) use backups::Backups;
+pub(crate) use check::check_and_judge;
 pub use check::{
     BackupSummary, Checked, CheckpointSummary, CurrentMember, Finding, IdentitySummary, LogSummary,
     MemberSummary, MembershipSummary, OriginSummary, Severity, VoteSummary, WholeCheckpoint, check,
 };
+pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub use recover::{Lacking, Survivor};
@@ -158,8 +164,7 @@ pub(crate) fn list_existing(disk: &dyn Disk, directory: &Path) -> Result<Vec<Str
 }
 
 fn unreadable(disk: &dyn Disk, directory: &Path, error: std::io::Error) -> OfflineError {
-    let error = naming_the_file(disk, directory, error);
-    OfflineError::WrongUse(format!("cannot read {}: {error}", directory.display()))
+    OfflineError::WrongUse(failed("read", directory)(naming_the_file(disk, directory, error)).to_string())
 }
 
 /// Returns an error if the target directory `directory` is inside the source directory `from`.

@@ -16,16 +16,15 @@ mod readable;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::{Durability, Incarnation, Index, Leadership, Member, Quorums};
+use quorate_protocol::{Incarnation, Index, Leadership, Member, Quorums};
 
+use super::doubt::{Doubt, current_members};
 use super::{
     BackedUpCheckpoint, Manifest, OfflineError, Restored, backup, checkpoints_of, list_existing, log_of,
     promised, refuse_unless_empty, restore, text, wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, part};
-use crate::directory::{
-    BootId, DirectorySettings, IDENTITY, Identity, SharedLock, check_boot, failed, load_held, load_members,
-};
+use crate::directory::{DirectorySettings, IDENTITY, Identity, SharedLock, failed};
 use crate::disk::Disk;
 use crate::log::inspect::inspect;
 use crate::log::{LogError, SEGMENT_BYTES};
@@ -33,10 +32,6 @@ use crate::node::must_have_log;
 use crate::replica::{Membership, Standing};
 
 const NO_CHECKPOINT: &str = "every checkpoint is damaged";
-const LOG_SET_ASIDE: &str = "the log was damaged earlier and is not repaired yet, so it may lack its last entries; \
-                             the directory 'damaged' has the old files";
-const CACHE_LOST: &str = "the machine may have stopped while the node ran with --durability os, so the last \
-                          entries may be missing";
 
 /// The only copy that is left of a cluster's data. As long as this value exists, no node can start on the
 /// directory of the copy.
@@ -58,6 +53,8 @@ pub struct Survivor {
     pub lacking: Lacking,
     /// What is damaged, if anything. If the log is damaged, the entries after `last` are lost.
     pub damage: Option<String>,
+    /// Why the directory may be no good copy of its cluster, unless `damage` says it.
+    pub(crate) doubt: Option<Doubt>,
     /// The newest intact checkpoint.
     checkpoint: Option<CheckpointInfo>,
     _lock: SharedLock,
@@ -71,8 +68,8 @@ pub enum Lacking {
     Nothing,
     /// Writes may be missing, because the other members could form a quorum without the surviving node.
     HeldByOthers(Quorums),
-    /// It is unknown whether writes are missing, because the surviving data directory is damaged, or its node
-    /// was not a voting member.
+    /// It is unknown whether writes are missing, because the surviving data directory is damaged or differs from
+    /// the others, or its node was not a voting member.
     Unknown,
 }
 
@@ -119,19 +116,18 @@ impl Survivor {
                 )),
             };
         }
+        let mut doubt = Doubt::of_directory(disk, directory, &identity);
         let damage = received.or(log.damage.as_ref().map(describe)).or_else(|| {
-            let is_none_usable = checkpoint.is_none() && !checkpoints.is_empty();
-            let found = if is_none_usable { Some(NO_CHECKPOINT) } else { doubt(disk, directory, &identity) };
-            found.map(str::to_owned)
+            if checkpoint.is_none() && !checkpoints.is_empty() {
+                return Some(NO_CHECKPOINT.to_owned());
+            }
+            let has_lost_entries = |doubt: &mut Doubt| matches!(doubt, Doubt::Repairing | Doubt::CacheLost);
+            doubt.take_if(has_lost_entries).map(|doubt| doubt.to_string())
         });
-        let members = load_members(disk, directory).ok();
-        // The stored list is empty until the members change for the first time. Until then, the identity
-        // contains the members.
-        let is_known = |members: &Membership| *members != Membership::default();
-        let members = members.map(|its| its.filter(is_known).unwrap_or_else(|| identity.membership()));
-        let lacking = match (lacking(&identity, members.as_ref(), log.committed), &damage) {
-            (Lacking::Nothing, Some(_)) => Lacking::Unknown,
-            (lacking, _) => lacking,
+        let members = current_members(disk, directory, &identity).ok();
+        let lacking = match lacking(&identity, members.as_ref(), log.committed) {
+            Lacking::Nothing if damage.is_some() || doubt.is_some() => Lacking::Unknown,
+            lacking => lacking,
         };
         Ok(Self {
             directory: directory.to_owned(),
@@ -142,6 +138,7 @@ impl Survivor {
             last: log.last,
             lacking,
             damage,
+            doubt,
             checkpoint,
             _lock: lock,
         })
@@ -224,16 +221,6 @@ fn describe(damage: &LogError) -> String {
         LogError::Missing { file, what } => format!("{}: {what}", file.display()),
         other => other.to_string(),
     }
-}
-
-/// Why entries may be missing although all files in the directory are intact.
-fn doubt(disk: &dyn Disk, directory: &Path, identity: &Identity) -> Option<&'static str> {
-    if !matches!(load_held(disk, directory), Ok(None)) {
-        return Some(LOG_SET_ASIDE);
-    }
-    let is_lost = identity.durability == Durability::Os
-        && check_boot(disk, directory, BootId::of_this_machine()).is_err();
-    is_lost.then_some(CACHE_LOST)
 }
 
 /// The acknowledged writes that an intact data directory may lack. `members` is `None` if the list of members

@@ -15,11 +15,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_protocol::entry;
-use quorate_protocol::{Incarnation, Index, limits};
+use quorate_protocol::{Incarnation, Index, limits, user};
 
 use super::manifest::Manifest;
 use super::{OfflineError, checkpoints_of, list_existing, log_of, refuse_unless_empty, wrong_use};
-use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo, CheckpointWriter, NO_CLUSTER};
+use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo, CheckpointWriter, Item, NO_CLUSTER};
 use crate::directory::{
     BACKUP, BACKUP_TEMPORARY, CHECKPOINT, DirectoryLock, DirectorySettings, IDENTITY, Identity, LOG,
     RESTORE_TEMPORARY, VoteFile, create_durably, failed,
@@ -44,6 +44,17 @@ pub struct Restored {
     pub checkpoint: CheckpointInfo,
     /// The directory's identity.
     pub identity: Identity,
+}
+
+impl Restored {
+    /// Whether the restored data directory has users.
+    pub(crate) fn has_users(&self, disk: &dyn Disk, directory: &Path) -> bool {
+        let (index, mut found) = (self.checkpoint.index, false);
+        checkpoint::read_intact(disk, &checkpoint::path(&checkpoints_of(directory), index), index, |item| {
+            found |= matches!(item, Ok(Item::Record(record)) if user::name_of(record.key).is_some());
+        });
+        found
+    }
 }
 
 /// Creates the data directory `to` from the backup `from`. `to` must be empty or absent. The node will have
@@ -91,7 +102,7 @@ fn restore_state(
     let manifest = Manifest::load(&**disk, from)?;
     if manifest.last == 0 {
         return wrong_use(format!(
-            "the backup {} holds no entry: start the nodes with empty directories",
+            "the backup {} holds no entry: use an older one, or that of another node",
             from.display()
         ));
     }

@@ -3,7 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use crate::support::{PROGRAM, Server, assert_serves, client, command, wait_for};
+use crate::alone::alone;
+use crate::support::{PATIENCE, PROGRAM, Server, assert_serves, client, command, wait_for};
+use quorate_client::Client;
+use quorate_protocol::ConfigurationChange;
+use quorate_server::testing::TestCluster;
 use rustix::process::Signal;
 
 const SCHEDULE: [&str; 7] = ["backup", "data", "backups", "--every", "1s", "--keep", "2"];
@@ -47,6 +51,62 @@ fn a_running_node_is_backed_up_by_schedule_until_a_signal_ends_that() {
         assert!(checked.status.success(), "{name}");
     }
     node.assert_running();
+}
+
+#[test]
+fn every_tool_says_that_a_node_was_removed_and_the_schedule_keeps_the_last_good_backup() {
+    const REMOVED: &str = "the node was removed from the cluster";
+    let Some(()) = alone() else { return };
+    let tool = |line: &str, path: &Path| {
+        let output = command(PROGRAM).args(line.split(' ')).current_dir(path).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    // The members do not wait for a removed node. If it is slow, it misses the entry.
+    let (cluster, data) = wait_for("a removal that reaches the node", || {
+        let mut cluster = TestCluster::builder(3, 2).patience(PATIENCE).start().unwrap();
+        let (path, leader) = (cluster.directory().to_owned(), cluster.leader().unwrap());
+        let node = cluster.nodes().find(|node| *node != leader).unwrap();
+        let data = format!("node-{node}");
+        fs::create_dir(path.join("backups")).unwrap();
+        assert!(!tool(&format!("backup {data} backups/2020-01-01T000000Z"), &path).contains("warning"));
+        let client = Client::builder().servers(cluster.addresses()).deadline(PATIENCE).connect().unwrap();
+        smol::block_on(client.configure(ConfigurationChange::Remove { node })).ok()?;
+        cluster.stop(node).unwrap();
+        let checked = tool(&format!("check {data} --format json"), &path);
+        let checked: serde_json::Value = serde_json::from_str(&checked).unwrap();
+        (checked["membership"]["replicas"] == 2).then(|| {
+            assert!(checked["ok"] == true && checked["doubt"] == "removed", "{checked}");
+            (cluster, data)
+        })
+    });
+    let path = cluster.directory();
+    for line in [
+        &format!("check {data}"),
+        &format!("backup {data} single"),
+        "check single",
+        "restore single --data restored",
+        &format!("recover {data} --as-single --confirm test"),
+    ] {
+        let said = tool(line, path);
+        assert!(said.contains(REMOVED) && !said.contains("nothing is wrong"), "{line}: {said}");
+    }
+    // This is a backup as earlier releases have made it.
+    fs::remove_file(path.join("single/doubt")).unwrap();
+    assert!(tool("restore single --data again", path).contains(REMOVED));
+
+    let mut schedule =
+        start(&["backup", &data, "backups", "--every", "1s", "--keep", "1"], path, "schedule.log");
+    wait_for("two warnings", || (schedule.log().matches(REMOVED).count() >= 2).then_some(()));
+    schedule.signal(Signal::TERM);
+    schedule.wait_end();
+    let log = schedule.log();
+    assert!(
+        log.contains(" WARN backup ") && log.contains("no node runs on") && !log.contains("complete"),
+        "{log}"
+    );
+    let (good, doubtful): (Vec<_>, Vec<_>) = backups(path).into_iter().partition(|name| name.ends_with('Z'));
+    assert_eq!((good, doubtful.len()), (vec!["2020-01-01T000000Z".to_owned()], 1));
 }
 
 #[test]

@@ -97,6 +97,74 @@ fn each_wrong_file_of_a_node_is_named_with_what_to_change() {
     assert!(refusal(&directory).contains("key.pem cannot be read: "), "{}", refusal(&directory));
 }
 
+/// What is wrong with these files of `tests/foreign` for node 2. A file may consist of several.
+fn foreign_refusal(authority: &str, certificate: &str, key: &str) -> String {
+    let joined = |names: &str, ending: &str| -> Vec<u8> {
+        let path = |name| format!("{}/tests/foreign/{name}.{ending}", env!("CARGO_MANIFEST_DIR"));
+        names.split(' ').flat_map(|name| fs::read(path(name)).unwrap()).collect()
+    };
+    let own = Some(OwnFiles { certificate: joined(certificate, "pem"), key: joined(key, "key") });
+    let directory = tempfile::tempdir().unwrap();
+    put(directory.path(), &Files { authority: joined(authority, "pem"), own });
+    // This ignores the dates, which depend on the day on which the files were made.
+    let loaded = Tls::load_at_start(directory.path(), Owner::Node(2));
+    loaded.err().map_or_else(String::new, |error| error.to_string())
+}
+
+#[test]
+fn the_files_of_another_authority_work_in_any_order_and_under_any_label() {
+    for (authority, certificate, key) in [
+        ("orders", "node", "node"),
+        ("orders", "below-middle middle", "node"),
+        ("orders", "middle below-middle", "node"),
+        ("orders", "root orders middle below-middle", "node"),
+        ("orders", "rsa2048", "rsa2048"),
+        ("orders", "rsa2048", "wrong-label"),
+        ("p384", "by-p384", "node"),
+        ("rsa5120", "by-rsa5120", "node"),
+        ("rsa5120", "by-rsa-sha512", "node"),
+        ("rsa5120", "by-pss", "node"),
+    ] {
+        assert_eq!(foreign_refusal(authority, certificate, key), "", "{certificate}, {key}");
+    }
+}
+
+#[test]
+fn a_refused_file_of_another_authority_is_told_its_own_fault_and_no_command_of_quorate() {
+    for (authority, certificate, key, words) in [
+        ("orders root", "node", "node", "authority.pem has 2 certificates, and number 2 names no cluster"),
+        ("root", "node orders", "node", "authority.pem names no cluster: keep only the cluster's own"),
+        ("critical", "node", "node", "authority.pem has a critical extension"),
+        ("orders", "below-middle", "node", "or append the intermediate certificates"),
+        ("orders", "capitals", "node", "get certificates with small letters"),
+        ("orders", "middle capitals", "node", "get certificates with small letters"),
+        ("orders", "host", "node", "with DNS:node-2.orders, DNS:orders in subjectAltName"),
+        ("orders", "no-names", "node", "its subjectAltName lacks DNS:node-2.orders, DNS:orders"),
+        ("orders", "critical", "node", "certificate.pem has a critical extension"),
+        ("orders", "server-only", "node", "its extendedKeyUsage"),
+        ("orders", "sha512", "node", "is signed with ECDSA and SHA-512"),
+        ("orders", "sha1", "node", "is signed with ECDSA and SHA-1"),
+        ("p384", "by-p384-sha512", "node", "is signed with ECDSA and SHA-512"),
+        ("rsa5120", "by-rsa-sha1", "node", "is signed with RSA and SHA-1"),
+        ("rsa5120", "by-pss-long-salt", "node", "is signed with RSA-PSS and an unusual salt length"),
+        ("p521", "by-p521", "node", "is of an authority whose key is not ECDSA with P-256 or P-384"),
+        ("rsa1024", "by-rsa1024", "node", "an RSA key of fewer than 2,048 bits"),
+        ("orders", "node", "no-public", "convert it with 'openssl ec -param_enc named_curve"),
+        ("orders", "node", "explicit", "convert it with 'openssl ec -param_enc named_curve"),
+        ("orders", "node", "compressed", "convert it with 'openssl ec -param_enc named_curve"),
+        ("orders", "explicit", "node", "certificate.pem has its key in compressed form, or with explicit"),
+        ("orders", "compressed", "node", "certificate.pem has its key in compressed form, or with explicit"),
+        ("orders", "node", "p521", "key.pem has a kind of key that Quorate does not support"),
+        ("orders", "node", "rsa1024", "key.pem has an RSA key of 1024 bits, which is too short"),
+        ("orders", "node", "rsa2560", "key.pem has an RSA key of 2560 bits"),
+        ("orders", "node", "rsa5120", "key.pem has an RSA key of 5120 bits"),
+        ("orders", "node", "exponent3", "whose exponent is below 65537"),
+    ] {
+        let said = foreign_refusal(authority, certificate, key);
+        assert!(said.contains(words) && !said.contains("quorate-server"), "{certificate}, {key}: {said}");
+    }
+}
+
 #[test]
 fn files_are_the_same_however_they_were_saved() {
     let parent = tempfile::tempdir().unwrap();

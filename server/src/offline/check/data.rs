@@ -58,7 +58,7 @@ impl Check<'_> {
                         });
                     match owner.map(|owner| owner.check(&path, &header, &info)) {
                         Some(Err(error)) => {
-                            let act = "no node starts with this directory (exit code 4): remove the file, or \
+                            let act = "no node starts with this directory (exit code 4): move the file away, or \
                                        use the right directory";
                             self.find(Severity::Wrong, &path, Some(28), error.to_string(), act);
                         }

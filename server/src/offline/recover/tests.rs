@@ -5,16 +5,16 @@ use std::fs;
 
 use quorate_protocol::entry::{MembershipChange, Payload, encode};
 use quorate_protocol::request::{Mutation, Write};
-use quorate_protocol::{Configuration, ConfiguredMember, MemberRole, NodeId, Term};
+use quorate_protocol::{Configuration, ConfiguredMember, Durability, MemberRole, NodeId, Term};
 use tempfile::TempDir;
 
 use super::*;
 use crate::checkpoint::{CheckpointHeader, CheckpointWriter, Item, read_intact};
-use crate::directory::{DataDirectory, DirectoryLock};
+use crate::directory::{DIVERGED, DataDirectory, DirectoryLock, MEMBERS, store_held, store_members};
 use crate::disk::RealDisk;
 use crate::log::inspect::{LogBatchKind, LogItem};
 use crate::log::{Log, LogSettings};
-use crate::offline::check;
+use crate::offline::{check, check_and_judge};
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()
@@ -242,10 +242,56 @@ fn damage_before_the_end_of_the_checkpoint_hides_no_later_entry() {
 }
 
 #[test]
+fn a_directory_and_its_backup_and_its_recovery_have_the_same_doubt() {
+    use Doubt::{
+        Diverged, Learner, NoMember, NotAdmitted, NotFormed, Removed, Repairing, Replaced, Unreadable,
+    };
+    let founder = member(2, Leadership::Elected);
+    let newcomer = Identity { incarnation: Incarnation(22), ..founder.clone() };
+    let unformed = Identity { formed: false, ..founder.clone() };
+    // Stores members in which node 2 has this role.
+    let with_role = |role: Option<MemberRole>| {
+        let voters = [1, 3].map(|id| (id, Some(MemberRole::Voter(Incarnation(id.into())))));
+        let all = [voters[0], (2, role), voters[1]].into_iter();
+        let all = all.filter_map(|(id, role)| {
+            Some(ConfiguredMember { node: node(id), role: role?, address: String::new() })
+        });
+        let mut members = founder.membership();
+        members.set(1, Some(MembershipChange::Configure(Configuration::new(2, all.collect()).unwrap())));
+        move |data: &Path| store_members(&RealDisk, data, &members).unwrap()
+    };
+    let voter = Some(MemberRole::Voter(newcomer.incarnation));
+    let cases: [(_, &dyn Fn(&Path), _); 10] = [
+        (&founder, &|_| (), None),
+        (&founder, &with_role(voter), Some(Replaced)),
+        (&newcomer, &|_| (), Some(NotAdmitted)),
+        (&founder, &with_role(None), Some(Removed)),
+        (&newcomer, &with_role(None), Some(NoMember)),
+        (&newcomer, &with_role(Some(MemberRole::Learner)), Some(Learner)),
+        (&unformed, &|_| (), Some(NotFormed)),
+        (&founder, &|data| store_held(&RealDisk, data, Some((1, 9))).unwrap(), Some(Repairing)),
+        (&founder, &|data| fs::write(data.join(DIVERGED), "").unwrap(), Some(Diverged)),
+        (&founder, &|data| fs::write(data.join(MEMBERS), "x").unwrap(), Some(Unreadable)),
+    ];
+    for (identity, change, doubt) in cases {
+        let directory = copy_with(identity, |log| append(log, 1, 1, "value", 1));
+        let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));
+        change(&data);
+        backup(&RealDisk, &data, &copy).unwrap();
+        assert_eq!(check_and_judge(&RealDisk, &data).unwrap().1, doubt);
+        let (checked, judged) = check_and_judge(&RealDisk, &copy).unwrap();
+        assert!(checked.findings.is_empty(), "{doubt:?}: {:?}", checked.findings);
+        assert_eq!(judged, doubt);
+        let found = find(&directory).unwrap();
+        assert_eq!(found.doubt.map(|its| its.to_string()).or(found.damage), doubt.map(|its| its.to_string()));
+    }
+}
+
+#[test]
 fn a_log_that_was_set_aside_is_damage_even_if_its_rest_is_whole() {
     let directory = copy_with(&member(2, Leadership::Elected), |log| append(log, 1, 1, "value", 1));
-    crate::directory::store_held(&RealDisk, &directory.path().join("data"), Some((1, 9))).unwrap();
+    store_held(&RealDisk, &directory.path().join("data"), Some((1, 9))).unwrap();
     let found = find(&directory).unwrap();
-    assert_eq!((found.last, found.damage.as_deref()), (1, Some(LOG_SET_ASIDE)));
+    assert_eq!((found.last, &found.damage), (1, &Some(Doubt::Repairing.to_string())));
     assert_eq!(recover(&found).1, ["value"]);
 }

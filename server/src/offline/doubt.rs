@@ -1,0 +1,128 @@
+//! Judges whether intact files are also a copy of their cluster that an operator can rely on. All tools use
+//! this one judgement.
+//!
+//! A backup lacks most of the files that show a doubt. So it gets the file `doubt`, with the name of the
+//! [`Doubt`] as a JSON string. Releases before 0.1.2 neither write nor read that file.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use quorate_protocol::{Durability, Index, Member};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::directory::{
+    BootId, DirectoryError, Identity, check_boot, failed, is_diverged, load_held, load_members,
+};
+use crate::disk::Disk;
+use crate::replica::Membership;
+
+/// The file in which a backup records the doubt about its source.
+pub(super) const DOUBT: &str = "doubt";
+
+/// The maximum size of the file `doubt` in bytes.
+const FILE_BYTES_MAX: usize = 64;
+
+/// Why a data directory or a backup may lack writes that its cluster has acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Doubt {
+    #[error("the node's log was damaged and is not repaired yet, so it may lack its last entries")]
+    Repairing,
+    #[error(
+        "the machine may have stopped while the node ran with --durability os, so the last entries may be \
+         missing"
+    )]
+    CacheLost,
+    #[error("the node has applied other entries than a majority, so its data is not that of the cluster")]
+    Diverged,
+    #[error("the node has not formed or joined a cluster, so it has none of the cluster's later writes")]
+    NotFormed,
+    #[error("the node was removed from the cluster, and gets none of its later writes")]
+    Removed,
+    #[error("the node is no member of the cluster: it gets no writes, unless it is just being added")]
+    NoMember,
+    #[error("another disk has replaced this one of the node, and no write waits for this one")]
+    Replaced,
+    #[error("this disk of the node is not admitted, so no write waits for it")]
+    NotAdmitted,
+    #[error("the node is a learner, so no write waits for it")]
+    Learner,
+    #[error("the files that say whether the node is a member cannot be read")]
+    Unreadable,
+}
+
+impl Doubt {
+    /// Judges a data directory, whose node may be running. `identity` is after [`Identity::into_formed`].
+    pub(super) fn of_directory(disk: &dyn Disk, directory: &Path, identity: &Identity) -> Option<Self> {
+        if !matches!(load_held(disk, directory), Ok(None)) {
+            return Some(Self::Repairing);
+        }
+        if identity.durability == Durability::Os
+            && check_boot(disk, directory, BootId::of_this_machine()).is_err()
+        {
+            return Some(Self::CacheLost);
+        }
+        match (is_diverged(disk, directory), current_members(disk, directory, identity)) {
+            (Ok(true), _) => Some(Self::Diverged),
+            (Ok(false), Ok(members)) => Self::of_members(identity, &members),
+            _ => Some(Self::Unreadable),
+        }
+    }
+
+    /// Judges a node by the newest members that it knows. An uncommitted change counts, too: a node that it
+    /// leaves out may never hear that it is committed.
+    pub(super) fn of_members(identity: &Identity, members: &Membership) -> Option<Self> {
+        let this = Member { node: identity.node, incarnation: identity.incarnation };
+        if !identity.formed {
+            return Some(Self::NotFormed);
+        }
+        if members.has(this) {
+            return None;
+        }
+        // The members of long ago are forgotten, so `false` proves nothing.
+        let has_voted =
+            identity.is_founder() || members.has_at(members.configured_at().saturating_sub(1), this);
+        let is_listed =
+            members.configuration_at(Index::MAX).is_some_and(|its| its.nodes().contains(this.node));
+        Some(match members.incarnation(this.node) {
+            Some(_) if has_voted => Self::Replaced,
+            Some(_) => Self::NotAdmitted,
+            None if is_listed => Self::Learner,
+            None if has_voted => Self::Removed,
+            None => Self::NoMember,
+        })
+    }
+
+    /// Whether an operator has to act. A learner may be meant to stay one, for example to make the backups.
+    pub(super) fn is_fault(self) -> bool {
+        self != Self::Learner
+    }
+
+    /// The doubt that a backup has recorded.
+    pub(crate) fn load(disk: &dyn Disk, backup: &Path) -> Option<Self> {
+        match disk.open_read(&backup.join(DOUBT)).and_then(|file| file.read_all(FILE_BYTES_MAX)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            read => read.ok().and_then(|name| serde_json::from_slice(&name).ok()).or(Some(Self::Unreadable)),
+        }
+    }
+
+    /// Records this doubt in a backup. The caller syncs the directory.
+    pub(super) fn store(self, disk: &dyn Disk, backup: &Path) -> Result<(), DirectoryError> {
+        let (path, name) = (backup.join(DOUBT), serde_json::to_vec(&self).expect("a name serialises"));
+        let file = disk.create(&path).map_err(failed("create", &path))?;
+        file.write_all_at(&name, 0).map_err(failed("write", &path))?;
+        file.sync_data().map_err(failed("sync", &path))
+    }
+}
+
+/// The members that a data directory knows.
+pub(super) fn current_members(
+    disk: &dyn Disk,
+    directory: &Path,
+    identity: &Identity,
+) -> Result<Membership, DirectoryError> {
+    // The stored list is empty until the members change for the first time.
+    let stored = load_members(disk, directory)?.filter(|members| *members != Membership::default());
+    Ok(stored.unwrap_or_else(|| identity.membership()))
+}
