@@ -45,6 +45,21 @@ fn a_cluster_gets_users_without_a_pause() {
 }
 
 #[test]
+fn the_last_user_is_removed_only_if_the_cluster_is_meant_to_be_open() {
+    let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
+    let servers = servers(&cluster);
+    let root = &add("", &servers, &["root", "--admin"]);
+    quorate_as(root, &servers, &["users", "remove", "anonymous"]).printed();
+    assert!(refused(root, &servers, &["users", "remove", "root"]).contains("add --open-cluster"));
+    assert!(refused("", &servers, &["set", "a", "1"]).contains("takes only clients with a token"));
+    assert_eq!(
+        ended(|| quorate_as(root, &servers, &["users", "remove", "root", "--open-cluster"])).0,
+        Some(0)
+    );
+    quorate(&servers, &["set", "a", "1"]).printed();
+}
+
+#[test]
 fn a_token_is_exchanged_without_a_pause() {
     let cluster = cluster();
     let servers = servers(&cluster);

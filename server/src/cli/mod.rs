@@ -88,7 +88,7 @@ RUST_LOG says what is logged: error, warn, info (the default), debug or trace.
 
 Exit codes:
   0    stopped on request
-  1    failed
+  1    failed, or the address to listen at does not exist yet
   2    wrong setting
   3    the directory is in use, or belongs to another node
   4    damaged data, or data that a crash of the machine may have lost

@@ -24,5 +24,11 @@ pub(super) fn started() {
 fn send(socket: &OsStr, message: &[u8]) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     sender.set_write_timeout(Some(DEADLINE))?;
+    // A leading `@` stands for Linux's abstract namespace: see sd_notify(3).
+    #[cfg(target_os = "linux")]
+    if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::{linux::net::SocketAddrExt, unix::net::SocketAddr};
+        return sender.send_to_addr(message, &SocketAddr::from_abstract_name(name)?).map(drop);
+    }
     sender.send_to(message, socket).map(drop)
 }

@@ -1,5 +1,6 @@
 //! Runs a replica as a process: messages at the start, limits of the system, and the exit code.
 
+use std::io::ErrorKind::{AddrInUse, InvalidInput, PermissionDenied};
 use std::iter;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -15,7 +16,7 @@ use crate::directory::{self, DirectorySettings, Identity};
 use crate::net::address::joined;
 use crate::node::NodeError;
 use crate::replica::Membership;
-use crate::server::{self, Resolver, ServerError, ServerSettings, TlsSettings};
+use crate::server::{self, ExtendedSettings, Resolver, ServerError, ServerSettings, TlsSettings};
 
 /// File descriptors for uses other than connections and log segments, such as other files, threads and the
 /// reactor.
@@ -37,7 +38,7 @@ pub(super) fn serve(plan: Plan, remarks: &[String]) -> ExitCode {
 }
 
 fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
-    let Plan { mut server, listen, peer_address, advertise, http, tls } = plan;
+    let Plan { mut server, unfinished_bytes_max, listen, peer_address, advertise, http, tls } = plan;
     server.tls = tls.load(&server).map_err(|error| (error.to_string(), EXIT_WRONG_SETTING))?;
     let listen_peers = server.listen_peers.clone().or_else(|| peer_address.clone());
     // A cluster of one also starts without a port for replicas, because no other replica has to connect to
@@ -76,7 +77,7 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         if let Some(warning) = unencrypted(server.tls.as_ref(), addresses) {
             tracing::warn!("{warning}");
         }
-        server::run(server, listeners, shutdown)
+        server::run(ExtendedSettings { server, unfinished_bytes_max }, listeners, shutdown)
     };
     run().map_err(|error| (error.to_string(), exit_code(&error)))
 }
@@ -285,7 +286,14 @@ fn exit_code(error: &ServerError) -> u8 {
             | NodeError::Directory(_)
             | NodeError::DiskTimeout(_),
         ) => EXIT_DISK,
-        ServerError::Listen { .. } | ServerError::Advertise(_) => EXIT_WRONG_SETTING,
+        // Early in a boot, an address or a host name may not exist yet. That must not count as a wrong setting,
+        // after which a supervisor gives up.
+        ServerError::Listen { error, .. }
+            if matches!(error.kind(), AddrInUse | PermissionDenied | InvalidInput) =>
+        {
+            EXIT_WRONG_SETTING
+        }
+        ServerError::Advertise(_) => EXIT_WRONG_SETTING,
         _ => EXIT_FAILURE,
     }
 }
@@ -304,6 +312,15 @@ mod tests {
         {
             assert_eq!(unexpanded(Path::new(path)).is_some(), warns, "{path}");
         }
+    }
+
+    #[test]
+    fn an_address_or_a_name_that_may_exist_later_ends_with_the_code_that_is_restarted() {
+        let code = |error| exit_code(&ServerError::Listen { address: "node:1".into(), error });
+        assert_eq!(code(rustix::io::Errno::ADDRNOTAVAIL.into()), EXIT_FAILURE);
+        assert_eq!(code(std::io::Error::other("failed to lookup address information")), EXIT_FAILURE);
+        assert_eq!(code(Resolver::new(|_| Ok(Vec::new())).resolve("node:1").unwrap_err()), EXIT_FAILURE);
+        assert_eq!([AddrInUse, PermissionDenied].map(|kind| code(kind.into())), [EXIT_WRONG_SETTING; 2]);
     }
 
     #[test]

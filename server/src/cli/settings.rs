@@ -26,6 +26,7 @@ use rustix::system::uname;
 use super::{WrongSetting, wrong};
 use crate::directory::DirectorySettings;
 use crate::machine;
+use crate::net::UNFINISHED_BYTES_MAX;
 use crate::node::NodeSettings;
 use crate::server::{self, ServerSettings};
 use monitoring::MonitoringSettings;
@@ -195,6 +196,10 @@ struct MachineSettings {
     /// MiB of memory, beside the store, for the latest changes, from which watches are served; 0: no watches
     #[arg(long, value_name = "MIB", env = "QUORATE_WATCH_HISTORY_MIB", default_value_t = Number::mib(DEFAULTS.node.watch_history_bytes as u64))]
     watch_history_mib: Number,
+    /// MiB of memory, beside the store, for requests that have arrived only in part. Above it, the clients that
+    /// have been silent longest lose their connection
+    #[arg(long, value_name = "MIB", env = "QUORATE_UNFINISHED_MIB", default_value_t = Number::mib(UNFINISHED_BYTES_MAX as u64))]
+    unfinished_mib: Number,
     /// Microseconds for which a replica polls for more traffic before its thread sleeps. Writes are faster,
     /// but a processor core is busy. The default is 0 where a control group limits the processor
     #[arg(long, value_name = "US", env = "QUORATE_BUSY_POLL_US", default_value_t = Number(DEFAULTS.busy_poll.as_micros() as u32))]
@@ -251,6 +256,8 @@ impl<T: fmt::Display> fmt::Display for Number<T> {
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) server: ServerSettings,
+    /// See [`server::ExtendedSettings`].
+    pub(super) unfinished_bytes_max: usize,
     /// The address at which to listen for clients.
     pub(super) listen: String,
     /// The address at which the other replicas reach this one, if it was given. A cluster of one needs this
@@ -300,7 +307,9 @@ impl Settings {
             ));
         }
         let (listen, advertise) = (self.replica.listen, self.replica.advertise);
-        Ok(Plan { server, listen, peer_address, advertise, http, tls: self.tls })
+        let unfinished = positive("unfinished-mib", self.machine.unfinished_mib)?;
+        let unfinished_bytes_max = usize::try_from(unfinished.as_mib()).unwrap_or(usize::MAX);
+        Ok(Plan { server, unfinished_bytes_max, listen, peer_address, advertise, http, tls: self.tls })
     }
 
     /// Refuses quotes and line ends in names and addresses. Such characters get there only by mistake, for

@@ -34,6 +34,7 @@ use std::sync::Arc;
 pub(crate) use cut::{Cut, CutDisk};
 pub use delayed::{DelayedDisk, SyncDelay};
 pub use real::RealDisk;
+pub(crate) use real::is_open_to_all;
 
 /// Identifies a file, independently of its name, as long as the file exists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

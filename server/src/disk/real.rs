@@ -3,9 +3,9 @@
 //! On some file systems (tmpfs, FUSE, NFS), a signal may interrupt any call, which must then be repeated. The
 //! standard library repeats some calls by itself, and this module repeats the others.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -20,17 +20,18 @@ use super::{Disk, DiskFile, FileId, is_shortage};
 const DESCRIPTOR_PATIENCE: Duration = Duration::from_secs(5);
 const DESCRIPTOR_RETRY: Duration = Duration::from_millis(10);
 
-/// The machine's own file system.
+/// The machine's own file system. Only the account of this process has access to the files and directories that
+/// it creates, because they hold all keys and values.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(OpenOptions::new().read(true).write(true).create_new(true).open(path)?))
+        Ok(Arc::new(private_file().create_new(true).open(path)?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(OpenOptions::new().read(true).write(true).open(path)?))
+        Ok(Arc::new(private_file().open(path)?))
     }
 
     fn open_read(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -60,7 +61,7 @@ impl Disk for RealDisk {
     }
 
     fn create_directory(&self, path: &Path) -> io::Result<()> {
-        change_name(|| fs::create_dir_all(path))
+        change_name(|| DirBuilder::new().recursive(true).mode(0o700).create(path))
     }
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
@@ -68,7 +69,7 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = private_file().create(true).truncate(false).open(path)?;
         retry_on_intr(|| flock(&file, FlockOperation::NonBlockingLockExclusive))?;
         Ok(Arc::new(file))
     }
@@ -83,6 +84,18 @@ impl Disk for RealDisk {
         let file = repeat(|| fs::metadata(path))?;
         Ok(Some(FileId { device: file.dev(), inode: file.ino() }))
     }
+}
+
+/// The options that open a file for reading and writing, and make it private if it is new.
+fn private_file() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).mode(0o600);
+    options
+}
+
+/// Whether every account has some access to a directory. Access for its group is taken to be intended.
+pub(crate) fn is_open_to_all(directory: &Path) -> bool {
+    fs::metadata(directory).is_ok_and(|directory| directory.mode() & 0o007 != 0)
 }
 
 /// Calls a function that changes nothing, and repeats the call if a signal interrupts it.

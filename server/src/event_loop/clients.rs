@@ -12,9 +12,9 @@ use quorate_tls::TlsError;
 
 use super::EventLoop;
 use super::effects::ClientLink;
-use crate::net::guard::Port;
+use crate::net::guard::{Permit, Port};
 use crate::net::stream::{Receiver, Stream, StreamError};
-use crate::net::{OUTPUT_BYTES_SOFT, tls};
+use crate::net::{OUTPUT_BYTES_SOFT, STRANGER_IN_FLIGHT_MAX, tls};
 use crate::node::{ClientId, Credentials, Effects, Event};
 use crate::replica::Time;
 
@@ -33,15 +33,13 @@ const LAST_ANSWERS: Duration = Duration::from_secs(2);
 
 /// Serves one connection until it ends. Returns the reason for the end.
 pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> StreamError {
-    let Some(permit) = event_loop.guard.admit(Port::Clients, &stream, event_loop.now()) else {
-        return refuse_without_place(event_loop, &stream).await;
-    };
+    let permit = event_loop.guard.enter(Port::Clients, &stream, event_loop.now());
     let mut receiver = Receiver::new(event_loop.buffer.clone());
     let mut refusal = None;
     let mut credentials = None;
     while credentials.is_none() {
         let take = |_, body: &[u8]| {
-            match welcome(event_loop, body) {
+            match welcome(event_loop, &stream, &permit, body) {
                 Ok((reply, shown)) => {
                     credentials = Some(shown);
                     stream.push(|out| frame::encode(&reply, out));
@@ -59,43 +57,24 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
         }
     }
     stream.flush(event_loop.now());
-    permit.introduced();
-    let credentials = credentials.unwrap_or_default().or_certificate(stream.client_name());
     let link = Rc::new(ClientLink::new(stream.clone()));
-    event_loop.add_client(permit.id(), link.clone(), credentials);
-    let error = future::or(
-        requests(event_loop, permit.id(), &link, receiver),
-        stream.keep_writing(|| event_loop.now()),
-    )
-    .await;
+    event_loop.add_client(permit.id(), link.clone(), credentials.unwrap_or_default());
+    let error =
+        future::or(requests(event_loop, &permit, &link, receiver), stream.keep_writing(|| event_loop.now()))
+            .await;
     event_loop.remove_client(permit.id());
     error
 }
 
-/// Refuses a client because too many are connected. With TLS, the client can read the refusal only after the
-/// handshake, so this function first waits for the client's hello.
-async fn refuse_without_place(event_loop: &Rc<EventLoop>, stream: &Rc<Stream>) -> StreamError {
-    let _permit = event_loop.guard.admit(Port::NoPlace, stream, event_loop.now());
-    let mut receiver = Receiver::new(event_loop.buffer.clone());
-    let mut is_ready = !stream.is_secured();
-    while !is_ready {
-        let take = |_, _: &[u8]| {
-            is_ready = true;
-            false
-        };
-        let received =
-            stream.receive(&mut receiver, limits::HELLO_BYTES_MAX, || event_loop.now(), take).await;
-        if let Err(error) = received {
-            return refuse_unread(event_loop, stream, error);
-        }
-    }
-    refuse(event_loop, stream, HelloRefusal::TooManyConnections)
-}
-
 /// Answers a hello, the first message of a client. Also returns the client's credentials, which are checked
-/// later, with each request. If this node lags behind and does not know the user yet, it refuses the request,
-/// and the client asks the leader.
-fn welcome(event_loop: &EventLoop, body: &[u8]) -> Result<(Reply, Credentials), HelloRefusal> {
+/// again with each request. A stranger is welcomed, too: this node may lag behind and not know its user yet. It
+/// then refuses the request, and the client asks the leader.
+fn welcome(
+    event_loop: &EventLoop,
+    stream: &Stream,
+    permit: &Permit,
+    body: &[u8],
+) -> Result<(Reply, Credentials), HelloRefusal> {
     // A replica may have connected to the port for clients by mistake. Its role is checked before its
     // protocol version, because replicas use a newer version, and an error about that would mislead.
     if ReplicaHello::parse(body).is_ok_and(|its| its.hello.role != Role::Client) {
@@ -103,7 +82,15 @@ fn welcome(event_loop: &EventLoop, body: &[u8]) -> Result<(Reply, Credentials), 
     }
     let hello = Hello::parse(body)?;
     let welcome = event_loop.welcome_client(hello.cluster)?;
-    Ok((Reply::Welcome(welcome), Credentials::new(hello.authentication)))
+    let credentials = Credentials::new(hello.authentication).or_certificate(stream.client_name());
+    let node = event_loop.node.borrow();
+    if !node.is_stranger(event_loop.now(), &credentials) {
+        if !event_loop.guard.has_place(node.is_administrator(&credentials)) {
+            return Err(HelloRefusal::TooManyConnections);
+        }
+        permit.introduced();
+    }
+    Ok((Reply::Welcome(welcome), credentials))
 }
 
 /// Ends a connection whose hello could not be read, and tells the other side the reason if possible.
@@ -146,13 +133,17 @@ pub(super) fn refuse(event_loop: &EventLoop, stream: &Stream, reason: HelloRefus
 
 async fn requests(
     event_loop: &Rc<EventLoop>,
-    client: ClientId,
+    permit: &Permit,
     link: &Rc<ClientLink>,
     mut receiver: Receiver,
 ) -> StreamError {
-    let in_flight_max = event_loop.in_flight_max();
+    let client = permit.id();
     let mut bytes = 0;
     loop {
+        let in_flight_max = match permit.is_stranger() {
+            true => STRANGER_IN_FLIGHT_MAX.min(event_loop.in_flight_max()),
+            false => event_loop.in_flight_max(),
+        };
         // The node stops reading from a client that does not read its answers, or that has too many requests
         // in flight.
         link.stream.wait_for_output(OUTPUT_BYTES_SOFT).await;
@@ -176,6 +167,7 @@ async fn requests(
         };
         let received =
             link.stream.receive(&mut receiver, limits::REQUEST_BYTES_MAX, || event_loop.now(), take).await;
+        permit.count_memory(&receiver, event_loop.now());
         if let Err(StreamError::Frame(frame_error)) = &received {
             error = Some(frame_error.to_string());
         }

@@ -7,6 +7,7 @@
 //! They report through the [`Inbox`], which wakes the loop once for any number of reports.
 //!
 //! - `clients`: connections of clients, with requests and answers.
+//! - `strangers`: notices which connected clients belong to no user.
 //! - `peers`: connections between replicas. Each node connects to every other one and only sends on that
 //!   connection. It only receives on the connections that it has accepted.
 //! - `dial`: connects to another replica, and logs the reason if that fails.
@@ -32,6 +33,7 @@ pub(crate) mod links;
 pub(crate) mod peers;
 mod pulse;
 mod stop_request;
+pub(crate) mod strangers;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

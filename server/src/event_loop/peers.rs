@@ -99,9 +99,7 @@ async fn silence(event_loop: &EventLoop, stream: &Stream, mut receiver: Receiver
 /// Receives another replica's messages on a connection that the other replica has opened. Returns the reason
 /// for the end of the connection.
 pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> StreamError {
-    let Some(permit) = event_loop.guard.admit(Port::Replicas, &stream, event_loop.now()) else {
-        return refuse(event_loop, &stream, HelloRefusal::TooManyConnections);
-    };
+    let permit = event_loop.guard.enter(Port::Replicas, &stream, event_loop.now());
     let mut receiver = Receiver::new(event_loop.buffer.clone());
     let mut met = None;
     while met.is_none() {

@@ -1,21 +1,24 @@
 //! The connections of HTTP clients. Each serves one request, and then closes.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
-use std::iter;
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
-use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
+use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt, future};
 use smol::channel::Receiver;
-use smol::{Async, LocalExecutor, Timer};
+use smol::{Async, LocalExecutor, Task, Timer};
 
 use super::pages::Pages;
 use super::request::{self, HEAD_BYTES_MAX};
 use super::response::Response;
 
-/// How many connections are served at a time. Further ones wait to be accepted.
-pub(super) const CONNECTIONS_MAX: usize = 32;
+/// How many connections are served at a time. A further one takes the place of an old one, so that idle
+/// connections cannot delay a health check.
+pub(super) const CONNECTIONS_MAX: usize = 64;
 
 /// The longest time that a connection may last.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -24,44 +27,76 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// or memory, so the next attempt would fail at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// An open connection. Dropping this closes it.
+struct Connection {
+    task: Task<()>,
+    /// Whether the client waits for this node. Otherwise this node waits for the client.
+    waits_for_page: Rc<Cell<bool>>,
+}
+
 /// Serves HTTP requests until the channel `stopped` is closed.
 pub(super) fn run(listeners: &[Async<TcpListener>], pages: &Pages, stopped: &Receiver<Infallible>) {
     let executor = LocalExecutor::new();
-    // Each task serves one connection after the other, so there are never more connections than tasks.
-    let each = (CONNECTIONS_MAX / listeners.len()).max(1);
-    let listeners = listeners.iter().flat_map(|listener| iter::repeat_n(listener, each));
-    let _serving: Vec<_> = listeners.map(|listener| executor.spawn(serve(listener, pages))).collect();
-    let _ = smol::block_on(executor.run(stopped.recv())); // Fails when the channel is closed.
+    let serving = async {
+        let mut open: Vec<Connection> = Vec::new();
+        loop {
+            let socket = accept(listeners).await;
+            open.retain(|connection| !connection.task.is_finished());
+            if open.len() == CONNECTIONS_MAX {
+                let oldest_idle = open.iter().position(|connection| !connection.waits_for_page.get());
+                open.remove(oldest_idle.unwrap_or(0));
+            }
+            let waits_for_page = Rc::<Cell<bool>>::default();
+            let task = executor.spawn(serve(socket, pages, waits_for_page.clone()));
+            open.push(Connection { task, waits_for_page });
+            future::yield_now().await; // Lets the new connection read its request, and the old one close.
+        }
+    };
+    let _ = smol::block_on(executor.run(stopped.recv().or(serving))); // Fails when the channel is closed.
 }
 
-/// Serves connections, one after the other. Never returns.
-async fn serve(listener: &Async<TcpListener>, pages: &Pages) {
+/// Waits for a connection at any of the sockets.
+async fn accept(listeners: &[Async<TcpListener>]) -> Async<TcpStream> {
     loop {
-        match listener.accept().await {
-            Ok((socket, _)) => {
-                let late = async {
-                    Timer::after(DEADLINE).await;
-                    Err(io::ErrorKind::TimedOut.into())
-                };
-                if let Err(error) = future::or(answer(socket, pages), late).await {
-                    tracing::debug!("an HTTP connection ended: {error}");
-                }
-            }
-            Err(error) => {
-                tracing::debug!("cannot accept an HTTP connection: {error}");
-                Timer::after(ACCEPT_PAUSE).await;
-            }
+        let mut accepts: Vec<_> = listeners.iter().map(|listener| Box::pin(listener.accept())).collect();
+        let first = future::poll_fn(|context| {
+            accepts
+                .iter_mut()
+                .map(|accept| accept.poll(context))
+                .find(Poll::is_ready)
+                .unwrap_or(Poll::Pending)
+        });
+        match first.await {
+            Ok((socket, _)) => return socket,
+            Err(error) => tracing::debug!("cannot accept an HTTP connection: {error}"),
         }
+        Timer::after(ACCEPT_PAUSE).await;
+    }
+}
+
+/// Serves a connection until it ends or its time is over.
+async fn serve(socket: Async<TcpStream>, pages: &Pages, waits_for_page: Rc<Cell<bool>>) {
+    let late = async {
+        Timer::after(DEADLINE).await;
+        Err(io::ErrorKind::TimedOut.into())
+    };
+    if let Err(error) = answer(socket, pages, &waits_for_page).or(late).await {
+        tracing::debug!("an HTTP connection ended: {error}");
     }
 }
 
 /// Reads a request, answers it, and waits until the client closes the connection.
-async fn answer(mut socket: Async<TcpStream>, pages: &Pages) -> io::Result<()> {
+async fn answer(mut socket: Async<TcpStream>, pages: &Pages, waits_for_page: &Cell<bool>) -> io::Result<()> {
     let mut buffer = [0; HEAD_BYTES_MAX];
     let mut filled = 0;
     let (response, with_body) = loop {
         match request::parse(&buffer[..filled]) {
-            Ok(Some(request)) => break (pages.show(&request.path).await, !request.is_head),
+            Ok(Some(request)) => {
+                waits_for_page.set(true);
+                let page = pages.show(&request.path).await;
+                waits_for_page.set(false);
+                break (page, !request.is_head);
+            }
             Err(refusal) => break (refusal, true),
             Ok(None) if filled == buffer.len() => break (Response::head_too_long(), true),
             Ok(None) => {}

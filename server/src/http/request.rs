@@ -30,7 +30,8 @@ pub(super) fn parse(buffer: &[u8]) -> Result<Option<Request>, Response> {
         Err(error) => return Err(Response::malformed(&error)),
     }
     let is_head = match request.method {
-        Some("GET") => false,
+        // HAProxy checks with OPTIONS unless it is told otherwise.
+        Some("GET" | "OPTIONS") => false,
         Some("HEAD") => true,
         _ => return Err(Response::wrong_method()),
     };

@@ -31,7 +31,7 @@ impl Response {
     }
 
     pub(super) fn wrong_method() -> Self {
-        Self::new(405, "only GET and HEAD are possible here\n")
+        Self::new(405, "only GET, HEAD and OPTIONS are possible here\n")
     }
 
     pub(super) fn malformed(error: &dyn Display) -> Self {
@@ -56,7 +56,7 @@ impl Response {
             431 => "Request Header Fields Too Large",
             _ => "Service Unavailable",
         };
-        let allow = if self.status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
+        let allow = if self.status == 405 { "Allow: GET, HEAD, OPTIONS\r\n" } else { "" };
         let mut text = format!(
             "HTTP/1.1 {} {reason}\r\n{allow}Content-Type: {}\r\nContent-Length: {}\r\n\
              Cache-Control: no-store\r\nConnection: close\r\n\r\n",
@@ -86,6 +86,9 @@ mod tests {
     #[test]
     fn a_wrong_method_is_answered_with_the_right_ones() {
         let text = String::from_utf8(Response::wrong_method().encode(true)).unwrap();
-        assert!(text.starts_with("HTTP/1.1 405 Method Not Allowed\r\nAllow: GET, HEAD\r\n"), "{text}");
+        assert!(
+            text.starts_with("HTTP/1.1 405 Method Not Allowed\r\nAllow: GET, HEAD, OPTIONS\r\n"),
+            "{text}"
+        );
     }
 }

@@ -1,4 +1,9 @@
-//! Limits the connections of a node, and closes those that miss a deadline.
+//! Limits the connections of a node in number, time and memory.
+//!
+//! A connection is a *stranger* until it has proved to be a replica, a user, or a client of a cluster without
+//! users. No newcomer is turned away because of strangers, as it may be the administrator. Strangers are
+//! closed instead: after [`HELLO_DEADLINE`], or earlier if there are too many, or if they take too much
+//! memory.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -8,10 +13,10 @@ use std::time::Duration;
 
 use quorate_protocol::NodeId;
 
-use super::stream::Stream;
+use super::stream::{Receiver, Stream};
 use super::{
-    FRAME_DEADLINE, HELLO_DEADLINE, OUTPUT_DEADLINE, REFUSED_MAX, REPLICA_UNAUTHENTICATED_MAX,
-    UNAUTHENTICATED_MAX,
+    ADMINISTRATOR_PLACES, FRAME_DEADLINE, HELLO_DEADLINE, OUTPUT_DEADLINE, REPLICA_STRANGERS_MAX,
+    STRANGER_BYTES_MAX, STRANGERS_MAX, STRANGERS_MIN, UNFINISHED_BYTES_MAX,
 };
 use crate::replica::Time;
 
@@ -26,85 +31,103 @@ const COMPLAINTS_MAX: usize = 1024;
 /// replica from connecting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Port {
-    /// The port for clients. It has a limit for all connections, and another one for those whose handshake is
-    /// not complete.
+    /// The port for clients.
     Clients,
-    /// The port for replicas. It has a limit only for connections whose handshake is not complete. After the
-    /// handshake, each replica keeps one connection at most.
+    /// The port for replicas. It has a limit only for strangers, because each replica keeps one connection at
+    /// most.
     Replicas,
-    /// The port for clients, while too many of them are connected. Each further client stays connected only
-    /// until it has been refused. There is a limit for such connections.
-    NoPlace,
 }
 
 /// All accepted connections of a node, from clients and replicas.
 pub(crate) struct Guard {
-    /// Limit of client connections.
+    /// The number of places for clients that are no strangers.
     connections_max: usize,
+    /// Limit of the memory for the unfinished frames of these clients.
+    pub(crate) unfinished_bytes_max: Cell<usize>,
     next: Cell<u64>,
     /// The connections by their numbers, so the oldest comes first.
-    connections: RefCell<BTreeMap<u64, Connection>>,
+    connections: RefCell<BTreeMap<u64, Rc<Connection>>>,
     complaints: RefCell<BTreeMap<(IpAddr, Option<NodeId>), Time>>,
 }
 
 struct Connection {
+    id: u64,
     stream: Rc<Stream>,
     port: Port,
-    since: Time,
-    is_unauthenticated: bool,
+    /// When the connection became a stranger; `None` if it is none.
+    stranger_since: Cell<Option<Time>>,
+    /// The memory that counts against a limit.
+    bytes: Cell<usize>,
+    /// When the node last received from the connection.
+    heard: Cell<Time>,
+}
+
+impl Connection {
+    fn is_stranger(&self) -> bool {
+        self.stranger_since.get().is_some()
+    }
 }
 
 /// A permit for one connection, which counts towards the limits until the permit is dropped.
 pub(crate) struct Permit {
     guard: Rc<Guard>,
-    id: u64,
+    connection: Rc<Connection>,
 }
 
 impl Guard {
     pub(crate) fn new(connections_max: usize) -> Self {
         Self {
             connections_max,
+            unfinished_bytes_max: Cell::new(UNFINISHED_BYTES_MAX),
             next: Cell::new(0),
             connections: RefCell::default(),
             complaints: RefCell::default(),
         }
     }
 
-    /// Returns a permit for a new connection, or `None` if too many clients are connected. If too many
-    /// connections have not completed their handshake, this closes the oldest of them.
-    pub(crate) fn admit(self: &Rc<Self>, port: Port, stream: &Rc<Stream>, now: Time) -> Option<Permit> {
-        let mut connections = self.connections.borrow_mut();
-        let is_unauthenticated =
-            |connection: &Connection| connection.port == port && connection.is_unauthenticated;
-        let unauthenticated =
-            connections.values().filter(|connection| is_unauthenticated(connection)).count();
-        if unauthenticated >= self.unauthenticated_max(port)
-            && let Some(oldest) = connections.values_mut().find(|connection| is_unauthenticated(connection))
-        {
-            oldest.stream.close();
-            // The closed connection stays in the list until its task has ended. Until then, it must not be
-            // chosen again.
-            oldest.is_unauthenticated = false;
-        }
-        if port == Port::Clients && clients(&connections) >= self.connections_max {
-            return None;
-        }
-        let id = self.next.replace(self.next.get() + 1);
-        connections
-            .insert(id, Connection { stream: stream.clone(), port, since: now, is_unauthenticated: true });
-        Some(Permit { guard: self.clone(), id })
+    /// Returns the permit for a new connection, which is a stranger. Closes the oldest strangers if there are
+    /// too many.
+    pub(crate) fn enter(self: &Rc<Self>, port: Port, stream: &Rc<Stream>, now: Time) -> Permit {
+        let strangers_max = match port {
+            Port::Clients => self.places_left(0).clamp(STRANGERS_MIN, STRANGERS_MAX),
+            Port::Replicas => REPLICA_STRANGERS_MAX,
+        };
+        let strangers = self.select(|other| other.port == port && other.is_stranger());
+        strangers.iter().rev().skip(strangers_max - 1).for_each(|oldest| self.close(oldest));
+        let connection = Rc::new(Connection {
+            id: self.next.replace(self.next.get() + 1),
+            stream: stream.clone(),
+            port,
+            stranger_since: Cell::new(Some(now)),
+            bytes: Cell::new(0),
+            heard: Cell::new(now),
+        });
+        self.connections.borrow_mut().insert(connection.id, connection.clone());
+        Permit { guard: self.clone(), connection }
     }
 
-    /// The number of connections of clients, and its limit.
+    /// The number of clients that are no strangers, and its limit.
     pub(crate) fn clients(&self) -> (usize, usize) {
-        (clients(&self.connections.borrow()), self.connections_max)
+        let has_place = |other: &&Rc<Connection>| other.port == Port::Clients && !other.is_stranger();
+        (self.connections.borrow().values().filter(has_place).count(), self.connections_max)
     }
 
-    fn unauthenticated_max(&self, port: Port) -> usize {
-        match port {
-            Port::Clients => UNAUTHENTICATED_MAX.min(self.connections_max / 2),
-            Port::Replicas => REPLICA_UNAUTHENTICATED_MAX,
-            Port::NoPlace => REFUSED_MAX,
+    /// Whether there is a place for one more client that is no stranger.
+    pub(crate) fn has_place(&self, is_administrator: bool) -> bool {
+        self.places_left(if is_administrator { ADMINISTRATOR_PLACES } else { 0 }) > 0
+    }
+
+    fn places_left(&self, extra: usize) -> usize {
+        self.connections_max.saturating_add(extra).saturating_sub(self.clients().0)
+    }
+
+    /// Records whether a client is a stranger now. A client that finds no place remains one.
+    pub(crate) fn judge(&self, id: u64, is_stranger: bool, now: Time) {
+        if let Some(connection) = self.connections.borrow().get(&id)
+            && connection.is_stranger() != is_stranger
+            && (is_stranger || self.has_place(false))
+        {
+            connection.stranger_since.set(is_stranger.then_some(now));
         }
     }
 
@@ -112,14 +135,49 @@ impl Guard {
     pub(crate) fn sweep(&self, now: Time) {
         let late =
             |since: Option<Time>, deadline| since.is_some_and(|since| now.saturating_sub(since) > deadline);
-        for connection in self.connections.borrow().values() {
-            if connection.is_unauthenticated && late(Some(connection.since), HELLO_DEADLINE)
+        let overdue = self.select(|connection| {
+            late(connection.stranger_since.get(), HELLO_DEADLINE)
                 || late(connection.stream.frame_began(), FRAME_DEADLINE)
                 || late(connection.stream.output_moved(), OUTPUT_DEADLINE)
-            {
-                connection.stream.close();
+        });
+        overdue.iter().for_each(|connection| self.close(connection));
+    }
+
+    /// Closes other connections until the memory of `grown` fits into its limit. Those that have been silent
+    /// longest go first, so that frames which never end cannot keep out those that do.
+    fn make_room(&self, grown: &Connection, now: Time) {
+        let is_stranger = grown.is_stranger();
+        let bytes_max = if is_stranger { STRANGER_BYTES_MAX } else { self.unfinished_bytes_max.get() };
+        let mut others = self.select(|other| {
+            other.bytes.get() > 0 && other.is_stranger() == is_stranger && other.id != grown.id
+        });
+        others.sort_by_key(|other| other.heard.get());
+        let mut bytes = grown.bytes.get();
+        for other in others.iter().rev() {
+            bytes += other.bytes.get();
+            if bytes > bytes_max {
+                self.close(other);
+                let remote = other.stream.remote;
+                if !is_stranger && self.may_complain(remote.ip(), None, now) {
+                    tracing::warn!(
+                        %remote,
+                        "closed a client's connection: too many large requests have arrived only in part; send \
+                         fewer at a time, or raise --unfinished-mib"
+                    );
+                }
             }
         }
+    }
+
+    /// The connections that meet a condition, the oldest first.
+    fn select(&self, is_wanted: impl Fn(&Connection) -> bool) -> Vec<Rc<Connection>> {
+        self.connections.borrow().values().filter(|connection| is_wanted(connection)).cloned().collect()
+    }
+
+    /// Closes a connection. It stops counting at once, although its task ends a moment later.
+    fn close(&self, connection: &Connection) {
+        connection.stream.close();
+        self.connections.borrow_mut().remove(&connection.id);
     }
 
     /// Whether to log a message about this address and node now. There is at most one such message a minute.
@@ -135,26 +193,41 @@ impl Guard {
     }
 }
 
-fn clients(connections: &BTreeMap<u64, Connection>) -> usize {
-    connections.values().filter(|connection| connection.port == Port::Clients).count()
-}
-
 impl Permit {
     /// The connection's number. No later connection gets the same number.
     pub(crate) fn id(&self) -> u64 {
-        self.id
+        self.connection.id
     }
 
-    /// Records that the connection's handshake is complete.
+    pub(crate) fn is_stranger(&self) -> bool {
+        self.connection.is_stranger()
+    }
+
+    /// Records that the hello has shown the connection to be no stranger.
     pub(crate) fn introduced(&self) {
-        if let Some(connection) = self.guard.connections.borrow_mut().get_mut(&self.id) {
-            connection.is_unauthenticated = false;
+        self.connection.stranger_since.set(None);
+    }
+
+    /// Counts the memory of a client from which the node has just received: all buffers of a stranger, and the
+    /// unfinished frame of another client.
+    pub(crate) fn count_memory(&self, receiver: &Receiver, now: Time) {
+        let Connection { stream, bytes, heard, .. } = &*self.connection;
+        let held = match self.is_stranger() {
+            true => receiver.capacity() + stream.capacity(),
+            false => stream.frame_began().map_or(0, |_| receiver.capacity()),
+        };
+        heard.set(now);
+        if bytes.replace(held) < held {
+            self.guard.make_room(&self.connection, now);
         }
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.guard.connections.borrow_mut().remove(&self.id);
+        self.guard.connections.borrow_mut().remove(&self.id());
     }
 }
+
+#[cfg(test)]
+mod tests;

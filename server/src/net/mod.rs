@@ -3,7 +3,7 @@
 //! - `address`: host names and their addresses.
 //! - `stream`: the bytes of one connection in both directions, with their limits.
 //! - `reactor`: reports which sockets are ready.
-//! - `guard`: limits connections, and closes those that miss a deadline.
+//! - `guard`: limits connections in number, time and memory.
 //! - `tls`: which connections are encrypted, with which certificates.
 //!
 //! # Bounds
@@ -31,7 +31,8 @@ use std::time::Duration;
 use quorate_protocol::limits;
 use socket2::{SockRef, TcpKeepalive};
 
-/// Longest time from accepting a connection until its first message, the hello, is complete.
+/// Longest time from accepting a connection until its first message, the hello, is complete. A client that
+/// remains a [stranger](guard) has no more time for its requests, either.
 pub(crate) const HELLO_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Longest time from the first byte of a frame to its last. The largest frame takes 18 s over a line of 1
@@ -52,17 +53,28 @@ pub(crate) const WATCH_OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// acknowledgement long before that.
 pub(crate) const LINK_BYTES_MAX: usize = 64 << 20;
 
-/// Limit of connections at the clients' port whose handshake is not complete. Above it, the oldest of them is
-/// closed.
-pub(crate) const UNAUTHENTICATED_MAX: usize = 512;
+/// Strangers at the clients' port may use the places that other clients leave free, up to this number.
+const STRANGERS_MAX: usize = 512;
 
-/// Limit of connections at the replicas' port whose handshake is not complete.
-pub(crate) const REPLICA_UNAUTHENTICATED_MAX: usize = 64;
+/// The number of strangers that may connect although other clients have all places. Only its hello shows
+/// whether a newcomer is an administrator, and with TLS it cannot read a refusal any earlier.
+const STRANGERS_MIN: usize = 16;
 
-/// With TLS, a client can read a refusal only after the handshake. So if too many clients are connected, each
-/// further one stays connected until its handshake is complete, and is then refused. This is the limit of
-/// such connections. Above it, the oldest one is closed.
-pub(crate) const REFUSED_MAX: usize = 16;
+/// Limit of strangers at the replicas' port.
+const REPLICA_STRANGERS_MAX: usize = 64;
+
+/// Limit of the memory for the requests and answers of all strangers. There is room for the largest request,
+/// so that its client learns why it is refused.
+const STRANGER_BYTES_MAX: usize = 8 * limits::REQUEST_BYTES_MAX;
+
+/// Limit of a stranger's unanswered requests. They share the node's queues with those of users.
+pub(crate) const STRANGER_IN_FLIGHT_MAX: u32 = 4;
+
+/// The default limit of the memory for the unfinished frames of all clients that are no strangers.
+pub(crate) const UNFINISHED_BYTES_MAX: usize = 256 << 20;
+
+/// The places that only administrators get, beyond the limit of connections.
+const ADMINISTRATOR_PLACES: usize = 16;
 
 /// Time after which Linux reports that the other side of a connection has vanished. Other systems may take
 /// longer: while data waits to be sent, they decide themselves how often to send it again.

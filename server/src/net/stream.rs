@@ -144,11 +144,6 @@ impl Stream {
         Self { tls: channel.map(|channel| Box::new(RefCell::new(channel))), ..self }
     }
 
-    /// Whether this node uses TLS. The other side may still turn out not to use it.
-    pub(crate) fn is_secured(&self) -> bool {
-        self.tls.is_some()
-    }
-
     /// Checks that the other side has the certificate of `node`, if it uses TLS.
     pub(crate) fn check_node(&self, node: NodeId) -> Result<(), String> {
         self.tls.as_ref().map_or(Ok(()), |tls| tls.borrow().check_node(node))
@@ -178,6 +173,12 @@ impl Stream {
     pub(crate) fn waiting(&self) -> usize {
         let output = self.output.borrow();
         output.bytes.len() - output.sent + output.plain.len()
+    }
+
+    /// The memory of the output's buffers in bytes.
+    pub(super) fn capacity(&self) -> usize {
+        let output = self.output.borrow();
+        output.bytes.capacity() + output.plain.capacity()
     }
 
     /// Encrypts the queued messages, if the connection uses TLS. [`flush`](Self::flush) would also encrypt
@@ -362,6 +363,11 @@ impl Stream {
 impl Receiver {
     pub(crate) fn new(shared: Rc<RefCell<SharedBuffers>>) -> Self {
         Self { shared, partial: Vec::new(), is_paused: false }
+    }
+
+    /// The memory of this connection's own buffer in bytes.
+    pub(super) fn capacity(&self) -> usize {
+        self.partial.capacity()
     }
 }
 

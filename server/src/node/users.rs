@@ -175,6 +175,13 @@ impl Users {
         self.exist_elsewhere && !self.are_known()
     }
 
+    /// Whether all requests with these credentials are refused for lack of a user. `user` is the one that they
+    /// have in this node's data.
+    fn lack(&self, credentials: &Credentials, user: Option<&User>) -> bool {
+        let lacks_it = |log: &UsersInLog| !log.users.is_empty() && credentials.find(&log.users).is_none();
+        !self.users.is_empty() && user.is_none() || self.in_log.as_ref().is_some_and(lacks_it)
+    }
+
     /// Drops a client that has disconnected.
     pub(super) fn forget(&mut self, client: ClientId) {
         self.clients.remove(&client);
@@ -328,6 +335,33 @@ impl Node {
     ) {
         let user = credentials.find(&self.users.users);
         self.users.clients.insert(client, Client { remote: Some(remote), credentials, user });
+    }
+
+    /// Whether the cluster has users, and a client with these credentials belongs to none that this node knows.
+    pub(crate) fn is_stranger(&self, now: Time, credentials: &Credentials) -> bool {
+        self.awaits_users(now) || self.users.lack(credentials, credentials.find(&self.users.users).as_deref())
+    }
+
+    /// Each connected client, and whether it is a [stranger](Self::is_stranger).
+    pub(crate) fn judge_clients(&self, now: Time) -> impl Iterator<Item = (ClientId, bool)> {
+        let awaits_users = self.awaits_users(now);
+        self.users.clients.iter().map(move |(id, Client { credentials, user, .. })| {
+            (*id, awaits_users || self.users.lack(credentials, user.as_deref()))
+        })
+    }
+
+    /// Whether the cluster has users, and this node must catch up before it knows any.
+    fn awaits_users(&self, now: Time) -> bool {
+        self.users.are_missing() && self.behind(now).is_none()
+    }
+
+    /// Whether these credentials prove that a client is an administrator. The rights of [`ANONYMOUS`] do not
+    /// count, because every client can have them.
+    pub(crate) fn is_administrator(&self, credentials: &Credentials) -> bool {
+        let (name, users) = (credentials.name(), &self.users.users);
+        name != ANONYMOUS
+            && users.contains_key(name)
+            && credentials.find(users).is_some_and(|user| user.administers())
     }
 
     /// Whether there are users in this node's data, or changes of users in its log.

@@ -1,9 +1,11 @@
 //! A whole replica: starts a node from its settings, runs it, and stops it.
 //!
+//! - `extended_settings`: the home of new settings.
 //! - `joining`: a new replica takes its settings from the cluster that it joins.
 //! - `members`: who the members are when a replica starts.
 //! - `listeners`: the sockets for clients and for the other replicas.
 
+mod extended_settings;
 mod joining;
 mod listeners;
 mod members;
@@ -25,9 +27,11 @@ use thiserror::Error;
 
 use crate::checkpoint;
 use crate::directory::{self, BootId, DirectorySettings, LockPlace};
-use crate::disk::{Disk, RealDisk};
+use crate::disk::{self, Disk, RealDisk};
 use crate::event_loop::dial::{OwnAddresses, PeerDialer};
-use crate::event_loop::{self, DirectoryWriter, EventLoop, Inbox, Pulse, StopRequest, clients, links, peers};
+use crate::event_loop::{
+    self, DirectoryWriter, EventLoop, Inbox, Pulse, StopRequest, clients, links, peers, strangers,
+};
 use crate::http::{HttpThread, Inquiries};
 use crate::log::{LogSettings, LogThread, LogThreadSettings, SEGMENT_BYTES};
 use crate::machine;
@@ -39,6 +43,7 @@ use crate::node::{self, Event, Node, NodeError, NodeSettings, Opened, RecoveryEr
 
 pub use crate::net::address::Resolver;
 pub use crate::net::tls::TlsSettings;
+pub use extended_settings::ExtendedSettings;
 pub use listeners::Listeners;
 pub use quorate_tls::TlsError;
 
@@ -67,7 +72,8 @@ const FORMING_CHECK: Duration = Duration::from_secs(1);
 const DIRECTORY_CHECK: Duration = Duration::from_secs(1);
 const DIRECTORY_MISSES: u32 = 2;
 
-/// The settings of a replica.
+/// The settings of a replica. This type gets no more fields, so a literal that names all keeps compiling.
+/// Further settings are in [`ExtendedSettings`].
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
     /// The identity that the data directory must have, or gets if it is new.
@@ -161,7 +167,7 @@ impl ServerSettings {
 /// Why a replica could not start, or had to stop.
 #[derive(Debug, Error)]
 pub enum ServerError {
-    /// The address is taken, or does not belong to this machine.
+    /// The address is taken or does not belong to this machine, or its host name cannot be resolved.
     #[error("cannot listen on {address}: {error}{advice}", advice = listeners::advice(.error))]
     Listen {
         /// `HOST:PORT`.
@@ -198,7 +204,7 @@ pub enum ServerError {
 /// [`ServerError::Recovery`] if the data directory cannot be used; [`ServerError::Node`] if a failing disk or
 /// a broken rule of replication stops the node.
 pub fn run(
-    settings: ServerSettings,
+    settings: impl Into<ExtendedSettings>,
     listeners: Listeners,
     shutdown: impl Future<Output = ()> + 'static,
 ) -> Result<(), ServerError> {
@@ -209,14 +215,15 @@ pub fn run(
 /// no leadership, answers no request and closes its connections. Its other threads still complete their
 /// current work, unless the caller has made their disk fail.
 pub(crate) fn run_until_killed(
-    settings: ServerSettings,
+    settings: impl Into<ExtendedSettings>,
     mut listeners: Listeners,
     shutdown: impl Future<Output = ()> + 'static,
     killed: impl Future<Output = ()> + 'static,
 ) -> Result<(), ServerError> {
+    let settings = settings.into();
     // The HTTP thread ends with this function.
-    let (_http, inquiries) = start_http(&mut listeners, settings.tls.clone())?;
-    let reactor = Reactor::new(settings.busy_poll).map_err(ServerError::Reactor)?;
+    let (_http, inquiries) = start_http(&mut listeners, settings.server.tls.clone())?;
+    let reactor = Reactor::new(settings.server.busy_poll).map_err(ServerError::Reactor)?;
     let executor = Rc::new(LocalExecutor::new());
     // `serve` runs as a task of its own. The executor polls its main future each time any task wakes, which
     // would be too often for `serve`.
@@ -249,7 +256,7 @@ enum EndReason {
 async fn serve(
     executor: Rc<LocalExecutor<'static>>,
     reactor: Rc<Reactor>,
-    settings: ServerSettings,
+    ExtendedSettings { server: settings, unfinished_bytes_max }: ExtendedSettings,
     mut listeners: Listeners,
     stop_request: Rc<StopRequest>,
     killed: impl Future<Output = ()>,
@@ -282,6 +289,7 @@ async fn serve(
     let lock = opened.lock.place();
     let pulse = inquiries.pulse.clone();
     let event_loop = open(&settings, opened, reactor.clone(), stop_request.clone(), pulse)?;
+    event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
     let tasks = start_tasks(&executor, &settings, &event_loop, listeners, keeping_current, inquiries);
     let turning = event_loop.clone();
@@ -316,6 +324,8 @@ fn start_tasks(
     tasks.extend(keeping_current);
     tasks.push(spawn(Box::pin(links::keep_links(event_loop.clone(), dialer))));
     tasks.push(spawn(Box::pin(inquiries.answer(event_loop.clone()))));
+    let demands_tls = settings.tls.as_ref().is_some_and(|tls| !tls.is_optional);
+    tasks.push(spawn(Box::pin(strangers::keep_judging(event_loop.clone(), demands_tls))));
     let (ticking, forming) = (event_loop.clone(), event_loop.clone());
     tasks.push(spawn(Box::pin(async move { ticking.tick().await })));
     tasks.push(spawn(Box::pin(async move { tell_awaited(&forming).await })));
@@ -457,6 +467,13 @@ async fn recover(settings: &ServerSettings) -> Result<(Opened, u64, String), Ser
         let caveats = machine::caveats(&data, identity.durability);
         caveats.iter().for_each(|caveat| tracing::warn!("{caveat}"));
         let opened = node::open(&disk, &data, &identity, fresh, log, &node, boot);
+        if opened.is_ok() && disk::is_open_to_all(&data) {
+            tracing::warn!(
+                "every account of this machine has access to {}, which holds all keys and values: close this \
+                 directory with 'chmod 700'",
+                data.display()
+            );
+        }
         opened.map(|opened| (opened, caveats.join("\n")))
     };
     let (opened, warnings) = smol::unblock(open).await?;
@@ -522,7 +539,7 @@ async fn accept(
                 let serving = async move { connection(&event_loop, Rc::new(stream), kind).await };
                 let serving: future::BoxedLocal<()> = Box::pin(serving);
                 executor.spawn(serving).detach();
-                // Lets a refused connection close before the next one is accepted. Otherwise many connections
+                // Lets a closed connection end before the next one is accepted. Otherwise many connections
                 // at once could take the file descriptors that log files and replicas need.
                 future::yield_now().await;
             }

@@ -352,6 +352,22 @@ fn systemd_is_told_of_the_start_while_the_others_are_missing() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_supervisor_with_an_abstract_socket_is_told_of_the_start() {
+    use std::os::{linux::net::SocketAddrExt, unix::net::SocketAddr};
+    let directory = tempfile::tempdir().unwrap();
+    let name = directory.path().to_str().unwrap(); // No other process has this name.
+    let supervisor = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).unwrap()).unwrap();
+    supervisor.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut command = command(PROGRAM);
+    command.args(["--listen", "127.0.0.1:0"]).env("NOTIFY_SOCKET", format!("@{name}")).current_dir(name);
+    let _server = Server::start(command, &directory.path().join("log"));
+    let mut message = [0; 64];
+    let bytes = supervisor.recv(&mut message).unwrap();
+    assert_eq!(&message[..bytes], b"READY=1");
+}
+
+#[test]
 fn the_limit_of_memory_is_refused_to_writers_and_told_in_the_status() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("quorate.toml"), "memory-mib = 1\nlog-retention-mib = 0\n").unwrap();

@@ -20,6 +20,7 @@ mod replica_links;
 mod secrets;
 mod signals;
 mod stored;
+mod strangers;
 mod streams;
 mod support;
 mod surroundings;

@@ -65,11 +65,17 @@ pub(in crate::cli) enum UsersChange {
         #[arg(long, conflicts_with_all = ["drop_old", "drop_new"])]
         drop_all: bool,
     },
-    /// Remove a user; its clients are refused from then on
+    /// Remove a user; its clients lose its rights at once
+    ///
+    /// In a cluster without users, every client has all rights. So the last user is removed only with
+    /// `--open-cluster`, unless it is `anonymous`.
     Remove {
         /// The name of the user
         #[arg(value_parser = user_name)]
         name: String,
+        /// Remove the user even if it is the last one, so that every client has all rights
+        #[arg(long)]
+        open_cluster: bool,
     },
 }
 

@@ -12,7 +12,7 @@ use super::super::arguments::UsersChange;
 use super::super::exit::{Exit, Failure, exit_of, say};
 use super::super::token::MISPLACED;
 use super::LOOK;
-use crate::{Client, Error, Expected, Index, Mutation, WriteResult};
+use crate::{Client, Error, Expected, Index, KeyValue, Mutation, WriteResult};
 
 /// How many times a change is tried if other commands change the same user.
 const TRIES_MAX: u32 = 5;
@@ -36,13 +36,19 @@ pub(super) enum Changed {
 
 /// Returns all users in the order of their names.
 pub(super) async fn all(client: &Client) -> Result<Vec<NamedUser>, Failure> {
-    let (mut scan, mut users) = (client.scan(USERS_RANGE), Vec::new());
-    while let Some(item) = scan.next().await {
-        let item = item?;
-        let Some(name) = name_of(&item.key) else { continue };
-        users.push(NamedUser { name: name.into(), user: read(name, &item.value)? });
+    let records = records(client).await?;
+    let named = records.iter().filter_map(|record| Some((name_of(&record.key)?, &record.value)));
+    named.map(|(name, value)| Ok(NamedUser { name: name.into(), user: read(name, value)? })).collect()
+}
+
+/// Returns the keys that hold users, with their values.
+async fn records(client: &Client) -> Result<Vec<KeyValue>, Failure> {
+    let (mut scan, mut records) = (client.scan(USERS_RANGE), Vec::new());
+    while let Some(record) = scan.next().await {
+        records.push(record?);
     }
-    Ok(users)
+    records.retain(|record| name_of(&record.key).is_some());
+    Ok(records)
 }
 
 pub(super) async fn make(client: &Client, change: &UsersChange) -> Result<Changed, Failure> {
@@ -80,7 +86,7 @@ pub(super) async fn make(client: &Client, change: &UsersChange) -> Result<Change
             update(client, name, |user| add_token(name, user, hash(&token))).await?;
             Ok(Changed::Token { name: name.clone(), token: Some(token) })
         }
-        UsersChange::Remove { name } => remove(client, name).await,
+        UsersChange::Remove { name, open_cluster } => remove(client, name, *open_cluster).await,
     }
 }
 
@@ -135,16 +141,40 @@ async fn add(client: &Client, name: &str, rights: Vec<Right>, has_token: bool) -
     Err(disturbed())
 }
 
-async fn remove(client: &Client, name: &str) -> Result<Changed, Failure> {
-    let users = all(client).await?;
-    if !users.iter().any(|user| user.name == name) {
-        return Err(unknown(name));
+/// Removes a user. The last one is removed only if `may_open`, or if the cluster is open already.
+async fn remove(client: &Client, name: &str, may_open: bool) -> Result<Changed, Failure> {
+    for _ in 0..TRIES_MAX {
+        let (users, key) = (records(client).await?, key_of(name));
+        if !users.iter().any(|user| user.key == key) {
+            return Err(unknown(name));
+        }
+        let other = users.iter().find(|user| user.key != key);
+        // If `anonymous` is the last user, it is the administrator.
+        if other.is_none() && !may_open && name != ANONYMOUS {
+            return refused(format!(
+                "\"{name}\" is the last user, and without users every client has all rights: to replace its token, \
+                 use 'quorate users new-token {name}'; to let every client in, add --open-cluster"
+            ));
+        }
+        if client.batch(removal(&key, other)).await.map_err(failure)?.applied() {
+            if other.is_none() {
+                say("there are no users any more, so every client has all rights");
+            }
+            return Ok(Changed::Removed(name.into()));
+        }
     }
-    client.delete(key_of(name)).await.map_err(failure)?;
-    if users.len() == 1 {
-        say("there are no users any more, so every client has all rights");
-    }
-    Ok(Changed::Removed(name.into()))
+    Err(disturbed())
+}
+
+/// The batch that deletes `key`, but only while the user `other` exists. Otherwise two commands that each remove
+/// one of the last two users could open the cluster together.
+fn removal<'a>(key: &'a [u8], other: Option<&'a KeyValue>) -> Vec<Mutation<'a>> {
+    let unchanged = other.map(|KeyValue { key, revision, value }| Mutation::CompareAndSet {
+        key,
+        expected: Expected::Revision(*revision),
+        value,
+    });
+    unchanged.into_iter().chain([Mutation::Delete { key }]).collect()
 }
 
 /// Reads a user, applies `change` to it, and writes it back. Begins again if another command has changed the
@@ -304,6 +334,14 @@ mod tests {
         assert_eq!(user.rights, [read("a/")]);
         let many: Vec<_> = (0..RIGHTS_MAX).map(|number| read(&number.to_string())).collect();
         assert_eq!(allow(&mut user, &many).unwrap_err().exit, Exit::Refused);
+    }
+
+    #[test]
+    fn a_removal_holds_only_while_the_user_that_should_remain_is_unchanged() {
+        let other = KeyValue { key: key_of("root"), revision: 7, value: vec![1] };
+        let unchanged =
+            Mutation::CompareAndSet { key: &other.key, expected: Expected::Revision(7), value: &other.value };
+        assert_eq!(removal(b"app", Some(&other)), [unchanged, Mutation::Delete { key: b"app" }]);
     }
 
     #[test]

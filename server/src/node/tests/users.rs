@@ -372,6 +372,20 @@ fn a_node_with_a_new_disk_answers_nobody_before_it_knows_the_users() {
 }
 
 #[test]
+fn every_client_is_a_stranger_to_a_node_that_has_heard_of_users_and_knows_none() {
+    let mut world = with_users(3, 2);
+    world.replace(3);
+    world.meet(3, 1).unwrap();
+    world.machine(3).node.note_users();
+    connect(&mut world, 3, 1, "");
+    connect(&mut world, 3, ROOT, &token("root"));
+    let judged = |world: &mut World| world.machine(3).node.judge_clients(Time::ZERO).collect::<Vec<_>>();
+    assert_eq!(judged(&mut world), [(1, true), (ROOT, true)]);
+    catch_up(&mut world);
+    assert_eq!(judged(&mut world), [(1, true), (ROOT, false)]);
+}
+
+#[test]
 fn a_new_leader_whose_disk_is_full_says_so_although_it_may_lack_changes_of_users() {
     let mut world = with_users(1, 1);
     ask(&mut world, 1, ROOT, set("key", "1")).receipt(); // The log now says that the users are committed.

@@ -1,0 +1,23 @@
+//! The settings that were added after the fields of [`ServerSettings`] became fixed.
+
+use super::ServerSettings;
+use crate::net::UNFINISHED_BYTES_MAX;
+
+/// All settings of a replica. Later releases add theirs here, so this type has no literal: convert
+/// [`ServerSettings`] into it, change its fields, and pass it to [`run`](super::run).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ExtendedSettings {
+    /// The basic settings.
+    pub server: ServerSettings,
+    /// Limit of the memory for all requests that have arrived only in part. Above it, the connections that have
+    /// been silent longest are closed. One request always has room.
+    pub unfinished_bytes_max: usize,
+}
+
+impl From<ServerSettings> for ExtendedSettings {
+    /// Gives every further setting its default.
+    fn from(server: ServerSettings) -> Self {
+        Self { server, unfinished_bytes_max: UNFINISHED_BYTES_MAX }
+    }
+}
