@@ -8,31 +8,19 @@ on:
 permissions:
   contents: read
 
+# A pull request needs only its newest run. Each commit on main keeps its own, so each gets its reports.
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.sha }}
   cancel-in-progress: true
 
 jobs:
   ci:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
-    # As in .ci/run, so that the later steps use what it has built.
-    env:
-      CARGO_INCREMENTAL: 0
-      CARGO_PROFILE_DEV_DEBUG: 0
-      CARGO_PROFILE_TEST_DEBUG: 0
     steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # for the revision that a pull request is compared with
-
-      - name: The toolchain that Cargo.toml names
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal --component rustfmt,clippy
-          rustup default "$version"
-
-      - uses: actions/cache@v4
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - uses: actions/cache@v5
         with:
           path: |
             ~/.cargo/registry/cache
@@ -44,10 +32,35 @@ jobs:
       - name: All checks
         run: .ci/run
 
-      - name: Benchmarks, short
-        run: cargo bench -p bench-harness --benches -- --warm-up-time 0.5 --measurement-time 2
+  # This job waits for no other. It has no cache either: criterion and the harness would mix the figures that they find
+  # in `target`, from another commit and another machine, into their reports.
+  benchmarks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # for the revision that a pull request is compared with
+      - uses: ./.github/actions/rust
 
-      - name: Benchmarks, compared with the base of the pull request
+      # If a benchmark fails or hangs, the next steps still show what was measured.
+      - name: Criterion
+        timeout-minutes: 40
+        run: cargo bench -p bench-harness --benches --no-fail-fast -- --warm-up-time 0.5 --measurement-time 2
+
+      - name: Criterion's reports
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v7
+        with:
+          name: criterion
+          if-no-files-found: error
+          path: target/criterion
+
+      - name: Criterion's figures as a table
+        if: ${{ !cancelled() }}
+        run: .ci/bench-summary target/criterion >>"$GITHUB_STEP_SUMMARY"
+
+      - name: Comparison with the base of the pull request
         if: github.event_name == 'pull_request'
         env:
           BASE: ${{ github.event.pull_request.base.sha }}
@@ -56,13 +69,12 @@ jobs:
           { echo '```'; cat target/benchmarks.txt; echo '```'; } >>"$GITHUB_STEP_SUMMARY"
 
       - name: A cluster at every quorum
+        if: ${{ !cancelled() }}
         run: cargo run --release -- --replicas 3 --quorum all --duration 5s --warmup 1s --output target/harness
 
-      - uses: actions/upload-artifact@v4
-        if: success() || failure()
+      - name: The report of the harness
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v7
         with:
-          name: benchmarks
-          if-no-files-found: warn
-          path: |
-            target/criterion
-            target/harness
+          name: harness
+          path: target/harness

@@ -10,32 +10,43 @@ permissions:
 
 jobs:
   upgrade:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # The programs of the release are built from the history.
-
-      - name: The toolchain that Cargo.toml names
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal
-          rustup default "$version"
-
-      - uses: actions/cache@v4
+          fetch-depth: 0 # The programs of the releases are built from the history.
+      - uses: ./.github/actions/rust
+      - uses: actions/cache@v5
         with:
           path: target/released
           key: ${{ runner.os }}-released-${{ hashFiles('.ci/upgrade') }}
 
-      - name: Rolling upgrade from the first release to this commit
+      - name: Rolling upgrade from each release to this commit
         run: .ci/upgrade --seconds 20
 
+  semver:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # for the release that this commit is compared with
+      - uses: ./.github/actions/rust
+      - uses: actions/cache@v5
+        with:
+          path: target/tools
+          key: ${{ runner.os }}-tools-${{ hashFiles('.ci/semver') }}
+
+      - name: Programs for the last release still compile
+        run: .ci/semver
+
   packages:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
 
       - name: Every package builds as it would be published
         run: cargo publish --workspace --dry-run

@@ -19,16 +19,12 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
 
       - name: The tag names the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
 
-      - name: The toolchain that Cargo.toml names
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal
-          rustup default "$version"
+      - uses: ./.github/actions/rust
 
       # Programs that are built on Debian 12 also run on newer systems.
       - name: Programs and image
@@ -37,7 +33,8 @@ jobs:
         run: |
           mkdir dist
           docker build -f packaging/Containerfile --target programs --output programs .
-          docker build -f packaging/Containerfile --tag "$IMAGE" .
+          docker build -f packaging/Containerfile --tag "$IMAGE" \
+              --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           docker save "$IMAGE" | gzip >"dist/quorate-${GITHUB_REF_NAME#v}-image-${{ matrix.architecture }}.tar.gz"
 
       - name: Package and archive
@@ -48,7 +45,7 @@ jobs:
           packaging/build-deb programs dist
           packaging/build-archive programs dist
 
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}
           if-no-files-found: error
@@ -58,7 +55,7 @@ jobs:
 
   publish:
     needs: build
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
       contents: write
@@ -67,7 +64,7 @@ jobs:
       GH_TOKEN: ${{ github.token }}
       IMAGE: ghcr.io/${{ github.repository }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
 

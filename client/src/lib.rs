@@ -16,7 +16,7 @@
 //! }
 //! ```
 //!
-//! Add the client to an application with `cargo add --git https://github.com/quorate/quorate quorate-client`.
+//! Add the client to an application with `cargo add --path CLONE/client`, where `CLONE` is your clone.
 //!
 //! In async code, on any executor, await the same calls: `client.set("greeting", "hello").await?`.
 //!

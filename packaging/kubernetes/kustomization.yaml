@@ -4,7 +4,8 @@
 #   for id in 1 2 3; do quorate-server certificates issue tls --node $id --out tls/node-$id; done
 #   kubectl apply -k .
 #
-# Everything goes into the current namespace.
+# Everything goes into the current namespace. The pods of a StatefulSet share one template, so each pod can read the
+# private keys of all three nodes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,7 +1,8 @@
-# Three nodes of Quorate, two of which must have stored a write before it is acknowledged:
+# Three nodes of Quorate, two of which must have stored a write before it is acknowledged. No image is published:
+# build one as docs/installing.md says, and name it under `image` below. Then:
 #
 #   kubectl apply -f quorate.yaml
-#   kubectl rollout status statefulset quorate
+#   kubectl wait statefulset quorate --for=jsonpath='{.status.availableReplicas}'=3 --timeout=10m
 #   kubectl exec quorate-0 -- quorate set greeting hello
 #
 # Everything goes into the current namespace. Programs there reach the cluster at quorate:7401.
@@ -37,6 +38,27 @@ spec:
     - name: clients
       port: 7401
 ---
+# A program that reaches the port of the nodes without TLS can pass for a node, and read all data. So only the nodes
+# may. This has no effect unless the network plugin enforces policies.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: quorate
+  labels: {app.kubernetes.io/name: quorate}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: quorate}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - port: 7401
+        - port: 7409
+    - ports:
+        - port: 7501
+      from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: quorate}
+---
 # While one node is down, no other is evicted.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -56,9 +78,15 @@ metadata:
 spec:
   serviceName: quorate-nodes
   replicas: 3
-  # The nodes wait for each other when the cluster forms, so they start together. An update still takes one after the
-  # other, and waits until each is ready.
+  # The nodes wait for each other when the cluster forms, so they start together.
   podManagementPolicy: Parallel
+  # A rolling update would stop a second node while one is down: it ignores the disruption budget, and with `Parallel`
+  # also the pods of lower numbers. So you delete each pod yourself, as docs/installing.md shows.
+  updateStrategy:
+    type: OnDelete
+  # A new pod has a new address, and the cluster's DNS may give the other nodes the old one for 30 s. The pod counts as
+  # available only after that.
+  minReadySeconds: 40
   selector:
     matchLabels: {app.kubernetes.io/name: quorate}
   template:
@@ -85,7 +113,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: ghcr.io/quorate/quorate:0.1.0
+          image: quorate:0.1.2
           args:
             - --id-from-hostname # quorate-0 is node 1
             - --quorum=2

@@ -1,4 +1,4 @@
-//! A program for the client of the first release, commit 94ed675, and its use of the command line.
+//! A program for the client of release 0.1.0, and its use of the command line.
 //!
 //! It uses every public item that this version had. So it must compile and succeed without changes as long as
 //! that release is supported. What was added later has its own tests.
@@ -384,30 +384,34 @@ fn a_load_is_described_as_before() {
     }
 }
 
-/// The flags of each command, beside those that every command takes.
-const FLAGS: [(&str, &str); 11] = [
-    ("", "version"),
+/// The flags of each command up to release 0.1.1, beside those that every command takes.
+const FLAGS: [(&str, &str); 15] = [
+    ("", "read version"),
     ("set", "acks progress"),
-    ("get", "read token"),
+    ("get", "raw read token"),
     ("delete", "acks"),
     ("cas", "acks revision"),
     ("scan", "limit read token"),
     ("watch", "after count key"),
     ("export", "read token"),
     ("import", "skip-bad"),
-    ("status", "servers"),
+    ("status", "verbose"),
     ("hand-over", "to"),
+    ("admit", ""),
+    ("members", ""),
+    ("quorum", ""),
+    ("users", ""),
 ];
 
 #[test]
 fn the_command_line_takes_every_flag_of_the_release() {
-    for (command, flags) in FLAGS.into_iter().chain([("admit", "servers")]) {
+    for (command, flags) in FLAGS {
         let arguments: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();
         let help = quorate("127.0.0.1:1", &arguments).printed();
         let words: BTreeSet<&str> = help.split([' ', '\n', ',', '=', '[']).collect();
-        let everywhere = ["servers", "timeout", "format", "help"];
+        let everywhere = ["servers", "timeout", "format", "tls", "token-file", "help"];
         let gone: Vec<&str> = flags
-            .split(' ')
+            .split_whitespace()
             .chain(everywhere)
             .filter(|flag| !words.contains(format!("--{flag}").as_str()))
             .collect();

@@ -25,11 +25,11 @@
 //! # }
 //! ```
 //!
-//! In a package's manifest, with the client as an ordinary dependency:
+//! In a package's manifest, with the client as an ordinary dependency and your clone in `../quorate`:
 //!
 //! ```toml
 //! [dev-dependencies]
-//! quorate-server = { git = "https://github.com/quorate/quorate", features = ["testing"] }
+//! quorate-server = { path = "../quorate/server", features = ["testing"] }
 //! ```
 //!
 //! # How a node ends

@@ -6,8 +6,8 @@ use std::process::Output;
 
 use crate::support::{PROGRAM, Server, assert_serves, client, command, wait_for};
 
-/// Every variable that a program of the first release, 94ed675, reads.
-const RELEASED: [&str; 27] = [
+/// Every variable that a program of a release reads.
+const RELEASED: [&str; 35] = [
     "QUORATE_ADMIT_REPLACED",
     "QUORATE_ADVERTISE",
     "QUORATE_BUSY_POLL_US",
@@ -22,10 +22,14 @@ const RELEASED: [&str; 27] = [
     "QUORATE_DURABILITY",
     "QUORATE_ELECTION_TIMEOUT_MS",
     "QUORATE_HEARTBEAT_MS",
+    "QUORATE_HTTP",
     "QUORATE_ID",
+    "QUORATE_ID_FROM_HOSTNAME",
+    "QUORATE_JOIN",
     "QUORATE_LEADER",
     "QUORATE_LEASE_MS",
     "QUORATE_LISTEN",
+    "QUORATE_LISTEN_PEERS",
     "QUORATE_LOG_RETENTION_MIB",
     "QUORATE_MEMORY_MIB",
     "QUORATE_QUORUM",
@@ -33,6 +37,10 @@ const RELEASED: [&str; 27] = [
     "QUORATE_SEGMENT_MIB",
     "QUORATE_SERVERS",
     "QUORATE_SESSION_TIMEOUT_MS",
+    "QUORATE_SLOW_MS",
+    "QUORATE_TLS",
+    "QUORATE_TLS_OPTIONAL",
+    "QUORATE_TOKEN",
     "QUORATE_TRANSFER_MIB_PER_SECOND",
     "QUORATE_WATCH_HISTORY_MIB",
 ];

@@ -9,13 +9,13 @@ use std::process::Command;
 
 use crate::support::{AT_ONCE, Addresses, PATIENCE, PROGRAM, Server, client, command, wait_for};
 use quorate_client::blocking::{Wait, iter};
-use quorate_client::{Acks, Client, Consistency, Expected, prefix};
+use quorate_client::{Acks, Client, Consistency, Error, Expected, prefix};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-/// Each released commit, and the revision of the key `counter` in the cluster of three nodes whose data this
-/// release has written.
-const RELEASES: [(&str, u64); 1] = [("94ed675", 83)];
+/// Each release, and the revision of the key `counter` in the cluster of three nodes whose data this release
+/// has written.
+const RELEASES: [(&str, u64); 2] = [("0.1.0", 83), ("0.1.1", 0)];
 
 /// Keys with their values.
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -49,11 +49,15 @@ fn numbered(prefix: &str, last: u8) -> Contents {
     numbers.map(|number| (format!("{prefix}/{number}").into(), format!("value {number}").into())).collect()
 }
 
+/// The keys `key/…` with their values.
+fn imported() -> Contents {
+    let value = |key: usize| format!("value {key} of round 2 {}", "abcdefghij".repeat(key % 7));
+    (0..6000).map(|key| (format!("key/{key:05}").into(), value(key).into())).collect()
+}
+
 /// The keys and values in the stored cluster of three nodes, and also in the stored backup.
 fn kept() -> Contents {
-    let value = |key: usize| format!("value {key} of round 2 {}", "abcdefghij".repeat(key % 7));
-    let mut kept: Contents =
-        (0..6000).map(|key| (format!("key/{key:05}").into(), value(key).into())).collect();
+    let mut kept = imported();
     kept.insert("grüße/日本 🦀".into(), "Zürich".into());
     kept.insert("empty".into(), "".into());
     kept.insert("binary".into(), vec![0xFF; 300]);
@@ -65,15 +69,19 @@ fn kept() -> Contents {
 /// the second start must also find the key that was written after the first one.
 fn assert_goes_on(stored: &Path, data: &str, mut expected: Contents) {
     for round in 0..2 {
-        let mut command = command(PROGRAM);
-        command.args(["--data", data, "--listen", "127.0.0.1:0"]).current_dir(stored);
-        let mut server = Server::start(command, &stored.join("printed"));
+        let mut server = start_single(stored, data);
         let client = client(server.announced_address());
         assert!(contents(&client) == expected, "{data}, start {round}: other keys");
         client.set("round", round.to_string()).wait().unwrap();
         expected.insert("round".into(), round.to_string().into());
         stop(&mut server);
     }
+}
+
+fn start_single(stored: &Path, data: &str) -> Server {
+    let mut command = command(PROGRAM);
+    command.args(["--data", data, "--listen", "127.0.0.1:0"]).current_dir(stored);
+    Server::start(command, &stored.join("printed"))
 }
 
 fn stop(server: &mut Server) {
@@ -207,6 +215,33 @@ fn three_nodes_are_the_cluster_that_they_were_also_the_one_that_was_killed() {
     }
 }
 
+/// The log of this cluster fixes the addresses of its nodes, so they cannot run on free ports. The offline tools
+/// read each directory instead.
+#[test]
+fn each_node_of_a_cluster_that_has_grown_keeps_its_keys_and_users() {
+    // 0.1.0 had no such cluster.
+    for (release, _) in &RELEASES[1..] {
+        let stored = unpack(release);
+        let token = fs::read_to_string(stored.path().join("grown.token")).unwrap();
+        let tool = |arguments: &[&str]| run(command(PROGRAM).args(arguments).current_dir(stored.path()));
+        for node in 1..=4 {
+            let [data, backup, new] = ["grown/", "backup-", "new-"].map(|name| format!("{name}{node}"));
+            tool(&["check", &data]);
+            tool(&["backup", &data, &backup]);
+            tool(&["restore", &backup, "--data", &new]);
+
+            let mut server = start_single(stored.path(), &new);
+            let builder = Client::builder().servers([server.announced_address().to_string()]);
+            let app = builder.token(&token).deadline(PATIENCE).connect().unwrap();
+            let found = iter(app.scan(prefix(b"key/"))).map(Result::unwrap).map(|item| (item.key, item.value));
+            assert!(found.eq(imported()), "{release}, node {node}: other keys");
+            let refused = app.get("last").wait().unwrap_err();
+            assert!(matches!(refused, Error::Refused { .. }), "{release}, node {node}: {refused}");
+            stop(&mut server);
+        }
+    }
+}
+
 /// The kinds of files in a data directory, and their versions. Each file begins with both.
 fn formats(data: &Path) -> BTreeSet<(Vec<u8>, u32)> {
     let entries = ["", "log", "checkpoint"].map(|part| fs::read_dir(data.join(part)).unwrap());
@@ -248,23 +283,26 @@ fn a_release_can_have_its_files_back_as_long_as_no_member_has_changed() {
     }
 }
 
-/// The flags of each command in the first release, 94ed675. The first item has the flags that run a node;
-/// `restore` takes them, too.
-const FLAGS: [(&str, &str); 4] = [
+/// The flags that each command had in a release. The first item has the flags that run a node; `restore` takes
+/// them, too.
+const FLAGS: [(&str, &str); 6] = [
     (
         "",
         "admit-replaced advertise busy-poll-us checkpoint-mib checkpoint-mib-per-second cluster config \
-         connections data disk-stall-ms disk-timeout-ms durability election-timeout-ms heartbeat-ms id \
-         leader lease-ms listen log-retention-mib memory-mib quorum replica segment-mib \
-         session-timeout-ms transfer-mib-per-second watch-history-mib",
+         connections data disk-stall-ms disk-timeout-ms durability election-timeout-ms heartbeat-ms http id \
+         id-from-hostname join leader lease-ms listen listen-peers log-retention-mib memory-mib quorum \
+         replica segment-mib session-timeout-ms slow-ms tls tls-optional transfer-mib-per-second \
+         watch-history-mib",
     ),
     ("check", "format"),
     ("dump", "batches checkpoint from full to"),
-    ("backup", "help"),
+    ("backup", "every keep"),
+    ("restore", "without-users"),
+    ("recover", "as-single confirm despite-damage output"),
 ];
 
 #[test]
-fn every_flag_of_the_first_release_is_still_taken() {
+fn every_released_flag_is_still_taken() {
     let [(_, settings), ..] = FLAGS;
     for (tool, flags) in FLAGS.into_iter().chain([("restore", settings)]) {
         let help = command(PROGRAM).args(tool.split_whitespace()).arg("--help").output().unwrap();
