@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use quorate_protocol::health::Health;
 use quorate_protocol::request::{Expected, Mutation, Operation, Range};
 use quorate_protocol::response::{Refusal, Role};
-use quorate_protocol::{ConfigurationChange, Members, NodeId, Term};
+use quorate_protocol::{ConfigurationChange, Members, NodeId, Term, extension};
 
 use crate::call::{Call, NotReadyRetry, Target};
 use crate::deadline::{Deadline, within};
@@ -202,8 +203,25 @@ impl Client {
         }
     }
 
+    /// Returns what keeps a node from being well: which members it cannot reach or is refused by, and what it
+    /// refuses itself. The same node answers as for [`warnings`](Self::warnings).
+    ///
+    /// Fails with [`Refusal::Unsupported`] if the node runs a release before 0.1.2.
+    pub async fn health(&self) -> Result<Health, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        let call = self.call_of_any_node(self.find_leader(open_call.deadline).await);
+        let request = extension::Request::new(extension::Operation::Health);
+        if let Reply::Extension(outcome) = call.repeat(request).await.map_err(of_older_server)?
+            && let extension::Outcome::Health(health) = *outcome
+        {
+            return Ok(health);
+        }
+        Err(Error::BadAnswer)
+    }
+
     /// Changes the members or the quorum of the cluster while it runs. Waits until only the new configuration
-    /// counts, and returns it. Nodes that were removed can then be stopped.
+    /// counts, and returns it. A node that this call removes can then be stopped. A member gets an
+    /// [address](ConfigurationChange::SetAddress) only if the leader reaches it there.
     ///
     /// It does no harm to ask for the same change again. The client itself asks again if it loses the leader.
     /// It also keeps asking until the deadline if the change is refused for a temporary reason: another
@@ -274,9 +292,13 @@ impl Client {
     /// Sends a request that any single node can answer, such as `ping`. The request goes to the leader,
     /// unless the client may use only the servers that the caller named.
     async fn ask(&self, deadline: Deadline, operation: Operation<'_>) -> Result<Reply, Error> {
+        self.call_of_any_node(deadline).run(operation).await
+    }
+
+    fn call_of_any_node(&self, deadline: Deadline) -> Call<'_> {
         let shared = &self.handle.shared;
         let target = if shared.settings.discovers { Target::Leader } else { Target::Any };
-        Call::new(shared, deadline, target, RetryPolicy::Harmless).run(operation).await
+        Call::new(shared, deadline, target, RetryPolicy::Harmless)
     }
 
     /// Asks one server after the other for its status, until the leader answers. If no server knows a leader,

@@ -9,6 +9,9 @@ use quorate_protocol::response::{Obstacle, Refusal, SessionError};
 use quorate_protocol::{Index, limits};
 use thiserror::Error;
 
+/// What [`Error::Unreachable`] says of the leader if other nodes have answered.
+pub(crate) const OUT_OF_REACH: &str = "advertises an address that cannot be reached from here";
+
 /// Why a call has no result.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Error {
@@ -40,9 +43,9 @@ pub enum Error {
         /// The reason that this server gave.
         refusal: HelloRefusal,
     },
-    /// The client could not connect to any server before the deadline, and no server gave a more specific
-    /// reason. Nothing was done. Holds the error of the last attempt.
-    #[error("no server could be reached within the deadline: {0}")]
+    /// The client could not connect to any server before the deadline, or not to the leader, and no server gave
+    /// a more specific reason. Nothing was done. Holds the error of the last attempt.
+    #[error("{}{}", if .0.contains(OUT_OF_REACH) { "" } else { "no server could be reached within the deadline: " }, .0)]
     Unreachable(Arc<str>),
     /// A limit was reached: on requests in flight, on the open writes of a session, or on the bytes that wait
     /// for the socket. If the call was allowed to wait, it has waited until its deadline. Nothing was sent.

@@ -136,6 +136,7 @@ pub use driver::Driver;
 pub use error::{Appended, Error, ErrorKind, Unknown, Why};
 pub use operations::{Consistency, Data, GetCall, Progress, WriteCall};
 pub use quorate_protocol::handshake::HelloRefusal;
+pub use quorate_protocol::health::{Health, Problem, ProblemKind};
 pub use quorate_protocol::request::{Acks, Expected, InvalidRequest, Mutation, Range, RangeEnd};
 pub use quorate_protocol::response::{Obstacle, Receipt, Refusal, Role, SessionError, Status, WriteResult};
 pub use quorate_protocol::{

@@ -6,7 +6,7 @@ use quorate_protocol::request::Token;
 use quorate_protocol::response::{
     self, Item, Outcome, Receipt, Refusal, Response, Status, Versioned, WriteResult,
 };
-use quorate_protocol::{Index, Members, Term};
+use quorate_protocol::{Index, Members, Term, extension};
 
 use crate::SessionToken;
 use crate::error::Appended;
@@ -127,6 +127,7 @@ pub(crate) enum Reply {
     Changes { through: Token, changes: Vec<Change> },
     Members(Box<Members>),
     Warnings(String),
+    Extension(Box<extension::Outcome>),
 }
 
 /// What a call that has a slot needs before it can be sent.

@@ -64,6 +64,8 @@ struct Server {
     reported: Option<String>,
     /// Whether the caller has named this server.
     is_named: bool,
+    /// Whether the server has ever accepted the client at this address.
+    was_reached: bool,
     /// The latency of the server's answers, and when it was last measured.
     latency: Option<(Duration, Instant)>,
     /// When the client began to avoid the server, or has last probed it since then. None while the server is
@@ -105,6 +107,7 @@ impl Server {
             node,
             is_named: reported.is_none(),
             reported,
+            was_reached: false,
             latency: None,
             lost: None,
             was_behind: false,
@@ -286,6 +289,7 @@ impl Route {
         // have the same node number now, so do not identify a removed node by its number.
         let is_member = own.is_some() || welcome.nodes.is_empty();
         let server = &mut self.servers[at];
+        server.was_reached = true;
         server.node = is_member.then_some(welcome.node);
         server.reported = own.map(|own| own.address.clone());
         (server.lost, server.refusal, server.failures) = (None, None, 0);
@@ -323,6 +327,42 @@ impl Route {
             self.try_another(at);
         }
         self.for_leader() != at
+    }
+
+    /// Returns the position of the leader that a server has last named, if the client has tried the address
+    /// that the leader advertises, and has never reached it.
+    pub(crate) fn leader_out_of_reach(&self) -> Option<usize> {
+        let at = self.servers.iter().position(|server| *server.address == *self.leader_address)?;
+        let leader = &self.servers[at];
+        let is_reached = |server: &Server| server.node == leader.node && server.was_reached;
+        let is_out = !leader.is_named && !leader.was_reached && leader.lost.is_some();
+        (is_out && !self.servers.iter().any(|other| is_reached(other) && other.lost.is_none())).then_some(at)
+    }
+
+    /// Returns the node at a position in the list, if it is known.
+    pub(crate) fn node(&self, at: usize) -> Option<NodeId> {
+        self.servers[at].node
+    }
+
+    /// Returns a node that has accepted the client, and is still available.
+    pub(crate) fn reached_node(&self) -> Option<NodeId> {
+        self.servers
+            .iter()
+            .filter(|server| server.was_reached && server.lost.is_none())
+            .find_map(|its| its.node)
+    }
+
+    /// Called when a server has said that it does not lead. Returns whether the client should connect to it
+    /// again, and lets calls for the leader go there if so. An address that the caller has named may be that of
+    /// a load balancer, and the only way to a leader that is out of reach.
+    pub(crate) fn turns_back_to(&mut self, at: usize) -> bool {
+        let server = &self.servers[at];
+        let turns_back =
+            server.is_named && !server.has_reported_address() && self.leader_out_of_reach().is_some();
+        if turns_back {
+            (self.leader, self.cursor) = (None, at);
+        }
+        turns_back
     }
 
     /// Notes that a server is not ready. A leader is ready after a moment, so calls still go there. Another

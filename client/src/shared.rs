@@ -14,6 +14,7 @@ use quorate_protocol::{ClusterId, NodeId};
 use crate::Error;
 use crate::deadline::Deadline;
 use crate::driver::Tasks;
+use crate::error::OUT_OF_REACH;
 use crate::in_flight::InFlight;
 use crate::link::{self, Link};
 use crate::lock::lock;
@@ -243,7 +244,30 @@ impl Shared {
 
     /// Returns the error for a call that has run out of time without an answer from any server.
     pub(crate) fn why_silent(self: &Arc<Self>) -> Error {
-        self.leader_link().why_unreachable().map_or(Error::Deadline, Error::Unreachable)
+        self.explain(self.leader_link().why_unreachable().map_or(Error::Deadline, Error::Unreachable))
+    }
+
+    /// Returns the error of a call that has run out of time. If a node has answered and only the leader is out
+    /// of reach, the error says that, and not what the last try has happened to meet.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        let explained = || {
+            let servers = lock(&self.servers);
+            let (at, answered) = (servers.route.leader_out_of_reach()?, servers.route.reached_node()?);
+            let (leader, link) = (servers.route.node(at)?, servers.links.get(at)?.clone());
+            drop(servers);
+            let why = link.why_unreachable()?;
+            let text = format!(
+                "node {answered} has answered, but the leader, node {leader}, {OUT_OF_REACH}: {why}; if that node \
+                 runs, correct its --advertise, or name an address that leads to it"
+            );
+            Some(Error::Unreachable(text.into()))
+        };
+        match error {
+            Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => {
+                explained().unwrap_or(error)
+            }
+            error => error,
+        }
     }
 
     /// Returns the link to a server that may answer reads, if `is_wanted` accepts the link. Servers that the
@@ -272,7 +296,11 @@ impl Shared {
     pub(crate) fn note_refusal(self: &Arc<Self>, link: &Arc<Link>, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::NotLeader { leader } => {
-                self.note(link, |route, at| route.not_leader(at, leader.as_ref())).unwrap_or(true)
+                let elsewhere = self.note(link, |route, at| route.not_leader(at, leader.as_ref()));
+                if leader.is_some() && self.note(link, Route::turns_back_to) == Some(true) {
+                    link.connect_again();
+                }
+                elsewhere.unwrap_or(true)
             }
             Refusal::NotReady(_) => self.note(link, Route::not_ready).unwrap_or(true),
             Refusal::Stopping => {

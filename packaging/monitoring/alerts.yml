@@ -12,6 +12,13 @@ groups:
           summary: "No node of {{ $labels.job }} leads, so there are no writes"
           action: "Start the nodes that are down: docs/monitoring.md#alerts"
 
+      - alert: QuorateDataDiffers
+        expr: quorate_diverged == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has applied other entries than another node"
+          action: "'quorate status' says which node to repair, and how: docs/monitoring.md#alerts"
+
       - alert: QuorateNodeDown
         expr: up{job=~"quorate.*"} == 0
         for: 1m
@@ -29,6 +36,15 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has only {{ $value }} healthy nodes: writes stop if one more fails"
           action: "Bring back a node that is down or behind: docs/monitoring.md#alerts"
+
+      - alert: QuorateLinkMissing
+        # A node that is down has an alert of its own.
+        expr: quorate_linked == 0 unless on (job) up == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} and node {{ $labels.node }} run, but are not connected both ways"
+          action: "'quorate status' says why: docs/monitoring.md#alerts"
 
       - alert: QuorateFollowerBehind
         expr: quorate_follower_behind_seconds > 10
@@ -117,7 +133,8 @@ groups:
           action: "Find out which clients open them, or raise --connections: docs/monitoring.md#alerts"
 
       - alert: QuorateWritesFail
-        expr: sum by (job) (rate(quorate_writes_total{outcome=~"unknown|no_quorum|overloaded|blocked"}[5m])) > 0
+        # Two windows are shorter than "for", so two failures raise no alarm. One holds two scrapes a minute apart.
+        expr: sum by (job) (rate(quorate_writes_total{outcome=~"unknown|no_quorum|overloaded|blocked"}[2m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

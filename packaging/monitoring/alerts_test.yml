@@ -28,6 +28,16 @@ tests:
     promql_expr_test:
       - { expr: 'count(ALERTS) or vector(0)', eval_time: 50m, exp_samples: [{ labels: "{}", value: 0 }] }
 
+  - name: two failed writes raise no alarm, and a node that is down none about its links
+    interval: 15s
+    input_series:
+      - { series: 'quorate_writes_total{job="quorate", outcome="unknown"}', values: "0x8 1x3 2x60" }
+      - { series: 'up{job="quorate", instance="b"}', values: "0x72" }
+      - { series: 'quorate_linked{job="quorate", instance="a", node="2"}', values: "0x72" }
+    alert_rule_test:
+      - { alertname: QuorateWritesFail, eval_time: 7m30s, exp_alerts: [] }
+      - { alertname: QuorateLinkMissing, eval_time: 7m30s, exp_alerts: [] }
+
   - name: each alert fires when its cause is there
     interval: 15s
     input_series:
@@ -37,6 +47,8 @@ tests:
       - { series: 'quorate_healthy_voters{job="quorate", instance="a"}', values: "2x240" }
       - { series: 'quorate_quorum{job="quorate", instance="a", kind="write"}', values: "2x240" }
       - { series: 'quorate_quorum{job="quorate", instance="a", kind="election"}', values: "2x240" }
+      - { series: 'quorate_diverged{job="quorate", instance="a"}', values: "1x240" }
+      - { series: 'quorate_linked{job="quorate-2", instance="d", node="3"}', values: "0x240" }
       - { series: 'quorate_follower_behind_seconds{job="quorate", instance="a", node="3"}', values: "0+15x240" }
       - { series: 'quorate_obstacle{job="quorate", instance="a", kind="disk-full"}', values: "1x240" }
       - { series: 'quorate_obstacle{job="quorate", instance="b", kind="disk-stalled"}', values: "1x240" }
@@ -61,10 +73,12 @@ tests:
           - { labels: '{alertname="QuorateCertificateUnusable"}', value: 1 }
           - { labels: '{alertname="QuorateClientCertificateExpires"}', value: 1 }
           - { labels: '{alertname="QuorateConnectionsNearlyFull"}', value: 1 }
+          - { labels: '{alertname="QuorateDataDiffers"}', value: 1 }
           - { labels: '{alertname="QuorateDiskFull"}', value: 1 }
           - { labels: '{alertname="QuorateDiskStalled"}', value: 1 }
           - { labels: '{alertname="QuorateFollowerBehind"}', value: 1 }
           - { labels: '{alertname="QuorateFrequentElections"}', value: 1 }
+          - { labels: '{alertname="QuorateLinkMissing"}', value: 1 }
           - { labels: '{alertname="QuorateMemoryFull"}', value: 1 }
           - { labels: '{alertname="QuorateMemoryNearlyFull"}', value: 1 }
           - { labels: '{alertname="QuorateNoLeader"}', value: 1 }

@@ -9,6 +9,7 @@
 //!   incomplete frame is a normal result.
 //! - [`handshake`]: the first message on a connection, and its answer.
 //! - [`request`] and [`response`]: what clients ask, and what they are answered.
+//! - [`extension`]: the requests that were added after release 0.1.1, such as that for a node's [`health`].
 //! - [`peer`]: the messages between replicas.
 //! - [`entry`]: one entry of the replicated log, with the same bytes on every connection and disk.
 //! - [`user`]: users, their rights, and the keys that hold them.
@@ -18,10 +19,10 @@
 //! The [`handshake`] exchanges the protocol version. A node refuses clients with another version than
 //! [`VERSION`]. Two replicas use the newest version that both know, from [`VERSION`] to [`REPLICA_VERSION`].
 //!
-//! Within a version, structs do not change, and enums get new variants only at their end. A node refuses a
-//! request with a variant that it does not know. In any other message, an unknown variant ends the
-//! connection, so new variants may only be sent to programs that are known to understand them. Every other
-//! change raises [`VERSION`]. `tests/golden.rs` pins the bytes of every message.
+//! Within a version, structs do not change, and enums get new variants only at their end. New operations go
+//! into [`extension`]. A node refuses a request with a variant that it does not know. In any other message, an
+//! unknown variant ends the connection, so new variants may only be sent to programs that are known to
+//! understand them. Every other change raises [`VERSION`]. `tests/golden.rs` pins the bytes of every message.
 //!
 //! # What it leaves out
 //!
@@ -30,8 +31,10 @@
 
 mod configuration;
 pub mod entry;
+pub mod extension;
 pub mod frame;
 pub mod handshake;
+pub mod health;
 mod ids;
 pub mod limits;
 mod message;

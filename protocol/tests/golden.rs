@@ -20,6 +20,7 @@ use quorate_protocol::entry::{self, EndedSession, Entry, Payload};
 use quorate_protocol::handshake::{
     Hello, HelloRefusal, Limits, NodeAddress, Origin, ReplicaIdentity, Reply, Role as HelloRole, Welcome,
 };
+use quorate_protocol::health::{Health, Problem, ProblemKind};
 use quorate_protocol::peer::{
     Ack, Append, CheckpointAck, CheckpointChunk, CheckpointState, Inquire, PeerMessage, Position, Reject,
     RejectReason, RequestVote, TimeoutNow, Vote,
@@ -35,7 +36,7 @@ use quorate_protocol::response::{
 use quorate_protocol::user::{Right, User};
 use quorate_protocol::{
     ClusterId, Configuration, ConfigurationChange, ConfiguredMember, Durability, Incarnation, Leadership,
-    Member, MemberRole, Members, NodeId, Quorums, frame, parse,
+    Member, MemberRole, Members, NodeId, Quorums, extension, frame, parse,
 };
 use serde::{Deserialize, Serialize};
 
@@ -558,6 +559,35 @@ fn golden_user() -> Golden {
     }
 }
 
+fn health_request() -> extension::Request {
+    let mut request = extension::Request::new(extension::Operation::Health);
+    (request.id, request.deadline_ms) = (300, 2000);
+    request
+}
+
+/// A report with a problem of each kind.
+fn health_response() -> extension::Response {
+    use ProblemKind::{Diverged, NotHeard, NotMember, NotReached, Obstacle, Outvoted, Refused};
+    let kinds = [Outvoted, Diverged, NotMember, Obstacle, Refused, NotReached, NotHeard];
+    let problems = kinds.map(|kind| Problem::new(kind, [node(3)], "why")).into();
+    let reached = vec![Member { node: node(2), incarnation: Incarnation(22) }];
+    extension::Response::new(300, extension::Outcome::Health(Health::new(Incarnation(11), reached, problems)))
+}
+
+#[test]
+fn extensions_are_unknown_to_earlier_releases_and_no_other_message_passes_for_one() {
+    let unknown = Some(quorate_protocol::MessageError::Unknown);
+    assert_eq!(parse::<Request<'_>>(&golden(String::new(), health_request()).bytes).err(), unknown);
+    assert_eq!(parse::<Response<'_>>(&golden(String::new(), health_response()).bytes).err(), unknown);
+    assert_eq!(parse::<extension::Request>(&[1, 0, 126, 0]).err(), unknown);
+}
+
+#[test]
+fn a_kind_of_problem_of_a_later_release_is_read_with_its_text() {
+    let problem = parse::<Problem>(b"\x63\x00\x03why");
+    assert_eq!(problem, Ok(Problem::new(ProblemKind::Other, None, "why")));
+}
+
 /// Returns all messages that are compared with `golden.txt`, in the order of that file.
 fn goldens() -> Vec<Golden> {
     let requests = operations()
@@ -605,6 +635,8 @@ fn goldens() -> Vec<Golden> {
     goldens.extend(payloads().into_iter().map(|(name, payload)| golden_entry(name, payload)));
     goldens.extend(all("Right", rights()));
     goldens.push(golden_user());
+    goldens.push(golden("extension::Request::Health".into(), health_request()));
+    goldens.push(golden("extension::Response::Health".into(), health_response()));
     goldens
 }
 

@@ -35,7 +35,7 @@ impl Call<'_> {
                 self.shared.avoid(link); // The connection may still succeed. Ask other servers meanwhile.
                 TryFailure::Unsent(how)
             }
-            Answer::LateUnsent => return Err(self.attempts.out_of_time()),
+            Answer::LateUnsent => return Err(self.out_of_time()),
             Answer::Closed => return Err(self.attempts.or_unknown(Error::Closed)),
             Answer::Proceed(_) | Answer::Reply(_) => {
                 self.deadline.refresh();
@@ -116,17 +116,21 @@ impl Call<'_> {
         }
     }
 
+    fn out_of_time(&self) -> Error {
+        self.shared.explain(self.attempts.out_of_time())
+    }
+
     /// Pauses before the next try, or ends the call if no time is left for one.
     async fn pause(&mut self, elsewhere: bool) -> Result<(), Error> {
         if let Some(opening) = self.opening {
-            opening.has_met(self.attempts.out_of_time());
+            opening.has_met(self.out_of_time());
         }
         let pauses = self.pauses.get_or_insert_with(|| {
             Pauses::new(self.shared.settings.pause_max, self.shared.servers_known()).into()
         });
         let pause = pauses.next(elsewhere);
         if self.deadline.refresh() <= pause {
-            return Err(self.attempts.out_of_time());
+            return Err(self.out_of_time());
         }
         if !pause.is_zero() {
             async_io::Timer::after(pause).await;

@@ -19,7 +19,7 @@ use quorate_protocol::response::{Refusal, SessionError};
 use crate::Error;
 use crate::backoff::Pauses;
 use crate::deadline::Deadline;
-use crate::link::Link;
+use crate::link::{Link, Outgoing};
 use crate::reply::{Answer, Reply, Written};
 use crate::retry::{Attempts, RetryPolicy};
 use crate::session::{AckLevel, Opening, SessionSlot};
@@ -100,8 +100,12 @@ impl<'a> Call<'a> {
 
     /// Runs a call that does no harm if it is carried out twice. So the call may be sent again without a
     /// session.
-    pub(crate) async fn run(mut self, operation: Operation<'_>) -> Result<Reply, Error> {
-        let mut request = Request { id: 0, deadline_ms: 0, operation };
+    pub(crate) fn run(self, operation: Operation<'_>) -> impl Future<Output = Result<Reply, Error>> {
+        self.repeat(Request { id: 0, deadline_ms: 0, operation })
+    }
+
+    /// Like [`run`](Self::run), for any kind of request.
+    pub(crate) async fn repeat(mut self, mut request: impl Outgoing) -> Result<Reply, Error> {
         loop {
             let link = self.choose();
             let began = Instant::now();

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use quorate_command_line::message;
 
+use crate::error::OUT_OF_REACH;
 use crate::link::NOT_ENCRYPTED;
 use crate::{Error, ErrorKind, Refusal, SessionError, Unknown, Why};
 
@@ -79,8 +80,11 @@ impl From<Error> for Failure {
                 "; allow more time with --timeout; if no replica ever reaches that entry, the token is from \
                  another cluster"
             }
-            Error::Unreachable(reason) if reason.contains(NOT_ENCRYPTED) => "",
+            Error::Unreachable(reason) if reason.contains(NOT_ENCRYPTED) || reason.contains(OUT_OF_REACH) => {
+                ""
+            }
             Error::Unreachable(_) => "; check --servers, and that the nodes run",
+            Error::Refused(Refusal::NotLeader { leader: None }) => "; `quorate status` says which",
             Error::Deadline => "; allow more time with --timeout, or ask `quorate status` who leads",
             _ => "",
         };

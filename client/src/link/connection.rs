@@ -23,7 +23,7 @@ use async_io::{Async, Timer};
 use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{frame, limits, parse};
+use quorate_protocol::{extension, frame, limits, parse};
 
 use super::handshake::{ConnectError, Connected, ServerName, connect};
 use super::tls::Channel;
@@ -32,7 +32,7 @@ use crate::Error;
 use crate::backoff::Backoff;
 use crate::error::{failure_at, is_permanent};
 use crate::lock::lock;
-use crate::reply::{Answer, Awaited};
+use crate::reply::{Answer, Awaited, Reply};
 
 /// The initial size of the read buffer. It grows for longer responses, up to the longest allowed.
 const INPUT_BYTES: usize = 128 << 10;
@@ -111,6 +111,8 @@ fn lasting(link: &Link, error: &ConnectError) -> Option<Error> {
 enum EndReason {
     /// The client has closed the connection, because it no longer uses the server.
     Finished,
+    /// The client has closed the connection, because a new one may lead to another node.
+    GivenUp,
     /// The connection broke, or the server violated the protocol.
     Broken,
 }
@@ -187,6 +189,7 @@ impl<'a> Connection<'a> {
             DeadlineCheck::Silence => {
                 (EndReason::Broken, "the server does not answer, not even a ping".into())
             }
+            DeadlineCheck::GivenUp => (EndReason::GivenUp, "the client connects again".into()),
             DeadlineCheck::Finished => (EndReason::Finished, "the client no longer uses this server".into()),
         };
         // Give the answers that have arrived meanwhile to their calls. If the server has ended the
@@ -284,9 +287,16 @@ impl<'a> Connection<'a> {
                 frame::decode(rest, limits::RESPONSE_BYTES_MAX).map_err(|error| error.to_string())?;
             let Some(frame) = decoded else { break };
             used += frame.bytes;
-            let response: Response<'_> =
-                parse(frame.body).map_err(|error| format!("the server's answer cannot be read: {error}"))?;
-            answer(&mut state, response, frame.body, &mut self.wakers)?;
+            match parse(frame.body) {
+                Ok(response) => answer(&mut state, response, frame.body, &mut self.wakers)?,
+                Err(error) => {
+                    let extension::Response { id, outcome, .. } = parse(frame.body)
+                        .ok()
+                        .filter(|response: &extension::Response| state.slots.is_known(response.id))
+                        .ok_or_else(|| format!("the server's answer cannot be read: {error}"))?;
+                    state.slots.answer(id, Answer::Reply(Reply::Extension(outcome.into())), &mut self.wakers);
+                }
+            }
         }
         state.has_heard();
         self.link.tell_of_free_slots(state);
@@ -338,6 +348,8 @@ enum DeadlineCheck {
     Nothing,
     /// The server owes answers and does not even answer a ping.
     Silence,
+    /// The connection is to be [replaced](Link::connect_again).
+    GivenUp,
     /// The link accepts no further calls.
     Finished,
 }
@@ -363,6 +375,9 @@ impl Deadlines {
         state.driver.clone_from(cx.waker());
         if state.is_over {
             return DeadlineCheck::Finished;
+        }
+        if std::mem::take(&mut state.is_given_up) {
+            return DeadlineCheck::GivenUp;
         }
         let mut is_gone = false;
         let is_earlier = state.due.is_some_and(|due| self.armed.is_none_or(|armed| due < armed));
@@ -453,7 +468,7 @@ mod tests {
             assert!(block_on(poll_once(&mut unsent)).is_none());
             match expected {
                 EndReason::Broken => connection.stream.get_ref().shutdown(Shutdown::Write).unwrap(),
-                EndReason::Finished => link.leave(),
+                _ => link.leave(),
             }
             let mut deadlines = Deadlines::new(link.clone());
             let (ended, reason) = block_on(poll_fn(|cx| connection.turn(cx, &mut deadlines)));

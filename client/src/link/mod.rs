@@ -11,6 +11,7 @@
 mod connection;
 mod handshake;
 mod liveness;
+mod outgoing;
 mod parts;
 mod slots;
 mod tls;
@@ -23,7 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use quorate_protocol::request::{Acks, Operation, Request};
+use quorate_protocol::request::{Acks, Operation};
 use quorate_protocol::{frame, limits};
 
 use crate::Error;
@@ -39,6 +40,7 @@ pub(crate) use connection::{Listener, drive};
 pub(crate) use handshake::NOT_ENCRYPTED;
 pub(crate) use handshake::ask_for_welcome;
 use liveness::{LOOK, Liveness};
+pub(crate) use outgoing::Outgoing;
 pub(crate) use parts::Parts;
 pub(crate) use slots::Part;
 use slots::{Phase, Slots};
@@ -83,6 +85,8 @@ struct State {
     slots: Slots,
     /// Whether there is a connection, so that frames may be queued.
     is_open: bool,
+    /// Whether the connection's task is to close the connection, so that the next call makes a new one.
+    is_given_up: bool,
     /// The link refuses calls until this time, because an attempt to connect has failed.
     shut_until: Option<Instant>,
     /// Frames that the connection's task has not yet taken for sending.
@@ -132,6 +136,7 @@ impl State {
         Self {
             slots: Slots::default(),
             is_open: false,
+            is_given_up: false,
             shut_until: None,
             output: Vec::new(),
             queued_bytes: 0,
@@ -189,11 +194,9 @@ impl State {
     }
 
     /// Writes a call's frame into the output. `told_ms` is the deadline that the server is told.
-    fn queue(&mut self, id: u64, request: &mut Request<'_>, told_ms: u32) -> Result<(), Error> {
+    fn queue(&mut self, id: u64, request: &mut impl Outgoing, told_ms: u32) -> Result<(), Error> {
         let before = self.output.len();
-        request.id = id;
-        request.deadline_ms = told_ms;
-        frame::encode(request, &mut self.output);
+        request.encode(id, told_ms, &mut self.output);
         let bytes = self.output.len() - before;
         if bytes > frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX {
             self.output.truncate(before);
@@ -217,7 +220,7 @@ impl Link {
     /// Sends one request as soon as a slot is free, and returns its answer.
     pub(crate) async fn exchange(
         &self,
-        request: &mut Request<'_>,
+        request: &mut impl Outgoing,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
         let pending = match self.begin(request, deadline, false, false) {
@@ -235,7 +238,7 @@ impl Link {
     /// gets several answers, and `was_told` whether a slot is reserved for it.
     fn begin(
         &self,
-        request: &mut Request<'_>,
+        request: &mut impl Outgoing,
         deadline: Deadline,
         in_parts: bool,
         was_told: bool,
@@ -267,9 +270,9 @@ impl Link {
             true => deadline,
             false => deadline.of_try(Duration::MAX),
         };
-        let waits_for_copies = matches!(&request.operation, Operation::Write { options, .. }
+        let waits_for_copies = matches!(request.operation(), Some(Operation::Write { options, .. })
             if options.acks != Acks::Quorum || options.progress);
-        let is_watch = in_parts && matches!(request.operation, Operation::Watch { .. });
+        let is_watch = in_parts && matches!(request.operation(), Some(Operation::Watch { .. }));
         if is_watch && state.watches == limits::WATCHES_MAX {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }

@@ -1,7 +1,7 @@
 use futures_lite::future::{block_on, poll_once};
 use quorate_protocol::VERSION;
 use quorate_protocol::handshake::{Limits, Welcome};
-use quorate_protocol::request::{Range, RangeEnd};
+use quorate_protocol::request::{Range, RangeEnd, Request};
 use quorate_protocol::response::{Outcome, Response};
 
 use super::*;
@@ -129,4 +129,16 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
     assert!(block_on(poll_once(&mut next)).is_none());
     let queued = lock(&link.state).slots.queued;
     assert_eq!(queued, 1, "the next call is sent");
+}
+
+#[test]
+fn a_connection_is_not_given_up_while_a_call_waits_for_its_answer() {
+    let link = open_link();
+    let mut request = Request { id: 0, deadline_ms: 0, operation: Operation::Ping };
+    let call = link.begin(&mut request, Deadline::after(DEADLINE_MAX), false, false).ok();
+    link.connect_again();
+    assert!(lock(&link.state).is_open);
+    drop(call);
+    link.connect_again();
+    assert!(lock(&link.state).is_given_up);
 }

@@ -52,6 +52,19 @@ impl Link {
         wakers.into_iter().for_each(Waker::wake);
     }
 
+    /// Gives up the connection, so that the next call makes a new one. Does nothing while a call waits for its
+    /// answer, as the outcome of a write would become unknown. Watches have no deadline, and
+    /// go on by themselves.
+    pub(crate) fn connect_again(&self) {
+        let mut state = lock(&self.state);
+        if state.is_open && state.slots.earliest_deadline().is_none() {
+            (state.is_open, state.is_given_up) = (false, true);
+            let waker = state.notify();
+            drop(state);
+            waker.into_iter().for_each(Waker::wake);
+        }
+    }
+
     /// Refuses further calls, so that the task that runs the connection ends.
     pub(crate) fn finish(&self) {
         let mut state = lock(&self.state);
@@ -100,7 +113,7 @@ impl State {
     /// Notes that the connection has ended, and ends the calls that were queued on it. The socket took the
     /// queued bytes up to the offset `sent`, so calls whose frames begin at or after it were not sent.
     pub(super) fn down(&mut self, sent: u64, reason: &Arc<str>, wakers: &mut Vec<Waker>) {
-        self.is_open = false;
+        (self.is_open, self.is_given_up) = (false, false);
         self.is_owed = false;
         self.output.clear();
         self.down_reason = reason.clone();

@@ -3,10 +3,9 @@
 use std::time::Instant;
 
 use async_io::Timer;
-use quorate_protocol::request::Request;
 
 use super::liveness::LOOK;
-use super::{BeginError, Link, PendingAnswer};
+use super::{BeginError, Link, Outgoing, PendingAnswer};
 use crate::Error;
 use crate::deadline::{Deadline, within};
 use crate::lock::lock;
@@ -19,7 +18,7 @@ impl Link {
     pub(super) async fn begin_later(
         &self,
         mut error: BeginError,
-        request: &mut Request<'_>,
+        request: &mut impl Outgoing,
         mut deadline: Deadline,
         in_parts: bool,
     ) -> Result<Result<PendingAnswer<'_>, Answer>, Error> {

@@ -22,6 +22,7 @@ mod examples;
 mod executors;
 mod fake;
 mod full_output;
+mod health;
 mod load;
 mod members;
 mod places;

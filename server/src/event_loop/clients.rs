@@ -7,7 +7,7 @@ use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{MessageError, frame, limits, parse, parse_prefix};
+use quorate_protocol::{MessageError, frame, limits, parse};
 use quorate_tls::TlsError;
 
 use super::EventLoop;
@@ -15,7 +15,7 @@ use super::effects::ClientLink;
 use crate::net::guard::{Permit, Port};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::{OUTPUT_BYTES_SOFT, STRANGER_IN_FLIGHT_MAX, tls};
-use crate::node::{ClientId, Credentials, Effects, Event};
+use crate::node::{ClientId, Credentials, Event};
 use crate::replica::Time;
 
 /// The largest number of requests that the node takes from one connection in one turn (iteration) of the
@@ -206,12 +206,7 @@ fn request(
             }
             event_loop.handle(now, Event::Request { client, request });
         }
-        Err(MessageError::Unknown) => {
-            let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
-            let what = "it does not know this operation, or a value in the request is out of range";
-            let outcome = Outcome::Refused(Refusal::Unsupported(what.into()));
-            event_loop.effects.borrow_mut().respond(client, &Response { id, outcome });
-        }
+        Err(MessageError::Unknown) => super::extension::answer(event_loop, now, client, link, body),
         Err(error) => return Err(error.to_string()),
     }
     Ok(())

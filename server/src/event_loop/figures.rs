@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use quorate_protocol::health::Health;
 use quorate_protocol::response::Status;
-use quorate_protocol::{frame, parse};
+use quorate_protocol::{NodeSet, frame, parse};
 
 use super::EventLoop;
 use crate::node::CallFigures;
@@ -12,6 +13,9 @@ use crate::node::CallFigures;
 pub(crate) struct Figures {
     /// The status in its encoded form. The `Status` itself would borrow from the node.
     status: Vec<u8>,
+    pub(crate) health: Health,
+    /// The members whose links work only one way, if the node needs them to take over from its leader.
+    pub(crate) needed_links: NodeSet,
     pub(crate) calls: CallFigures,
     pub(crate) clients: ClientFigures,
     /// How far the node is behind its leader; `None` if it has not caught up since it started.
@@ -38,7 +42,9 @@ impl Figures {
         let mut encoded = Vec::new();
         frame::encode(status, &mut encoded);
         let calls = crate::node::Calls::new(Duration::ZERO).figures().clone();
-        Self { status: encoded, calls, clients: ClientFigures::default(), behind, is_stopping: false }
+        let health = Health::new(quorate_protocol::Incarnation(1), Vec::new(), Vec::new());
+        let (needed_links, clients) = Default::default();
+        Self { status: encoded, health, needed_links, calls, clients, behind, is_stopping: false }
     }
 
     pub(crate) fn status(&self) -> Status<'_> {
@@ -58,6 +64,8 @@ impl EventLoop {
         let certificate_expiry = certificates.map(|(_, expiry)| *expiry).min();
         Figures {
             status,
+            health: node.health(),
+            needed_links: node.needed_links(now),
             calls: effects.calls.figures().clone(),
             clients: ClientFigures { connections, connections_max, certificate_expiry },
             behind: node.behind(now),

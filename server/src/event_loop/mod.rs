@@ -27,6 +27,7 @@ pub(crate) mod dial;
 mod directory_writer;
 mod effects;
 mod expiry_log;
+mod extension;
 pub(crate) mod figures;
 mod inbox;
 pub(crate) mod links;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::response::{Role, Status};
 
 use super::response::Response;
@@ -33,45 +34,58 @@ pub(super) fn live(last_turn: Duration) -> Response {
 /// Why this node is not ready; empty if it is.
 pub(super) fn ready(figures: &Figures) -> Vec<String> {
     let status = figures.status();
-    let mut reasons = stopping(figures);
-    if status.formed && !status.voting {
-        reasons.push("this node does not vote: it is no voting member yet, or was removed".into());
-    }
-    reasons.extend(lag(figures, &status));
-    reasons
+    out_of_service(figures).unwrap_or_else(|| {
+        let mut reasons = Vec::new();
+        if status.formed && !status.voting {
+            reasons.push("this node does not vote: it is no voting member yet, or was removed".into());
+        }
+        if status.repairing {
+            reasons.push("this node repairs its damaged log".into());
+        }
+        reasons.extend(lag(figures, &status));
+        // Links explain why a node gets no entries. Otherwise most of them do not matter here: one member that
+        // is down must not make all others unready.
+        let lacks_entries = lag(figures, &status).is_some();
+        let matters = |problem: &&Problem| match lacks_entries {
+            true => problem.kind.is_of_link() || problem.kind == ProblemKind::Obstacle,
+            false => problem.kind.is_of_link() && !problem.nodes.common(figures.needed_links).is_empty(),
+        };
+        reasons.extend(figures.health.problems.iter().filter(matters).map(|problem| problem.text.clone()));
+        reasons
+    })
 }
 
 /// Why this node does not lead; empty if it does.
 pub(super) fn leads(figures: &Figures) -> Vec<String> {
     let status = figures.status();
-    let mut reasons = stopping(figures);
-    if status.role != Role::Leader {
-        reasons.push(match &status.leader {
-            Some(leader) => format!("node {} leads", leader.node),
-            None => "this node knows no leader".into(),
-        });
-    }
-    reasons
+    out_of_service(figures).unwrap_or_else(|| match (status.role, &status.leader) {
+        (Role::Leader, _) => Vec::new(),
+        (_, Some(leader)) => vec![format!("node {} leads", leader.node)],
+        (_, None) => vec!["this node knows no leader".into()],
+    })
 }
 
 /// Why this node is not a follower with recent data; empty if it is one.
 pub(super) fn follows(figures: &Figures) -> Vec<String> {
     let status = figures.status();
-    let mut reasons = stopping(figures);
-    if status.role == Role::Leader {
-        reasons.push("this node leads".into());
-    }
-    reasons.extend(lag(figures, &status));
-    reasons
+    out_of_service(figures).unwrap_or_else(|| match status.role {
+        Role::Leader => vec!["this node leads".into()],
+        _ => Vec::from_iter(lag(figures, &status)),
+    })
 }
 
-fn stopping(figures: &Figures) -> Vec<String> {
-    figures.is_stopping.then(|| "this node is stopping".into()).into_iter().collect()
+/// Why this node serves no clients at all; `None` if it does. Other reasons would only hide this one.
+fn out_of_service(figures: &Figures) -> Option<Vec<String>> {
+    let mut kinds = [ProblemKind::Outvoted, ProblemKind::NotMember].into_iter();
+    let problem = kinds.find_map(|kind| figures.health.problem(kind)).map(|problem| problem.text.as_str());
+    figures.is_stopping.then_some("this node is stopping").or(problem).map(|reason| vec![reason.into()])
 }
 
 /// Why this node may show old data; `None` if it does not.
 fn lag(figures: &Figures, status: &Status<'_>) -> Option<String> {
+    let is_refused = figures.health.problem(ProblemKind::Refused).is_some();
     match figures.behind {
+        _ if !status.formed && is_refused => Some("this node has joined no cluster".into()),
         _ if !status.formed => Some("the cluster has not formed yet: start all nodes".into()),
         _ if status.leader.is_none() => Some("this node knows no leader".into()),
         None => Some("this node has not caught up with its leader since it started".into()),

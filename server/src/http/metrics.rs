@@ -5,22 +5,21 @@
 
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
+use quorate_protocol::NodeSet;
+use quorate_protocol::health::{Health, ProblemKind};
 use quorate_protocol::response::{FollowerStatus, MessageCounts, Obstacle, Role, Status};
 
 use super::exposition::{Exposition, seconds};
-use crate::event_loop::figures::ClientFigures;
+use crate::event_loop::figures::{ClientFigures, Figures};
 use crate::net::tls::CertificateFigures;
 use crate::node::{CallFigures, CallGroup};
 
 /// All metrics of a node, in Prometheus' text format. `tls` is `None` if the node does not use TLS.
-pub(super) fn metrics(
-    status: &Status<'_>,
-    calls: &CallFigures,
-    clients: &ClientFigures,
-    tls: Option<CertificateFigures>,
-) -> String {
+pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> String {
+    let (status, Figures { calls, clients, .. }) = (&figures.status(), figures);
     let mut text = Exposition::default();
     node(&mut text, status);
+    health(&mut text, &figures.health);
     certificates(&mut text, tls, clients.certificate_expiry);
     connections(&mut text, clients);
     quorums(&mut text, status);
@@ -52,6 +51,22 @@ fn node(text: &mut Exposition, status: &Status<'_>) {
         ("disk-stalled", Obstacle::DiskStalled),
     ] {
         obstacles.labelled(&[("kind", kind)], u8::from(status.obstacle == Some(obstacle)));
+    }
+}
+
+fn health(text: &mut Exposition, health: &Health) {
+    let has = |kind| health.problem(kind).is_some();
+    text.gauge("quorate_diverged", "Whether this node has applied other entries than another node.")
+        .value(u8::from(has(ProblemKind::Diverged) || has(ProblemKind::Outvoted)));
+    text.gauge("quorate_outvoted", "Whether this node differs from a majority, and no longer serves.")
+        .value(u8::from(has(ProblemKind::Outvoted)));
+    let of_links = health.problems.iter().filter(|problem| problem.kind.is_of_link());
+    let members = of_links.flat_map(|problem| problem.nodes.iter());
+    let members: NodeSet = members.chain(health.reached.iter().map(|member| member.node)).collect();
+    let mut linked = text.gauge("quorate_linked", "Whether this node and a member are connected both ways.");
+    for node in members.iter() {
+        linked
+            .labelled(&[("node", node.to_string().as_str())], u8::from(health.link_problem(node).is_none()));
     }
 }
 

@@ -53,9 +53,7 @@ impl Pages {
             "/metrics" => match ask(&self.questions, true).await {
                 Ok(figures) => {
                     let certificates = self.tls.as_ref().map(TlsSettings::figures);
-                    let Figures { calls, clients, .. } = &figures;
-                    let text = metrics(&figures.status(), calls, clients, certificates);
-                    Response::metrics(text + &process::metrics(self.started))
+                    Response::metrics(metrics(&figures, certificates) + &process::metrics(self.started))
                 }
                 Err(silence) => Response::unavailable(format!("{silence}\n")),
             },

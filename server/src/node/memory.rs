@@ -44,8 +44,12 @@ use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::response::Obstacle;
 
 use super::Node;
-use crate::replica::Replica;
+use crate::replica::{Replica, Time};
 use crate::store::{Growth, Store};
+
+/// A leader that has refused a write counts as full until the write would fit. But a write may be too large
+/// ever to fit. So the refusal is forgotten when the leader accepts other keys this long after it.
+const REFUSAL_COUNTS: Time = Time::from_secs(60);
 
 /// The memory limit of the store, and how much the store may grow with the entries that are not applied yet.
 #[derive(Debug)]
@@ -58,11 +62,13 @@ pub(super) struct MemoryLimit {
     growth: Growth,
     /// The number of entries in `pending` that open a session.
     opening: u64,
+    /// When this leader last refused a write for lack of memory, and the growth of that write.
+    refused: Option<(Time, Growth)>,
 }
 
 impl MemoryLimit {
     pub(super) fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, pending: VecDeque::new(), growth: Growth::default(), opening: 0 }
+        Self { bytes_max, pending: VecDeque::new(), growth: Growth::default(), opening: 0, refused: None }
     }
 
     pub(super) fn bytes_max(&self) -> u64 {
@@ -70,12 +76,27 @@ impl MemoryLimit {
     }
 
     /// Whether the memory limit lets a leader append a write that may make the store grow by `growth`.
-    pub(super) fn admits(&self, store: &Store, growth: Growth, is_in_session: bool) -> bool {
-        match growth.has_keys() {
+    /// Remembers a refusal.
+    pub(super) fn admits(&mut self, now: Time, store: &Store, growth: Growth, is_in_session: bool) -> bool {
+        let admits = match growth.has_keys() {
             true => self.has_room(store, growth),
             false if is_in_session => self.has_room_for_result(store, growth),
             false => true,
+        };
+        if admits {
+            self.refused.take_if(|(at, _)| growth.has_keys() && now.saturating_sub(*at) >= REFUSAL_COUNTS);
+        } else {
+            self.refused = Some((now, growth));
         }
+        admits
+    }
+
+    /// Forgets the last refusal if its write would fit now, or if this node no longer leads. Returns whether
+    /// there was such a refusal to review.
+    pub(super) fn review_refusal(&mut self, store: &Store, leads: bool) -> bool {
+        let refused = self.refused.take();
+        self.refused = refused.filter(|(_, growth)| leads && !self.has_room(store, *growth));
+        refused.is_some()
     }
 
     /// Records by how much the store may grow when an entry that this leader has appended is applied.
@@ -115,10 +136,11 @@ impl MemoryLimit {
         self.opening -= u64::from(growth == Growth::of_session());
     }
 
-    /// Whether a leader would refuse even the smallest new key. This assumes a write in a session, because
-    /// most clients use one.
-    fn is_reached(&self, store: &Store) -> bool {
-        !self.has_room(store, Growth::of(&[0], &[]).and(Growth::of_result()))
+    /// Whether a leader would refuse the last refused write again, or even the smallest new key. The latter
+    /// assumes a write in a session, because most clients use one.
+    pub(super) fn is_reached(&self, store: &Store) -> bool {
+        self.refused.is_some_and(|(_, growth)| !self.has_room(store, growth))
+            || !self.has_room(store, Growth::of(&[0], &[]).and(Growth::of_result()))
     }
 
     fn has_room(&self, store: &Store, growth: Growth) -> bool {

@@ -194,7 +194,7 @@ impl Node {
             Consistency::Session(token) => Condition::Applied(*token),
             Consistency::Linearizable => match replica.request_read(now) {
                 Ok(ticket) => Condition::Confirmed(ticket),
-                Err(ReadError::NotLeader) => return Err(Refusal::NotLeader { leader: self.leader_hint() }),
+                Err(ReadError::NotLeader) => return Err(self.not_leader()),
                 Err(error @ ReadError::NotReady) => return Err(Refusal::NotReady(error.to_string())),
             },
         })
@@ -203,9 +203,9 @@ impl Node {
     fn check(&self, condition: &Condition) -> ReadState {
         let Some(replica) = &self.replica else { return ReadState::Lost };
         match condition {
-            Condition::Nothing => ReadState::Ready,
             Condition::Confirmed(ticket) => replica.read_state(ticket),
-            Condition::Applied(_) if self.is_removed() => ReadState::Lost,
+            _ if self.is_left_behind() => ReadState::Lost,
+            Condition::Nothing => ReadState::Ready,
             Condition::Applied(token) if token.index > replica.applied() => {
                 let is_lost = replica.terms().rule_out(token.term, token.index, replica.applied());
                 // If the entry that the client knows of is lost, waiting is useless. The read then counts as
@@ -322,7 +322,7 @@ impl Node {
     /// The refusal of a read whose condition is not met in time.
     fn why_not(&self, condition: &Condition) -> Refusal {
         match condition {
-            Condition::Applied(_) if self.is_removed() => Refusal::Stopping,
+            _ if self.is_left_behind() => Refusal::Stopping,
             Condition::Applied(_) => {
                 Refusal::Behind { applied: self.replica.as_ref().map_or(0, |replica| replica.applied()) }
             }
@@ -331,7 +331,7 @@ impl Node {
                     "too few replicas have confirmed in time that it still leads: try again".into(),
                 )
             }
-            _ => Refusal::NotLeader { leader: self.leader_hint() },
+            _ => self.not_leader(),
         }
     }
 }

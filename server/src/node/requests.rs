@@ -76,12 +76,7 @@ impl Node {
     ) {
         let requester = Requester::new(now, client, request);
         let mut respond = |outcome: Outcome<'_>| requester.tell(outcome, effects);
-        // After a failed turn of the event loop, connections are still served for a moment, but their
-        // requests are refused.
-        if self.is_stopping || self.has_failed {
-            return respond(Outcome::Refused(Refusal::Stopping));
-        }
-        if let Err(refusal) = self.check_request(now, client, &request.operation) {
+        if let Err(refusal) = self.accept_request(now, client, &request.operation) {
             return respond(Outcome::Refused(refusal));
         }
         match &request.operation {
@@ -154,6 +149,23 @@ impl Node {
         }
     }
 
+    /// Refuses a request if this node no longer serves clients, or if the client lacks the right.
+    #[inline]
+    pub(super) fn accept_request(
+        &mut self,
+        now: Time,
+        client: ClientId,
+        operation: &Operation<'_>,
+    ) -> Result<(), Refusal> {
+        let is_about_this_node = || matches!(operation, Operation::Status { .. } | Operation::Warnings);
+        // After a failed turn of the event loop, connections are still served for a moment, but their
+        // requests are refused. An outvoted node still says what is wrong with it.
+        if self.is_stopping || self.has_failed || self.is_outvoted() && !is_about_this_node() {
+            return Err(Refusal::Stopping);
+        }
+        self.check_request(now, client, operation)
+    }
+
     /// Appends a write to the log. Refuses it if this node does not lead, has no room for it, or cannot
     /// promise the acknowledgement that the client wants.
     pub(super) fn write(
@@ -185,7 +197,7 @@ impl Node {
         self.disk_takes(now)?;
         let is_in_session = options.session.is_some();
         let growth = growth(write, is_in_session);
-        if !self.memory.admits(&self.store, growth, is_in_session) {
+        if !self.memory.admits(now, &self.store, growth, is_in_session) {
             return Err(Obstacle::MemoryFull.into());
         }
         if let AckLevel::Copies { copies, .. } = ack_level {
@@ -222,7 +234,7 @@ impl Node {
 
     pub(super) fn not_proposed(&self, error: ProposeError) -> Refusal {
         match error {
-            ProposeError::NotLeader => Refusal::NotLeader { leader: self.leader_hint() },
+            ProposeError::NotLeader => self.not_leader(),
             ProposeError::NoQuorum { have, need } => Refusal::NoQuorum { have, need },
             ProposeError::Overloaded => Refusal::Overloaded(error.to_string()),
             ProposeError::HandingOver | ProposeError::JustElected => Refusal::NotReady(error.to_string()),
@@ -238,7 +250,7 @@ impl Node {
             return Err(obstacle.into());
         }
         replica.admit(now, node).map_err(|error| match error {
-            AdmitError::NotLeader => Refusal::NotLeader { leader: self.leader_hint() },
+            AdmitError::NotLeader => self.not_leader(),
             AdmitError::Unknown(_)
             | AdmitError::Learner(_)
             | AdmitError::Leads(_)
@@ -252,7 +264,7 @@ impl Node {
     fn begin_leadership_transfer(&mut self, now: Time, to: Option<NodeId>) -> Result<(), Refusal> {
         let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
         replica.hand_over(now, to).map_err(|error| match error {
-            HandOverError::NotLeader => Refusal::NotLeader { leader: self.leader_hint() },
+            HandOverError::NotLeader => self.not_leader(),
             HandOverError::Unreachable | HandOverError::TooFewVoters { .. } => {
                 // The error's own text says that no replica is reachable. But if the client has named one,
                 // others may be.
@@ -268,14 +280,6 @@ impl Node {
                 Refusal::BadRequest(error.to_string())
             }
         })
-    }
-
-    pub(super) fn not_formed(&self) -> Refusal {
-        let missing: Vec<_> = self.formation.missing().iter().map(|node| node.to_string()).collect();
-        Refusal::NotReady(format!(
-            "the cluster has not formed yet, as it waits for node {}: start all nodes",
-            missing.join(", ")
-        ))
     }
 
     pub(crate) fn status(&self, now: Time, histograms: bool, report: impl FnOnce(Status<'_>)) {

@@ -179,7 +179,7 @@ impl Node {
     /// Sends every watch the changes that it has not received.
     pub(super) fn tell_watches(&mut self, now: Time, effects: &mut impl Effects) {
         let Some(replica) = self.replica.as_ref().filter(|_| !self.watches.list.is_empty()) else { return };
-        let refusal = match self.is_stopping || self.is_removed() {
+        let refusal = match self.is_stopping || self.is_left_behind() {
             true => Some(Refusal::Stopping),
             false => self.check_complete(now).err(),
         };

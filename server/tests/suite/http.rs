@@ -125,6 +125,43 @@ fn a_node_lives_although_its_cluster_has_no_quorum() {
 }
 
 #[test]
+fn a_node_that_the_others_refuse_says_why_and_they_stay_ready() {
+    let mut cluster = Cluster::start(0);
+    let http = [1, 2, 3]
+        .map(|node: u8| SocketAddr::new(cluster.addresses.client(node).ip(), 7600 + u16::from(node)));
+    let start = |cluster: &Cluster, node: u8, more: &[&str]| {
+        let mut command = command(PROGRAM);
+        command.args(cluster.arguments(node)).args(more);
+        command.args(["--http", &http[usize::from(node) - 1].to_string()]);
+        Server::start(command, &cluster.directory.path().join(format!("node-{node}.log")))
+    };
+    cluster.servers = (1..=3).map(|node| start(&cluster, node, &[])).collect();
+    cluster.wait_ready();
+    cluster.servers.pop();
+    std::fs::remove_dir_all(cluster.directory.path().join("node-3")).unwrap();
+    let _other = start(&cluster, 3, &["--durability", "os"]);
+    let has = |node: usize, path, words| get(http[node - 1], path).1.contains(words).then_some(());
+    wait_for("the cause", || has(3, "/readyz", "durability is"));
+    wait_for("the metric", || {
+        has(2, "/metrics", "quorate_linked{node=\"1\"} 1\nquorate_linked{node=\"3\"} 0")
+    });
+    assert!(has(3, "/readyz", "start all nodes\n").is_none());
+    wait_for_status(http[0], "/readyz", 200);
+    wait_for_status(http[1], "/readyz", 200);
+}
+
+#[test]
+fn a_node_that_refuses_large_values_for_lack_of_memory_says_so_in_its_metrics_and_its_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut server, address) = alone(directory.path(), &["--memory-mib", "1"]);
+    let client = client(server.announced_address());
+    let refused = (0..).find_map(|key| smol::block_on(client.set(format!("{key}"), vec![0; 100_000])).err());
+    assert!(refused.unwrap().to_string().contains("the memory is at its limit"));
+    assert!(get(address, "/metrics").1.contains("quorate_obstacle{kind=\"memory-full\"} 1"));
+    server.wait_logged("writes are refused, because the memory is at its limit");
+}
+
+#[test]
 fn a_taken_address_ends_the_start_with_code_2_and_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();

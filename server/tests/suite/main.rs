@@ -1,5 +1,6 @@
 //! All tests of the server's public side: one program, as each program takes long to build.
 
+mod advertised;
 mod alone;
 mod audit;
 mod backups;

@@ -4,19 +4,22 @@ use quorate_protocol::response::{ElectionStatus, FollowerStatus, MessageCounts, 
 
 use super::super::safety::count;
 use super::summary::{checkpoint_words, entries_words};
-use super::{QueriedServer, obstacle, wrapped};
+use super::{Answer, QueriedServer, obstacle, wrapped};
 
 /// Returns one block of text for each node that has answered.
 pub(super) fn text(asked: &[QueriedServer]) -> String {
-    let blocks = asked.iter().filter_map(|QueriedServer { server, answer }| {
-        Some(block(server, &answer.as_ref().ok()?.status.view()))
-    });
+    let blocks = asked.iter().filter_map(|asked| Some(block(&asked.server, asked.answer.as_ref().ok()?)));
     blocks.collect()
 }
 
-fn block(server: &str, status: &Status<'_>) -> String {
+fn block(server: &str, answer: &Answer) -> String {
+    let status = &answer.status.view();
     let mut block = format!("\nnode {} of the cluster {:?}, {server}\n", status.node, status.cluster);
     let mut line = |label: &str, text: String| block += &wrapped(&format!("  {label:10} "), &text);
+    if let Some(health) = &answer.health {
+        line("directory", format!("incarnation {}", health.incarnation));
+        health.problems.iter().for_each(|problem| line("problem", problem.text.clone()));
+    }
     line("log", log(status));
     line("store", store(status));
     line("clients", clients(status));

@@ -5,13 +5,18 @@ use quorate_protocol::response::{FollowerStatus, Status};
 use serde_json::{Value as Json, json};
 
 use super::{QueriedServer, role};
+use crate::Problem;
 
 /// Returns the status of a server, or the error if the server was not reached.
-pub(super) fn node(QueriedServer { server, answer }: &QueriedServer) -> Json {
+pub(super) fn node(QueriedServer { server, answer, .. }: &QueriedServer) -> Json {
     match answer {
         Ok(answer) => {
             let mut status = status_json(server, &answer.status.view());
             status["warnings"] = json!(answer.warnings);
+            status["incarnation"] =
+                json!(answer.health.as_ref().map(|health| health.incarnation.to_string()));
+            let problems = answer.health.as_ref().map(|health| health.problems.iter().map(problem_json));
+            status["problems"] = problems.map_or(Json::Null, Json::from_iter);
             status
         }
         Err(error) => json!({ "server": server, "reached": false, "error": error }),
@@ -62,6 +67,11 @@ fn status_json(server: &str, status: &Status<'_>) -> Json {
         },
         "followers": status.followers.iter().map(follower_json).collect::<Vec<_>>(),
     })
+}
+
+fn problem_json(problem: &Problem) -> Json {
+    let nodes: Vec<_> = problem.nodes.iter().map(|node| node.get()).collect();
+    json!({ "kind": problem.kind, "nodes": nodes, "text": problem.text })
 }
 
 fn clients_json(status: &Status<'_>) -> Json {

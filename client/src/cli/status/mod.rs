@@ -1,15 +1,16 @@
-//! `quorate status`: asks each node for its own status.
+//! `quorate status`: asks each node for its own status and health.
 //!
 //! The output begins with the state of the cluster ([`summary`]). With `--verbose`, all counters of each node
 //! follow ([`details`]).
 
 mod details;
 mod json;
+mod rows;
 mod summary;
 #[cfg(test)]
 pub(super) mod tests;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,8 @@ use super::exit::{Exit, Failure};
 use crate::deadline::Deadline;
 use crate::link::NOT_ENCRYPTED;
 use crate::{
-    Builder, Client, Configuration, Error, ErrorKind, NodeId, NodeSet, NodeStatus, Obstacle, Role, Status,
+    Builder, Client, Configuration, Error, ErrorKind, Health, NodeId, NodeSet, NodeStatus, Obstacle, Problem,
+    ProblemKind, Refusal, Role, Status,
 };
 
 pub(super) use self::summary::{checkpoint_words, entries_words, time};
@@ -36,9 +38,11 @@ const PATIENCE: Duration = Duration::from_millis(50);
 /// The width of the output in columns. Every terminal has at least this many.
 pub(super) const COLUMNS: usize = 80;
 
-/// A server from the option `--servers`, with its answer or the reason why it has not answered.
+/// A server with its answer, or with the reason why it has not answered.
 struct QueriedServer {
     server: String,
+    /// Whether the server is in `--servers`. Otherwise another server has given its address.
+    is_named: bool,
     answer: Result<Answer, String>,
 }
 
@@ -54,6 +58,24 @@ struct Answer {
     is_outside: bool,
     /// What is wrong with the node's machine, although the node works.
     warnings: Vec<String>,
+    /// `None` if the node runs a release before 0.1.2.
+    health: Option<Health>,
+}
+
+impl Answer {
+    fn problem(&self, kind: ProblemKind) -> Option<&Problem> {
+        self.health.as_ref()?.problem(kind)
+    }
+
+    /// Whether `other` may be from the data directory that this node knows as `node`.
+    fn may_know_as(&self, node: NodeId, other: &Self) -> bool {
+        let known = self.health.as_ref().and_then(|health| match self.status.view().node == node {
+            true => Some(health.incarnation),
+            false => Some(health.reached.iter().find(|member| member.node == node)?.incarnation),
+        });
+        let is_same = known.zip(other.health.as_ref()).is_none_or(|(known, its)| known == its.incarnation);
+        other.status.view().node == node && is_same
+    }
 }
 
 /// Asks all nodes at once, and prints their answers.
@@ -63,14 +85,33 @@ pub(super) async fn run(
     verbose: bool,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let ask =
-        |server: &String| smol::spawn(ask(server.clone(), builder(arguments, token), arguments.timeout));
-    let asking: Vec<_> = to_ask(&arguments.servers, arguments.format).map(ask).collect();
+    let mut deadline = Deadline::after(arguments.timeout);
+    let ask = |server: &str, timeout| smol::spawn(ask(server.into(), builder(arguments, token), timeout));
+    let named = to_ask(&arguments.servers, arguments.format);
+    let asking: Vec<_> = named.map(|server| ask(server, arguments.timeout)).collect();
     let (mut nodes, mut refusal) = (Vec::new(), None);
     for answer in asking {
         let (node, refused) = answer.await;
         nodes.push(node);
         refusal = refusal.or(refused);
+    }
+    // Only a node itself knows its links to the other followers, so the verdict needs the answers of all.
+    if arguments.format == Format::Text && summary::different_clusters(&nodes).is_none() {
+        // A server that hangs may have used up the time.
+        let left = deadline.refresh().max(arguments.timeout / 4);
+        let others = unasked(&nodes).into_iter().map(|(node, server)| (node, ask(&server, left)));
+        let cluster = summary::answers(&nodes).find_map(|answer| answer.cluster);
+        for (node, asking) in others.collect::<Vec<_>>() {
+            let QueriedServer { server, answer, .. } = asking.await.0;
+            let answer =
+                answer.and_then(|its| match (its.status.view().node, its.cluster) == (node, cluster) {
+                    true => Ok(its),
+                    false => {
+                        Err(format!("node {node} advertises this address, but another node answers there"))
+                    }
+                });
+            nodes.push(QueriedServer { server, is_named: false, answer });
+        }
     }
     let has_answer = nodes.iter().any(|node| node.answer.is_ok());
     match arguments.format {
@@ -104,6 +145,20 @@ fn to_ask(servers: &[String], format: Format) -> impl Iterator<Item = &String> {
     servers.iter().filter(move |server| format == Format::Json || seen.insert(*server))
 }
 
+/// Returns the members that the answers name, and that were not asked, with the addresses that they advertise.
+fn unasked(asked: &[QueriedServer]) -> BTreeMap<NodeId, Arc<str>> {
+    let mut unasked = BTreeMap::new();
+    for answer in summary::answers(asked).filter(|answer| answer.cluster.is_some() && !answer.is_outside) {
+        for (node, address) in &answer.nodes {
+            let has_answered = summary::answers(asked).any(|other| answer.may_know_as(*node, other));
+            if !has_answered && asked.iter().all(|asked| *asked.server != **address) {
+                unasked.entry(*node).or_insert(address.clone());
+            }
+        }
+    }
+    unasked
+}
+
 /// Says what to check if no node has answered, and none has refused.
 fn no_answer(asked: &[QueriedServer]) -> &'static str {
     let mut errors = asked.iter().filter_map(|asked| asked.answer.as_ref().err());
@@ -116,7 +171,7 @@ fn no_answer(asked: &[QueriedServer]) -> &'static str {
 /// Asks a server for its status. Also returns the reason if the server, or the client itself, has refused the
 /// request for good. This happens if the client belongs to no user, or lacks `--tls`.
 async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedServer, Option<Failure>) {
-    let builder = builder.servers([&server]).discover(false).connect_timeout(timeout);
+    let builder = builder.servers([&server]).discover(false).deadline(timeout).connect_timeout(timeout);
     let mut refusal = None;
     let answer = async {
         answer(builder).await.map_err(|error| {
@@ -132,7 +187,7 @@ async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedSer
         })
     };
     let answer = future::or(answer, refused(&server)).await;
-    (QueriedServer { server, answer }, refusal)
+    (QueriedServer { server, is_named: true, answer }, refusal)
 }
 
 async fn answer(builder: Builder) -> Result<Answer, Error> {
@@ -140,15 +195,37 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     // All requests together keep to the time limit of the command.
     let mut deadline = Deadline::after(client.deadline);
     let status = client.status(false).await?;
-    let members = configuration(&client.with_deadline(deadline.refresh()), &status).await;
+    // Release 0.1.0 knows neither of these requests, and 0.1.1 only the first.
+    let warnings = supported(client.with_deadline(deadline.refresh()).warnings().await)?;
+    let health = match warnings {
+        Some(_) => supported(client.with_deadline(deadline.refresh()).health().await)?,
+        None => None,
+    };
+    let members = match health.as_ref().and_then(|health| health.problem(ProblemKind::Outvoted)) {
+        Some(_) => None, // Such a node would refuse the request.
+        None => configuration(&client.with_deadline(deadline.refresh()), &status).await,
+    };
     let learners = members.iter().flat_map(Configuration::members).filter(|member| !member.is_voter());
     let learners = learners.map(|member| member.node).collect();
     let is_outside = members.is_some_and(|members| members.member(status.view().node).is_none());
-    // A node of an older release does not support this request. Its warnings appear only in its own log
-    // output.
-    let warnings = client.with_deadline(deadline.refresh()).warnings().await.unwrap_or_default();
     let (cluster, nodes) = client.handle.shared.cluster();
-    Ok(Answer { status, cluster, nodes, learners, is_outside, warnings })
+    Ok(Answer {
+        status,
+        cluster,
+        nodes,
+        learners,
+        is_outside,
+        warnings: warnings.unwrap_or_default(),
+        health,
+    })
+}
+
+/// Returns none if the node does not know the request. Any other error stays one, as it may hide a problem.
+fn supported<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
+    match answer {
+        Err(Error::Refused(Refusal::Unsupported(_))) => Ok(None),
+        answer => answer.map(Some),
+    }
 }
 
 /// Returns the members that a node knows. Asks the node for them only if some node does not vote. Returns none

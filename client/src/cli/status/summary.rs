@@ -1,27 +1,27 @@
-//! The output of `quorate status`: a sentence about the cluster, and a table with one line for each node.
+//! The output of `quorate status`: a sentence about the cluster, a table of its nodes, and what is wrong.
 
 use std::time::Duration;
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
 use quorate_protocol::ClusterId;
+use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
 
 use super::super::safety::{count, nodes as nodes_words};
-use super::{Answer, COLUMNS, QueriedServer, obstacle, role, wrapped};
-use crate::{NodeId, Obstacle, Role};
+use super::rows::{Row, UP, UP_UNSEEN, rows};
+use super::{Answer, COLUMNS, QueriedServer, obstacle, wrapped};
+use crate::error::OUT_OF_REACH;
+use crate::{NodeSet, Problem, ProblemKind, Role};
 
-/// The word in the table for a node without problems.
-const UP: &str = "up";
-
-/// Returns a sentence and a table for each cluster. Then come the warnings of the nodes, and the errors of the
-/// servers that were not reached.
+/// Returns a sentence, a table and the problems for each cluster. Then come the warnings of the nodes, and the
+/// errors of the servers that were not reached.
 pub(super) fn text(asked: &[QueriedServer]) -> String {
     let mut text = different_clusters(asked).map_or_else(String::new, |words| wrapped("", &words));
     for servers in clusters(asked) {
         text += &Cluster::new(&servers).text();
     }
-    for QueriedServer { server, answer } in asked {
+    for QueriedServer { server, answer, .. } in asked {
         match answer {
             Ok(Answer { status, warnings, .. }) => {
                 let node = status.view().node;
@@ -51,7 +51,7 @@ pub(super) fn different_clusters(asked: &[QueriedServer]) -> Option<String> {
     })
 }
 
-fn answers(asked: &[QueriedServer]) -> impl Iterator<Item = &Answer> {
+pub(super) fn answers(asked: &[QueriedServer]) -> impl Iterator<Item = &Answer> {
     asked.iter().filter_map(|asked| asked.answer.as_ref().ok())
 }
 
@@ -84,243 +84,147 @@ fn clusters(asked: &[QueriedServer]) -> Vec<Vec<&QueriedServer>> {
 struct Cluster<'a> {
     /// The status that the leader reports; `None` if it has not answered.
     leader: Option<Status<'a>>,
-    nodes: Vec<Node<'a>>,
-}
-
-struct Node<'a> {
-    /// The number of the node; `None` if unknown.
-    id: Option<NodeId>,
-    /// The address of the node for clients; empty if unknown.
-    server: &'a str,
-    was_asked: bool,
-    /// The status that the node itself reports.
-    own: Option<Status<'a>>,
-    /// The status that the leader reports about this node.
-    seen: Option<FollowerStatus<'a>>,
-    is_learner: bool,
-    /// Whether the node runs, but is no member.
-    is_outside: bool,
+    rows: Vec<Row<'a>>,
 }
 
 impl<'a> Cluster<'a> {
     fn new(servers: &[&'a QueriedServer]) -> Self {
-        let answers = || servers.iter().filter_map(|asked| asked.answer.as_ref().ok());
         // Several nodes may report that they lead, because an old leader may not know about the new one. The
         // node with the highest term is the new leader.
-        let leaders =
-            answers().map(|answer| answer.status.view()).filter(|status| status.role == Role::Leader);
-        let leader = leaders.max_by_key(|status| status.term);
-        let followers = leader.as_ref().map_or(&[][..], |leader| &leader.followers);
-        let addresses: Vec<_> = answers().flat_map(|answer| &answer.nodes).collect();
-        let mut nodes: Vec<Node<'a>> = servers
-            .iter()
-            .map(|asked| {
-                let own = asked.answer.as_ref().ok().map(|answer| answer.status.view());
-                let by_address = || addresses.iter().find(|(_, address)| **address == *asked.server);
-                let id = own.as_ref().map(|own| own.node).or_else(|| by_address().map(|(id, _)| *id));
-                // Prefer the leader's view of who is a member: the leader lists only members as its
-                // followers.
-                let is_outside = match &leader {
-                    Some(leader) => own.as_ref().is_some_and(|own| !is_with(leader, own.node)),
-                    None => asked.answer.as_ref().is_ok_and(|answer| answer.is_outside),
-                };
-                Node {
-                    id,
-                    server: &asked.server,
-                    was_asked: true,
-                    own,
-                    seen: None,
-                    is_learner: false,
-                    is_outside,
-                }
-            })
-            .collect();
-        let missing = |nodes: &[Node<'a>]| {
-            let is_missing = |node: &NodeId| !nodes.iter().any(|known| known.id == Some(*node));
-            followers.iter().map(|follower| follower.node).filter(is_missing).collect::<Vec<_>>()
-        };
-        // If exactly one server has no known node, and exactly one node has no known server, they belong
-        // together: the user has given an address of this node that the cluster does not use.
-        if let ([left], [nameless]) = (
-            &missing(&nodes)[..],
-            &mut nodes.iter_mut().filter(|node| node.id.is_none()).collect::<Vec<_>>()[..],
-        ) {
-            nameless.id = Some(*left);
-        }
-        for id in missing(&nodes) {
-            let address = addresses.iter().find(|(node, _)| *node == id);
-            let server = address.map_or("", |(_, address)| address);
-            nodes.push(Node {
-                id: Some(id),
-                server,
-                was_asked: false,
-                own: None,
-                seen: None,
-                is_learner: false,
-                is_outside: false,
-            });
-        }
-        for node in &mut nodes {
-            node.seen = followers.iter().find(|follower| Some(follower.node) == node.id).copied();
-            node.is_learner = node.id.is_some_and(|id| answers().any(|answer| answer.learners.contains(id)));
-        }
-        nodes.sort_by_key(|node| node.id.map_or(u8::MAX, NodeId::get));
-        Self { leader, nodes }
+        let answers = servers.iter().filter_map(|asked| asked.answer.as_ref().ok());
+        let leaders = answers.filter(|answer| answer.status.view().role == Role::Leader);
+        let leader = leaders.max_by_key(|answer| answer.status.view().term);
+        Self { leader: leader.map(|leader| leader.status.view()), rows: rows(servers, leader) }
     }
 
     fn text(&self) -> String {
         let mut table = Table::new();
         table.load_style(UTF8_FULL_CONDENSED).set_header(["node", "server", "role", "state", "lag", "disk"]);
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
-        for node in &self.nodes {
+        for row in &self.rows {
             table.add_row([
-                node.id.map_or("?".into(), |id| id.to_string()),
-                node.server.into(),
-                node.role().into(),
-                node.state(),
-                node.seen.as_ref().map_or_else(String::new, lag),
-                node.disk().into(),
+                row.id.map_or("?".into(), |id| id.to_string()),
+                row.server.into(),
+                row.role().into(),
+                row.state.clone(),
+                row.seen.as_ref().map_or_else(String::new, lag),
+                row.disk().into(),
             ]);
         }
-        format!("{}{table}\n", wrapped("", &self.verdict()))
+        format!("{}{table}\n{}", wrapped("", &self.verdict()), self.causes())
+    }
+
+    /// Returns the problems that the nodes report, in their own words. Nodes that say the same share a line.
+    fn causes(&self) -> String {
+        let mut causes: Vec<(&str, NodeSet)> = Vec::new();
+        for row in &self.rows {
+            for Problem { text, .. } in row.news(&self.rows) {
+                match causes.iter_mut().find(|(known, _)| known == text) {
+                    Some((_, nodes)) => row.id.into_iter().for_each(|id| nodes.insert(id)),
+                    None => causes.push((text, row.id.into_iter().collect())),
+                }
+            }
+        }
+        let line =
+            |(text, nodes): (_, NodeSet)| wrapped("", &format!("{}: {text}", nodes_words(nodes.iter())));
+        causes.into_iter().map(line).collect()
+    }
+
+    /// The numbers of the nodes whose rows meet a condition.
+    fn nodes(&self, condition: impl Fn(&Row<'a>) -> bool) -> NodeSet {
+        self.rows.iter().filter(|row| condition(row)).filter_map(|row| row.id).collect()
     }
 
     /// Returns a sentence that says whether the cluster accepts writes, and what is wrong with it.
     fn verdict(&self) -> String {
-        let Some(any) = self.nodes.iter().find_map(|node| node.own.as_ref()) else {
-            return "no node was reached".into();
-        };
-        let quorums = self.leader.as_ref().unwrap_or(any).quorums;
-        if self.nodes.iter().filter_map(|node| node.own.as_ref()).all(|own| !own.formed) {
-            return format!(
-                "the cluster has not formed: it waits until all {} nodes have met",
-                quorums.replicas()
-            );
+        let verdict = self.leader.as_ref().map_or_else(|| self.without_leader(), |its| self.with_leader(its));
+        let kinds = [ProblemKind::Outvoted, ProblemKind::Diverged];
+        match self.nodes(|row| kinds.iter().any(|kind| row.problem(*kind).is_some())).is_empty() {
+            true => verdict,
+            false => format!("the data of the nodes differs: repair it as said below; {verdict}"),
         }
-        let Some(leader) = &self.leader else { return self.without_leader() };
+    }
+
+    fn with_leader(&self, leader: &Status<'_>) -> String {
         let leads = format!("node {} leads in term {}", leader.node, leader.term);
         if let Some(found) = leader.obstacle {
             return format!("takes no writes: {} at node {}; {leads}", obstacle(found), leader.node);
         }
-        let there =
-            1 + leader.followers.iter().filter(|follower| follower.reachable && follower.voting).count();
-        if there < quorums.quorum().into() {
-            let needed = quorums.quorum();
+        // The leader learns of a follower's obstacle only with the next write.
+        let blocked = self.nodes(|row| !row.is_outside && row.obstacle().is_some());
+        let stores = |its: &&FollowerStatus<'_>| its.reachable && its.voting && !blocked.contains(its.node);
+        let (there, needed) = (1 + leader.followers.iter().filter(stores).count(), leader.quorums.quorum());
+        if there < needed.into() {
             return format!("takes no writes: {needed} nodes must store a write, only {there} can; {leads}");
         }
         // The leader reports on all members. So a server without a known node is no problem of the cluster.
-        let ill: Vec<_> = self.nodes.iter().filter_map(|node| Some((node.id?, node.trouble()?))).collect();
-        let verdict = match ill.as_slice() {
-            [] => match usize::from(quorums.replicas()) + self.learners() {
-                1 => format!("well: {leads}, and is the only node"),
-                all => format!("well: {leads}, and all {all} nodes are up"),
-            },
-            [(id, trouble)] => {
-                format!("takes writes, but has a problem (node {id}: {trouble}); {leads}")
+        let is_ill = |row: &Row<'_>| row.id.is_some() && ![UP, UP_UNSEEN].contains(&&*row.state);
+        let (ill, unseen) = (self.nodes(is_ill), self.nodes(|row| row.state == UP_UNSEEN));
+        let all = usize::from(leader.quorums.replicas()) + self.nodes(|row| row.is_learner).len();
+        let verdict = match self.rows.iter().find(|row| is_ill(row)) {
+            Some(row) if ill.len() == 1 => {
+                format!(
+                    "takes writes, but has a problem ({}: {}); {leads}",
+                    nodes_words(ill.iter()),
+                    row.state
+                )
             }
-            _ => {
-                let ill = nodes_words(ill.iter().map(|(id, _)| *id));
-                format!("takes writes, but has problems (see {ill}); {leads}")
-            }
+            Some(_) => format!("takes writes, but has problems (see {}); {leads}", nodes_words(ill.iter())),
+            None if !unseen.is_empty() => format!(
+                "takes writes, but {} could not be asked from here, so a problem may be hidden; {leads}",
+                nodes_words(unseen.iter())
+            ),
+            None if all == 1 => format!("well: {leads}, and is the only node"),
+            None => format!("well: {leads}, and all {all} nodes are up"),
         };
-        match self.nodes.iter().filter(|node| node.id.is_none()).collect::<Vec<_>>()[..] {
+        match self.rows.iter().filter(|row| row.id.is_none()).collect::<Vec<_>>()[..] {
             [] => verdict,
             [only] => format!("{verdict}; {} was not reached: check --servers", only.server),
             ref several => format!("{verdict}; {} servers were not reached: check --servers", several.len()),
         }
     }
 
-    fn learners(&self) -> usize {
-        self.nodes.iter().filter(|node| node.is_learner).count()
-    }
-
     /// Describes a cluster whose leader has not answered, or that has no leader.
     fn without_leader(&self) -> String {
-        let own = self.nodes.iter().filter(|node| !node.is_outside).filter_map(|node| node.own.as_ref());
-        let Some(newest) = own.max_by_key(|own| own.term) else {
-            return "no member was reached, only nodes that were removed or are not added yet: add a member to \
-                    --servers"
-                .into();
+        let members = self.rows.iter().filter(|row| !row.is_outside).filter_map(|row| row.own.as_ref());
+        let Some(newest) = members.max_by_key(|own| (own.term, own.formed, own.leader.is_some())) else {
+            return match self.rows.iter().any(|row| row.own.is_some()) {
+                true => {
+                    "no member was reached, only nodes that were removed or are not added yet: add a \
+                         member to --servers"
+                }
+                false => "no node was reached",
+            }
+            .into();
         };
-        match &newest.leader {
-            Some(leader) => {
-                let (node, term) = (leader.node, newest.term);
-                let was_asked = self.nodes.iter().any(|its| its.was_asked && its.server == leader.address);
-                // A server that has not answered may be the leader under another name.
-                let may_be_it = |its: &Node<'_>| its.own.is_none() && its.id.is_none_or(|id| id == node);
-                let advice = if was_asked {
-                    "see the errors below".into()
-                } else if self.nodes.iter().any(may_be_it) {
-                    format!("add {} to --servers, or see the errors below", leader.address)
-                } else {
-                    format!("add {} to --servers", leader.address)
-                };
-                format!("node {node} leads in term {term}, and was not reached: {advice}")
-            }
-            None => {
-                let needed = newest.quorums.election_quorum();
-                format!(
-                    "takes no writes: no node leads, and {} must be up to elect one",
-                    count(needed.into(), "node")
-                )
-            }
+        if let Some(NodeAddress { node, address }) = &newest.leader {
+            let leads = format!("node {node} leads in term {}", newest.term);
+            return match self.rows.iter().any(|row| row.is_named && row.id == Some(*node)) {
+                true => format!("{leads}, and was not reached: see the errors below"),
+                false => format!(
+                    "{leads}, but {OUT_OF_REACH}, {address}: if it runs, correct its --advertise, or add an \
+                     address that leads to it to --servers"
+                ),
+            };
         }
-    }
-}
-
-/// Whether a node is this leader or one of its followers.
-fn is_with(leader: &Status<'_>, node: NodeId) -> bool {
-    leader.node == node || leader.followers.iter().any(|follower| follower.node == node)
-}
-
-impl Node<'_> {
-    /// Returns what is wrong with the node, or `None` if it has no problem.
-    fn trouble(&self) -> Option<String> {
-        let state = self.state();
-        if state == UP { self.obstacle().map(|found| obstacle(found).into()) } else { Some(state) }
-    }
-
-    fn role(&self) -> &'static str {
-        match &self.own {
-            Some(_) if self.is_learner => "learner",
-            Some(own) => role(own.role),
-            None => "",
-        }
-    }
-
-    fn obstacle(&self) -> Option<Obstacle> {
-        let own = self.own.as_ref().and_then(|own| own.obstacle);
-        own.or_else(|| self.seen.as_ref()?.obstacle)
-    }
-
-    fn state(&self) -> String {
-        let checkpoint = self.seen.as_ref().and_then(|seen| seen.checkpoint);
-        match (&self.own, &self.seen) {
-            (None, Some(seen)) if seen.reachable && self.was_asked => "up, not reached from here".into(),
-            (None, Some(seen)) if !seen.reachable && checkpoint.is_none() => "down".into(),
-            (None, None) => "not reached".into(),
-            (Some(own), _) if !own.formed => "waits for the others".into(),
-            _ if self.is_outside => "not a member".into(),
-            (Some(own), _) if own.repairing => "repairs its log".into(),
-            _ if checkpoint.is_some() => checkpoint.as_ref().map(checkpoint_words).unwrap_or_default(),
-            (Some(Status { voting: false, .. }), _) | (_, Some(FollowerStatus { voting: false, .. }))
-                if !self.is_learner =>
-            {
-                "not admitted".into()
-            }
-            _ if self.obstacle() == Some(Obstacle::MemoryFull) => "memory full".into(),
-            (Some(_), Some(seen)) if !seen.reachable && seen.entries_behind > 0 => "catches up".into(),
-            (Some(_), Some(seen)) if !seen.reachable => "not reached by leader".into(),
-            _ => UP.into(),
-        }
-    }
-
-    fn disk(&self) -> &'static str {
-        match self.obstacle() {
-            Some(Obstacle::DiskFull) => "full",
-            Some(Obstacle::DiskStalled) => "stalled",
-            _ if self.own.is_some() => "ok",
-            _ => "",
+        let (replicas, needed) = (newest.quorums.replicas(), newest.quorums.election_quorum());
+        let up = self.nodes(|row| !row.is_outside && !row.is_learner && row.own.is_some());
+        let is_refused = self.rows.iter().any(|row| !row.is_outside && row.is_refused());
+        let unknown = usize::from(replicas).saturating_sub(self.rows.len());
+        if !newest.formed && !is_refused {
+            format!("the cluster has not formed: it waits until all {replicas} nodes have met")
+        } else if unknown >= needed.into() {
+            let cause = if is_refused { ", and is refused by other members" } else { "" };
+            format!("node {} knows no leader{cause}: add the other nodes to --servers", newest.node)
+        } else if is_refused {
+            "takes no writes: no node leads, because nodes refuse each other".into()
+        } else if up.len() >= needed.into() {
+            format!("takes no writes: no node leads, although {} of {replicas} nodes are up", up.len())
+        } else {
+            format!(
+                "takes no writes: no node leads, and {} must be up to elect one",
+                count(needed.into(), "node")
+            )
         }
     }
 }

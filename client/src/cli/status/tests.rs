@@ -4,11 +4,11 @@ use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{
     DiskStatus, ElectionStatus, FollowerStatus, MessageCounts, Outcome, Response, Status,
 };
-use quorate_protocol::{ClusterId, Durability, Leadership, Quorums, frame};
+use quorate_protocol::{ClusterId, Durability, Leadership, Member, Quorums, frame};
 
 use super::{Answer, COLUMNS, Format, QueriedServer, details, json, summary};
 use crate::reply::{self, Reply};
-use crate::{NodeId, NodeSet, Obstacle, Role};
+use crate::{Health, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role};
 
 fn id(node: u8) -> NodeId {
     node.try_into().unwrap()
@@ -98,12 +98,48 @@ fn answered(status: Status<'_>) -> QueriedServer {
     let (cluster, learners) = (Some(ClusterId([1; 16])), NodeSet::default());
     QueriedServer {
         server,
-        answer: Ok(Answer { status, cluster, nodes, learners, is_outside: false, warnings: Vec::new() }),
+        is_named: true,
+        answer: Ok(Answer {
+            status,
+            cluster,
+            nodes,
+            learners,
+            is_outside: false,
+            warnings: Vec::new(),
+            health: None,
+        }),
     }
 }
 
 fn silent(node: u8) -> QueriedServer {
-    QueriedServer { server: address(node), answer: Err("connection refused: no node listens there".into()) }
+    QueriedServer {
+        server: address(node),
+        is_named: true,
+        answer: Err("connection refused: no node listens there".into()),
+    }
+}
+
+/// The answer of a node that reports its health. The incarnation of each member is its number.
+fn reported(status: Status<'_>, problems: &[(ProblemKind, u8, &str)]) -> QueriedServer {
+    let own = status.node.get();
+    let is_down = |node| {
+        problems.iter().any(|its| its.1 == node && its.0.is_of_link() && its.0 != ProblemKind::NotHeard)
+    };
+    let reached = (1..=3).filter(|node| *node != own && !is_down(*node));
+    let reached = reached.map(|node| Member { node: id(node), incarnation: Incarnation(node.into()) });
+    let problems = problems.iter().map(|(kind, node, text)| Problem::new(*kind, [id(*node)], *text));
+    let mut asked = answered(status);
+    asked.answer.as_mut().unwrap().health =
+        Some(Health::new(Incarnation(own.into()), reached.collect(), problems.collect()));
+    asked
+}
+
+/// Returns the verdict as one line, the column `state`, and the lines below the table.
+fn judged(asked: &[QueriedServer]) -> (String, Vec<String>, String) {
+    let text = summary::text(asked);
+    let (verdict, below) = (text.split('┌').next().unwrap(), text.rsplit("┘\n").next().unwrap());
+    let states = said(asked).1.into_iter().map(|row| row[3].clone()).collect();
+    (verdict.trim().replace('\n', " "), states, below.to_owned())
 }
 
 /// Returns the first line, and the cells of each row of the table.
@@ -133,14 +169,103 @@ well: node 1 leads in term 3, and all 3 nodes are up
 }
 
 #[test]
-fn a_leader_that_was_not_reached_is_to_be_added_to_the_servers_only_if_it_is_missing_there() {
-    let (first, _) = said(&[answered(status(2))]);
-    assert_eq!(first, "node 1 leads in term 3, and was not reached: add 127.0.0.1:7401 to --servers");
-    let (first, _) = said(&[silent(1), answered(status(2))]);
-    assert_eq!(first, "node 1 leads in term 3, and was not reached: see the errors below");
-    let (first, _) =
-        said(&[QueriedServer { server: "localhost:7401".into(), ..silent(1) }, answered(status(2))]);
-    assert!(first.ends_with("not reached: add 127.0.0.1:7401 to --servers, or"), "{first}");
+fn a_leader_that_was_not_reached_is_blamed_for_its_advertised_address_only_if_it_was_not_named() {
+    let (verdict, ..) = judged(&[answered(status(2)), QueriedServer { is_named: false, ..silent(1) }]);
+    assert!(
+        verdict.contains("cannot be reached from here, 127.0.0.1:7401") && verdict.contains("--advertise")
+    );
+    for server in [address(1), "localhost:7401".into()] {
+        let asked = [QueriedServer { server, ..silent(1) }, answered(status(2)), answered(status(3))];
+        assert_eq!(judged(&asked).0, "node 1 leads in term 3, and was not reached: see the errors below");
+    }
+}
+
+#[test]
+fn a_cluster_is_not_well_if_a_link_between_followers_works_only_one_way() {
+    let first = || reported(status(1), &[]);
+    let third = || reported(status(3), &[(ProblemKind::NotHeard, 2, "not heard")]);
+    let second = reported(status(2), &[(ProblemKind::NotReached, 3, "no such name")]);
+    let (verdict, states, below) = judged(&[first(), second, third()]);
+    assert!(
+        verdict.starts_with("takes writes, but has a problem (node 2: cannot reach node 3)"),
+        "{verdict}"
+    );
+    assert_eq!(
+        (states, &*below),
+        (["up", "cannot reach node 3", "up"].map(String::from).into(), "node 2: no such name\n")
+    );
+    let (_, states, below) = judged(&[first(), answered(status(2)), third()]);
+    assert_eq!((&*states[2], &*below), ("not reached by node 2", "node 3: not heard\n"), "node 2 is older");
+}
+
+#[test]
+fn a_cluster_is_not_well_if_a_member_could_not_be_asked() {
+    let asked = [answered(status(1)), answered(status(2))];
+    assert!(super::unasked(&asked).into_iter().eq([(id(3), address(3).into())]));
+    assert!(judged(&asked).0.starts_with("takes writes, but node 3 could not be asked from here"));
+}
+
+#[test]
+fn a_replaced_machine_that_is_back_has_a_row_of_its_own() {
+    let mut old = reported(Status { role: Role::Candidate, leader: None, ..status(3) }, &[]);
+    old.server = address(9);
+    let answer = old.answer.as_mut().unwrap();
+    (answer.nodes, answer.health.as_mut().unwrap().incarnation) =
+        (vec![(id(3), address(9).into())], Incarnation(9));
+    let mut asked = vec![reported(status(1), &[]), reported(status(2), &[]), old];
+    assert!(super::unasked(&asked).into_iter().eq([(id(3), address(3).into())]));
+    asked.push(QueriedServer { is_named: false, ..reported(status(3), &[]) });
+    let (first, rows) = said(&asked);
+    assert!(first.starts_with("takes writes, but has a problem (node 3: not a member)"), "{first}");
+    assert_eq!(rows[2], ["3", "127.0.0.1:7403", "follower", "up", "none", "ok"]);
+    assert_eq!(rows[3], ["3", "127.0.0.1:7409", "", "not a member", "", "ok"]);
+}
+
+#[test]
+fn nodes_that_refuse_each_other_say_why_once() {
+    use ProblemKind::Refused;
+    let restored = |node| Status { formed: false, leader: None, term: 0, ..status(node) };
+    let third = || reported(restored(3), &[(Refused, 1, "origin"), (Refused, 2, "origin again")]);
+    let leader = Status { followers: vec![follower(2), lost(3, 0, 0)], ..status(1) };
+    let asked = [reported(leader, &[(Refused, 3, "x")]), reported(status(2), &[(Refused, 3, "y")]), third()];
+    assert_eq!(said(&asked).1[2][3..5], ["refused", ""]);
+    assert_eq!(judged(&asked).2, "node 3: origin\n");
+    let left = reported(Status { role: Role::Candidate, leader: None, ..status(1) }, &[(Refused, 2, "x")]);
+    let (verdict, ..) = judged(&[left, reported(restored(2), &[(Refused, 1, "y")]), third()]);
+    assert_eq!(verdict, "takes no writes: no node leads, because nodes refuse each other");
+}
+
+#[test]
+fn a_follower_at_a_wrong_address_does_not_catch_up() {
+    let wrong = [(ProblemKind::NotReached, 3, "wrong port")];
+    let leader = reported(Status { followers: vec![follower(2), lost(3, 4, 0)], ..status(1) }, &wrong);
+    let (_, states, below) = judged(&[leader, reported(status(2), &wrong), reported(status(3), &[])]);
+    assert_eq!(states, ["up", "up", "not reached by leader"]);
+    assert_eq!(below, "nodes 1 and 2: wrong port\n");
+}
+
+#[test]
+fn followers_that_are_full_count_before_the_leader_knows_it() {
+    let full = |node| answered(Status { obstacle: Some(Obstacle::DiskFull), ..status(node) });
+    let (verdict, ..) = judged(&[answered(status(1)), full(2), full(3)]);
+    assert!(verdict.starts_with("takes no writes: 2 nodes must store a write, only 1 can"), "{verdict}");
+    let small = reported(status(3), &[(ProblemKind::Obstacle, 3, "at its limit")]);
+    assert_eq!(judged(&[answered(status(1)), answered(status(2)), small]).1[2], "memory full");
+}
+
+#[test]
+fn data_that_differs_is_said_first_with_the_advice_of_the_node_that_is_outvoted() {
+    let member = |node| reported(status(node), &[(ProblemKind::Diverged, 3, "differs")]);
+    let outvoted = reported(status(3), &[(ProblemKind::Outvoted, 1, "empty it")]);
+    assert_eq!(
+        json::node(&outvoted)["problems"],
+        serde_json::json!([{"kind": "outvoted", "nodes": [1], "text": "empty it"}])
+    );
+    let (verdict, states, below) = judged(&[member(1), member(2), outvoted]);
+    assert!(verdict.starts_with("the data of the nodes differs"), "{verdict}");
+    assert_eq!((&*states[2], &*below), ("stopped: data differs", "node 3: empty it\n"));
+    let (_, states, below) = judged(&[member(1), member(2)]);
+    assert_eq!((&*states[2], &*below), ("data differs", "nodes 1 and 2: differs\n"));
 }
 
 #[test]
@@ -169,8 +294,6 @@ fn what_keeps_a_cluster_from_taking_writes_is_said_first() {
     let lonely = Status { role: Role::Candidate, leader: None, ..status(2) };
     let (first, _) = said(&[answered(lonely), silent(1), silent(3)]);
     assert_eq!(first, "takes no writes: no node leads, and 2 nodes must be up to elect one");
-    let (first, _) = said(&[answered(status(2))]);
-    assert!(first.starts_with("node 1 leads in term 3, and was not reached"), "{first}");
     let waiting = Status { formed: false, leader: None, ..status(2) };
     assert!(said(&[answered(waiting)]).0.starts_with("the cluster has not formed"));
     assert_eq!(said(&[silent(1), silent(2)]).0, "no node was reached");
@@ -188,7 +311,8 @@ fn a_learner_is_no_problem_but_a_node_that_waits_to_be_admitted_is() {
     let learners = [id(4)].into_iter().collect();
     let answer = leader.answer.map(|answer| Answer { learners, ..answer });
     let learner = answered(Status { voting: false, ..status(4) });
-    let (first, rows) = said(&[QueriedServer { answer, ..silent(1) }, learner]);
+    let (first, rows) =
+        said(&[QueriedServer { answer, ..silent(1) }, answered(status(2)), answered(status(3)), learner]);
     assert_eq!(first, "well: node 1 leads in term 3, and all 4 nodes are up");
     assert_eq!(rows[3][2..4], ["learner", "up"]);
 }
@@ -199,18 +323,18 @@ fn a_node_that_was_removed_is_no_member_and_says_nothing_about_the_cluster() {
     let (first, rows) = said(&[answered(status(1)), removed()]);
     assert!(first.starts_with("takes writes, but has a problem (node 4: not a member)"), "{first}");
     assert_eq!(rows[3][3], "not a member");
-    let QueriedServer { server, answer } = removed();
+    let QueriedServer { server, answer, .. } = removed();
     let answer = answer.map(|answer| Answer { is_outside: true, ..answer });
-    let (first, _) = said(&[QueriedServer { server, answer }]);
+    let (first, _) = said(&[QueriedServer { server, is_named: true, answer }]);
     assert!(first.starts_with("no member was reached"), "{first}");
 }
 
 #[test]
 fn what_is_wrong_with_the_machine_of_a_node_is_told_below_the_table() {
-    let QueriedServer { server, answer } = answered(status(2));
+    let QueriedServer { server, answer, .. } = answered(status(2));
     let warning = "/data is in memory (tmpfs)";
     let answer = answer.map(|answer| Answer { warnings: vec![warning.into()], ..answer });
-    let warned = QueriedServer { server, answer };
+    let warned = QueriedServer { server, is_named: true, answer };
     assert_eq!(json::node(&warned)["warnings"], serde_json::json!([warning]));
     let text = summary::text(&[answered(status(1)), warned, answered(status(3))]);
     assert!(text.starts_with("well: ") && text.ends_with(&format!("┘\nnode 2: {warning}\n")), "{text}");
@@ -259,7 +383,7 @@ fn servers_of_different_clusters_are_named_as_such_and_shown_apart() {
             nodes: vec![(id(1), address(server).into())],
             ..answer
         });
-        QueriedServer { server: address(server), answer }
+        QueriedServer { answer, ..silent(server) }
     };
     let text = summary::text(&[alone(1), alone(2)]);
     assert!(text.starts_with("these servers belong to 2 different clusters, which share no keys"), "{text}");
@@ -295,7 +419,8 @@ fn everything_fits_a_terminal_whatever_the_numbers() {
 
 #[test]
 fn a_wrong_server_is_named_and_is_no_problem_of_the_cluster() {
-    let text = summary::text(&[answered(status(1)), silent(9)]).replace('\n', " ");
+    let text = summary::text(&[answered(status(1)), answered(status(2)), answered(status(3)), silent(9)])
+        .replace('\n', " ");
     let well = "well: node 1 leads in term 3, and all 3 nodes are up";
     assert!(text.starts_with(&format!("{well}; 127.0.0.1:7409 was not reached: check --servers")), "{text}");
     let leader = answered(Status { followers: vec![follower(2), lost(3, 4, 0)], ..status(1) });

@@ -8,10 +8,11 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Serializer, V2Serializer};
 use quorate_protocol::handshake::NodeAddress;
+use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::response::{
     DiskStatus, ElectionStatus, FollowerStatus, MessageCounts, Obstacle, Role, Status,
 };
-use quorate_protocol::{Durability, Leadership, NodeId, Quorums};
+use quorate_protocol::{Durability, Incarnation, Leadership, Member, NodeId, Quorums};
 
 use super::health::{follows, leads, live, ready};
 use super::metrics::metrics;
@@ -95,6 +96,10 @@ fn progress(id: u8, reachable: bool, histogram: &[u8]) -> FollowerStatus<'_> {
     }
 }
 
+fn problem(kind: ProblemKind, other: u8) -> Problem {
+    Problem::new(kind, [node(other)], format!("{kind:?} {other}"))
+}
+
 /// All metrics of a leader. Figures that could be mixed up have different values.
 fn metrics_of_leader() -> String {
     let (syncs, lags) = (histogram(&[60, 200, 1000, 9_000_000]), histogram(&[80]));
@@ -128,14 +133,17 @@ fn metrics_of_leader() -> String {
         followers: vec![progress(1, true, &lags), progress(3, false, &lags)],
         ..follower()
     };
-    let mut calls = Figures::of(&status, None).calls;
+    let mut figures = Figures::of(&status, None);
+    figures.health.reached.push(Member { node: node(1), incarnation: Incarnation(1) });
+    figures.health.problems = vec![problem(ProblemKind::Diverged, 1), problem(ProblemKind::NotReached, 3)];
+    let calls = &mut figures.calls;
     calls.answers.iter_mut().flatten().zip(1..).for_each(|(answers, count)| *answers = count);
     calls.write_us.saturating_record(100);
     calls.read_us.saturating_record(400);
-    let clients =
+    figures.clients =
         ClientFigures { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
     let tls = CertificateFigures { expiry: Some(1_800_000_000), are_files_wrong: true };
-    metrics(&status, &calls, &clients, Some(tls))
+    metrics(&figures, Some(tls))
 }
 
 /// Expected text, which `QUORATE_GOLDEN=write` writes again.
@@ -165,6 +173,33 @@ fn a_node_is_ready_if_it_votes_knows_a_leader_and_is_at_most_a_second_behind() {
     let mut stopping = Figures::of(&follower(), late(0));
     stopping.is_stopping = true;
     assert_eq!(ready(&stopping), ["this node is stopping"]);
+}
+
+#[test]
+fn a_missing_link_is_a_reason_only_if_the_node_needs_it_or_gets_no_entries() {
+    let mut figures = Figures::of(&follower(), Some(Duration::ZERO));
+    figures.health.problems = vec![problem(ProblemKind::NotReached, 3), problem(ProblemKind::NotHeard, 4)];
+    assert!(ready(&figures).is_empty());
+    figures.needed_links.insert(node(4));
+    assert_eq!(ready(&figures), ["NotHeard 4"]);
+    figures.behind = None;
+    assert_eq!(ready(&figures)[1..], ["NotReached 3", "NotHeard 4"]);
+}
+
+#[test]
+fn a_node_that_is_outvoted_or_no_member_fails_all_checks_for_that_reason_alone() {
+    for kind in [ProblemKind::Outvoted, ProblemKind::NotMember] {
+        for role in [Role::Leader, Role::Follower] {
+            let mut figures = Figures::of(&Status { role, ..follower() }, Some(Duration::ZERO));
+            figures.health.problems = vec![problem(kind, 1), problem(ProblemKind::Refused, 1)];
+            for check in [ready, leads, follows] {
+                assert_eq!(check(&figures), [format!("{kind:?} 1")]);
+            }
+        }
+    }
+    let mut of_majority = Figures::of(&follower(), Some(Duration::ZERO));
+    of_majority.health.problems = vec![problem(ProblemKind::Diverged, 3)];
+    assert!(ready(&of_majority).is_empty());
 }
 
 #[test]

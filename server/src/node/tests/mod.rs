@@ -14,6 +14,7 @@ mod disks;
 mod divergence;
 mod freshness;
 mod half_formed;
+mod health;
 mod removal;
 mod repair;
 mod rights;

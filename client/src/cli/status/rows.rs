@@ -1,0 +1,221 @@
+//! Joins what the nodes report about themselves and about each other into one row for each data directory.
+
+use quorate_protocol::response::{FollowerStatus, Status};
+
+use super::summary::checkpoint_words;
+use super::{Answer, QueriedServer, obstacle, role};
+use crate::{Health, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role};
+
+/// The state of a node without problems.
+pub(super) const UP: &str = "up";
+
+/// The state of a node that follows the leader, but could not be asked about its other links.
+pub(super) const UP_UNSEEN: &str = "up, not reached from here";
+
+/// A follower lags behind if it lacks an entry that is this old, in microseconds. The alert has the same limit.
+const LAG_US_MAX: u64 = 10_000_000;
+
+/// A server that was asked, or a member that has not answered.
+#[derive(Default)]
+pub(super) struct Row<'a> {
+    /// The number of the node; `None` if unknown.
+    pub(super) id: Option<NodeId>,
+    /// The address of the node for clients; empty if unknown.
+    pub(super) server: &'a str,
+    /// Whether the address is in `--servers`.
+    pub(super) is_named: bool,
+    /// The status that the node itself reports.
+    pub(super) own: Option<Status<'a>>,
+    /// The health that the node itself reports. Releases before 0.1.2 report none.
+    pub(super) health: Option<&'a Health>,
+    /// The status that the leader reports about this data directory.
+    pub(super) seen: Option<FollowerStatus<'a>>,
+    pub(super) is_learner: bool,
+    /// Whether the node runs, but is no member. Another data directory may be the member with its number.
+    pub(super) is_outside: bool,
+    /// [`UP`], or a few words for what is wrong.
+    pub(super) state: String,
+}
+
+/// Returns the rows of one cluster, in the order of the nodes' numbers.
+pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>) -> Vec<Row<'a>> {
+    let answers = || leader.into_iter().chain(servers.iter().filter_map(|asked| asked.answer.as_ref().ok()));
+    let addresses = || answers().flat_map(|answer| &answer.nodes);
+    let followers = leader.map_or_else(Vec::new, |leader| leader.status.view().followers);
+    let row = |asked: &&'a QueriedServer| {
+        let row = Row { server: &asked.server, is_named: asked.is_named, ..Row::default() };
+        let Ok(answer) = &asked.answer else {
+            let id = addresses().find(|(_, address)| **address == *asked.server).map(|(id, _)| *id);
+            return asked.is_named.then_some(Row { id, ..row });
+        };
+        // Only the leader surely knows who is a member.
+        let is_outside = leader.map_or(answer.is_outside, |leader| !is_with(leader, answer))
+            || answer.problem(ProblemKind::NotMember).is_some();
+        let (own, health) = (answer.status.view(), answer.health.as_ref());
+        Some(Row { id: Some(own.node), own: Some(own), health, is_outside, ..row })
+    };
+    let mut rows: Vec<Row<'a>> = servers.iter().filter_map(row).collect();
+    let mut missing: NodeSet = match leader {
+        Some(_) => followers.iter().map(|follower| follower.node).collect(),
+        None => answers()
+            .filter(|answer| !answer.is_outside)
+            .flat_map(|its| &its.nodes)
+            .map(|its| its.0)
+            .collect(),
+    };
+    let has_row = |row: &&Row<'_>| !row.is_outside || leader.is_none();
+    rows.iter().filter(has_row).filter_map(|row| row.id).for_each(|id| missing.remove(id));
+    // If exactly one server has no known node, and exactly one node has no known server, they belong together:
+    // the user has given an address of this node that the cluster does not use.
+    let mut nameless: Vec<_> = rows.iter_mut().filter(|row| row.id.is_none()).collect();
+    if let ([nameless], 1) = (&mut nameless[..], missing.len()) {
+        nameless.id = std::mem::take(&mut missing).iter().next();
+    }
+    for id in missing.iter() {
+        let server = addresses().find(|(node, _)| *node == id).map_or("", |(_, address)| address);
+        rows.push(Row { id: Some(id), server, ..Row::default() });
+    }
+    for row in &mut rows {
+        let Some(id) = row.id else { continue };
+        if !row.is_outside && row.own.as_ref().is_none_or(|own| own.formed) {
+            row.seen = followers.iter().find(|follower| follower.node == id).copied();
+        }
+        row.is_learner = answers().any(|answer| answer.learners.contains(id));
+    }
+    for row in &mut rows {
+        let differs = |answer: &Answer| {
+            let others = answer.problem(ProblemKind::Diverged).map(|problem| problem.nodes);
+            !row.is_outside && others.zip(row.id).is_some_and(|(others, id)| others.contains(id))
+        };
+        let link = leader.and_then(|leader| leader.health.as_ref()?.link_problem(row.id?));
+        row.state = row.own_state(answers().any(differs), link.map(|problem| problem.kind));
+    }
+    let states: Vec<_> = rows.iter().map(|row| row.link_state(&rows)).collect();
+    for (row, state) in rows.iter_mut().zip(states) {
+        row.state = state.unwrap_or(std::mem::take(&mut row.state));
+    }
+    rows.sort_by_key(|row| (row.id.map_or(u8::MAX, NodeId::get), row.is_outside));
+    rows
+}
+
+/// Whether an answer is from this leader or one of its followers, and not from another data directory with the
+/// same node number.
+fn is_with(leader: &Answer, answer: &Answer) -> bool {
+    let (status, node) = (leader.status.view(), answer.status.view().node);
+    let is_listed = status.node == node || status.followers.iter().any(|follower| follower.node == node);
+    is_listed && leader.may_know_as(node, answer)
+}
+
+impl Row<'_> {
+    pub(super) fn problem(&self, kind: ProblemKind) -> Option<&Problem> {
+        self.health?.problem(kind)
+    }
+
+    pub(super) fn role(&self) -> &'static str {
+        match &self.own {
+            Some(own) if self.is_outside && own.role != Role::Leader => "",
+            Some(_) if self.is_learner => "learner",
+            Some(own) => role(own.role),
+            None => "",
+        }
+    }
+
+    pub(super) fn obstacle(&self) -> Option<Obstacle> {
+        let own = self.own.as_ref().and_then(|own| own.obstacle);
+        own.or_else(|| self.seen.as_ref()?.obstacle)
+    }
+
+    pub(super) fn disk(&self) -> &'static str {
+        match self.obstacle() {
+            Some(Obstacle::DiskFull) => "full",
+            Some(Obstacle::DiskStalled) => "stalled",
+            _ if self.own.is_some() => "ok",
+            _ => "",
+        }
+    }
+
+    /// Whether the node knows no leader, and a member and the node refuse each other.
+    pub(super) fn is_refused(&self) -> bool {
+        self.own.as_ref().is_some_and(|own| own.leader.is_none())
+            && self.problem(ProblemKind::Refused).is_some()
+    }
+
+    /// Returns the state of the node, apart from its links to other followers. `differs` says whether another
+    /// node has applied other entries, and `link` what is wrong with the leader's link to this node.
+    fn own_state(&self, differs: bool, link: Option<ProblemKind>) -> String {
+        let has = |kind| self.problem(kind).is_some();
+        let checkpoint = self.seen.as_ref().and_then(|seen| seen.checkpoint.as_ref());
+        let words = match (&self.own, &self.seen, self.obstacle(), checkpoint) {
+            _ if has(ProblemKind::Outvoted) => "stopped: data differs",
+            _ if differs => "data differs",
+            _ if self.is_outside => "not a member",
+            _ if self.is_refused() || link == Some(ProblemKind::Refused) => "refused",
+            _ if link == Some(ProblemKind::NotHeard) => "cannot reach leader",
+            (None, None, ..) => "not reached",
+            (None, Some(seen), None, None) if !seen.reachable => "down",
+            (Some(own), ..) if !own.formed => "waits for the others",
+            _ if link.is_some() => "not reached by leader",
+            (_, _, Some(found), _) => obstacle(found),
+            (Some(own), ..) if own.repairing => "repairs its log",
+            (.., Some(checkpoint)) => return checkpoint_words(checkpoint),
+            (Some(Status { leader: None, .. }), Some(_), ..) => "not reached by leader",
+            (Some(Status { voting: false, .. }), ..)
+            | (_, Some(FollowerStatus { voting: false, .. }), ..)
+                if !self.is_learner =>
+            {
+                "not admitted"
+            }
+            (_, Some(seen), ..) if !seen.reachable && seen.entries_behind > 0 => "catches up",
+            (_, Some(seen), ..) if !seen.reachable => "not reached by leader",
+            (_, Some(seen), ..) if seen.lag_now_us > LAG_US_MAX => "lags behind",
+            (None, ..) => UP_UNSEEN,
+            // A follower takes entries beyond its limit, but would refuse writes as the leader.
+            _ if has(ProblemKind::Obstacle) => obstacle(Obstacle::MemoryFull),
+            _ if has(ProblemKind::Other) => "see below",
+            _ => UP,
+        };
+        words.into()
+    }
+
+    /// Returns the state of a node that is up, but lacks a link to another one that is up. If one end has a
+    /// problem of its own, only that end shows a problem.
+    fn link_state(&self, rows: &[Row<'_>]) -> Option<String> {
+        let health = self.health.filter(|_| self.state == UP)?;
+        rows.iter().filter(|other| [UP, UP_UNSEEN].contains(&&*other.state)).find_map(|other| {
+            let id = other.id?;
+            match health.link_problem(id)?.kind {
+                ProblemKind::NotHeard if other.explains_link_to(self) => None,
+                ProblemKind::NotHeard => Some(format!("not reached by node {id}")),
+                _ => Some(format!("cannot reach node {id}")),
+            }
+        })
+    }
+
+    /// Whether this node itself says why it cannot connect to the other one.
+    fn explains_link_to(&self, other: &Row<'_>) -> bool {
+        let problem = self.health.zip(other.id).and_then(|(health, id)| health.link_problem(id));
+        problem.is_some_and(|problem| problem.kind != ProblemKind::NotHeard)
+    }
+
+    /// Returns the problems of this node that tell the reader something new. `rows` are all rows.
+    pub(super) fn news<'a>(&'a self, rows: &[Row<'_>]) -> Vec<&'a Problem> {
+        if let Some(cause) = self.problem(ProblemKind::Outvoted).or(self.problem(ProblemKind::NotMember)) {
+            return vec![cause];
+        }
+        let is_told_by = |other: &Row<'_>, problem: &Problem| match problem.kind {
+            ProblemKind::Diverged => other.problem(ProblemKind::Outvoted).is_some(),
+            ProblemKind::Refused => other.is_refused() && !self.is_refused(),
+            ProblemKind::NotReached => other.own.is_none() && other.seen.is_none_or(|seen| !seen.reachable),
+            ProblemKind::NotHeard => other.explains_link_to(self),
+            _ => false,
+        };
+        let is_news = |problem: &&Problem| {
+            let mut others = rows.iter().filter(|row| row.id.is_some_and(|id| problem.nodes.contains(id)));
+            // All members usually refuse a node for the same reason.
+            let is_repeated =
+                problem.kind == ProblemKind::Refused && self.problem(problem.kind) != Some(problem);
+            !is_repeated && !others.any(|other| !other.is_outside && is_told_by(other, problem))
+        };
+        self.health.iter().flat_map(|health| &health.problems).filter(is_news).collect()
+    }
+}

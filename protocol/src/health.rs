@@ -1,0 +1,87 @@
+//! A node's own judgement of what keeps it from being well.
+
+use serde::{Deserialize, Serialize};
+
+use crate::message::bounded;
+use crate::{Incarnation, Member, NodeId, NodeSet, limits};
+
+/// What a node knows about its own health, and about its links to the other members.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Health {
+    /// The node's data directory. Two processes with the same node number differ in it.
+    pub incarnation: Incarnation,
+    /// The members to which the node is connected, each with the data directory that has answered.
+    #[serde(deserialize_with = "bounded::<_, _, { limits::REPLICAS_MAX as usize }>")]
+    pub reached: Vec<Member>,
+    /// What is wrong, the most important first; empty if nothing is.
+    #[serde(deserialize_with = "bounded::<_, _, { 4 * limits::REPLICAS_MAX as usize }>")]
+    pub problems: Vec<Problem>,
+}
+
+/// One thing that is wrong with a node or its links.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// What is wrong, for programs.
+    pub kind: ProblemKind,
+    /// The other nodes that the problem is about.
+    pub nodes: NodeSet,
+    /// What is wrong and what to do, for people. It calls the reporting node "this node".
+    pub text: String,
+}
+
+/// What is wrong with a node or its links.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum ProblemKind {
+    /// The node has applied other entries than a majority, so it neither serves nor votes.
+    Outvoted,
+    /// The node has applied other entries than some other nodes, which are no majority.
+    Diverged,
+    /// The node was removed or replaced, or is not added yet.
+    NotMember,
+    /// The node's disk or memory keeps it from taking writes, or would if the node led.
+    Obstacle,
+    /// The node and another member refuse each other, for example for their settings.
+    Refused,
+    /// The node cannot connect to another member.
+    NotReached,
+    /// The node is connected to another member, but that member has not connected to the node.
+    NotHeard,
+    /// A kind of a later release.
+    #[serde(other)]
+    Other,
+}
+
+impl Health {
+    /// Creates the report of the node with this data directory.
+    pub fn new(incarnation: Incarnation, reached: Vec<Member>, problems: Vec<Problem>) -> Self {
+        Self { incarnation, reached, problems }
+    }
+
+    /// The first problem of this kind.
+    pub fn problem(&self, kind: ProblemKind) -> Option<&Problem> {
+        self.problems.iter().find(|problem| problem.kind == kind)
+    }
+
+    /// What is wrong with the link to or from a member; `None` if both directions work.
+    pub fn link_problem(&self, node: NodeId) -> Option<&Problem> {
+        self.problems.iter().find(|problem| problem.kind.is_of_link() && problem.nodes.contains(node))
+    }
+}
+
+impl Problem {
+    /// Creates a problem that is about these other nodes.
+    pub fn new(kind: ProblemKind, nodes: impl IntoIterator<Item = NodeId>, text: impl Into<String>) -> Self {
+        Self { kind, nodes: nodes.into_iter().collect(), text: text.into() }
+    }
+}
+
+impl ProblemKind {
+    /// Whether problems of this kind are about the link to or from one other member.
+    pub fn is_of_link(self) -> bool {
+        matches!(self, Self::Refused | Self::NotReached | Self::NotHeard)
+    }
+}

@@ -1,0 +1,62 @@
+//! Tests of clients that reach a node, but none of the addresses that the nodes advertise.
+
+use std::io;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::thread;
+
+use crate::support::{Cluster, PATIENCE, PROGRAM, Server, command, wait_for};
+use quorate_client::{Client, ErrorKind};
+
+/// Starts a cluster whose nodes advertise addresses at which no program listens. Node 1 leads.
+fn hidden_cluster() -> Cluster {
+    let mut cluster = Cluster::start(0);
+    for node in 1..=3 {
+        let mut command = command(PROGRAM);
+        let advertised = format!("{}:749{node}", cluster.addresses.client(node).ip());
+        command.args(cluster.arguments(node)).args(["--advertise", &advertised]);
+        let log = cluster.directory.path().join(format!("node-{node}.log"));
+        cluster.servers.push(Server::start(command, &log));
+    }
+    cluster.wait_ready();
+    cluster
+}
+
+/// Starts a load balancer that passes each connection to the next of these servers. Returns its address.
+fn balancer(servers: [SocketAddr; 3]) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let pass = |from: &TcpStream, to: &TcpStream| {
+        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
+    };
+    thread::spawn(move || {
+        for (client, server) in listener.incoming().flatten().zip(servers.iter().cycle()) {
+            let Ok(server) = TcpStream::connect(server) else { return };
+            pass(&client, &server);
+            pass(&server, &client);
+        }
+    });
+    address
+}
+
+#[test]
+fn the_error_names_the_node_that_has_answered_and_the_address_that_the_leader_advertises() {
+    let cluster = hidden_cluster();
+    let client = Client::builder().servers([cluster.addresses.client(3).to_string()]).connect().unwrap();
+    let error = wait_for("the cause", || {
+        let error = smol::block_on(client.set("a", "1")).unwrap_err();
+        error.to_string().starts_with("node 3 has answered, but the leader, node 1,").then_some(error)
+    });
+    assert!(error.to_string().contains(":7491") && error.to_string().contains("--advertise"), "{error}");
+    assert_eq!(error.kind(), ErrorKind::Retryable);
+}
+
+#[test]
+fn a_client_behind_a_load_balancer_connects_again_until_it_meets_the_leader() {
+    let cluster = hidden_cluster();
+    for order in [[2, 3, 1], [3, 1, 2], [1, 2, 3]] {
+        let balancer = balancer(order.map(|node| cluster.addresses.client(node)));
+        let client = Client::builder().servers([balancer]).deadline(PATIENCE).connect().unwrap();
+        smol::block_on(client.set("a", "1")).unwrap();
+    }
+}
