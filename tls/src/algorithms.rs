@@ -59,7 +59,7 @@ pub(crate) fn is_oddly_encoded(public_key: &[u8]) -> bool {
 fn modulus_bits(der: &[u8]) -> Option<usize> {
     let bytes = der.windows(7).find_map(|window| match *window {
         [2, 1, 0, 2, 0x82, high, low] => Some(u16::from_be_bytes([high, low])),
-        [2, 1, 0, 2, 0x81, bytes, _] | [2, 1, 0, 2, bytes @ ..0x80, ..] => Some(bytes.into()),
+        [2, 1, 0, 2, 0x81, bytes, _] | [2, 1, 0, 2, bytes @ 0..=0x80, ..] => Some(bytes.into()),
         _ => None,
     })?;
     Some(usize::from(bytes.saturating_sub(1)) * 8)

@@ -13,7 +13,7 @@
 //!  36     1   voted for      u8       a node's id, 0 for none
 //!  37     8   led            u64 LE   the last term that this node has led; 0 for none
 //!  45     8   led since      u64 LE   the first of the consecutive terms up to `led` that this node has led;
-//!                                     0 for none, or if release 94ed675 has written the file
+//!                                     0 for none, or if release 0.1.0 has written the file
 //!  53   455   zeros
 //! 508     4   CRC-32C        u32 LE   of bytes 0 to 507
 //! ```
@@ -33,7 +33,7 @@
 //! - The term never falls, and a vote never changes within its term.
 //! - After a failed write or sync the node promises nothing more, because it is unknown what the disk holds.
 //! - A leader first waits until its disk has all entries of earlier terms, and only then stores that it
-//!   leads. An older release (commit 94ed675) did not wait.
+//!   leads. Release 0.1.0 did not wait.
 //!
 //! The files `vote-a` and `vote-b` are created before the node's cluster forms. If they are missing after
 //! that, they were lost.
@@ -203,7 +203,7 @@ pub(crate) struct Stored {
     /// The last term that this node has led, according to its disk; 0 for none.
     pub(crate) led: Term,
     /// The first of the consecutive terms up to `led` that this node has led; 0 for none. Also 0 if an older
-    /// release (commit 94ed675) wrote the file, because that release lacked this field.
+    /// release (0.1.0) wrote the file, because that release lacked this field.
     pub(crate) led_since: Term,
 }
 
@@ -213,7 +213,7 @@ impl Stored {
         Self { sequence: 1, promise: Promise { term: 0, voted_for: None }, led: 0, led_since: 0 };
 
     /// Whether this node led in the stored term, and had all entries of earlier terms on its disk when it
-    /// stored that it leads. Always false for a file from an older release (commit 94ed675), which did not
+    /// stored that it leads. Always false for a file from release 0.1.0, which did not
     /// wait until these entries were on the disk.
     pub(crate) fn led_with_whole_log(&self) -> bool {
         self.led > 0 && self.led == self.promise.term && self.led_since > 0

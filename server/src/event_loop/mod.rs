@@ -12,6 +12,7 @@
 //!   connection. It only receives on the connections that it has accepted.
 //! - `dial`: connects to another replica, and logs the reason if that fails.
 //! - `links`: keeps this node connected to the members, which may change.
+//! - `extension`: answers the operations that were added after release 0.1.1.
 //! - `effects`: carries out what the node asks for.
 //! - `expiry_log`: logs which clients have a certificate that expires soon.
 //! - `pulse`, `figures`: show other threads that the loop runs, and the state of the node.

@@ -134,7 +134,7 @@ impl Node {
     /// message.
     pub(super) fn note_freshness(&mut self, now: Time) {
         self.freshness.quiet_since.get_or_insert(now);
-        if self.replica.as_ref().is_some_and(Replica::is_settled) {
+        if self.replica.as_ref().is_some_and(Replica::has_applied_earlier_terms) {
             self.freshness.lead(now);
         }
     }
@@ -157,7 +157,7 @@ impl Node {
     pub(super) fn check_complete(&self, now: Time) -> Result<(), Refusal> {
         let Some(replica) = &self.replica else { return Err(self.not_formed()) };
         // This condition comes first, because it holds for almost every read.
-        if self.freshness.has_caught_up(replica.applied()) || replica.is_settled() {
+        if self.freshness.has_caught_up(replica.applied()) || replica.has_applied_earlier_terms() {
             return Ok(());
         }
         let is_left_alone = || {

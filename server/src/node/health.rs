@@ -73,7 +73,7 @@ impl Node {
     /// Whether this node has applied other entries than a majority.
     #[inline]
     pub(super) fn is_outvoted(&self) -> bool {
-        self.divergence().is_some_and(|found| found.is_outvoted)
+        self.replica.as_ref().is_some_and(Replica::has_withdrawn)
     }
 
     /// Whether this node will get no further entries, so that its clients must go on at another node.

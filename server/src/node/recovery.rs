@@ -184,7 +184,7 @@ impl Start<'_> {
         let mut replay = Replay::run(&reader, &recovery, &base, store, members, checkpoints)?;
         replay.check_vote(directory.vote.promise().term)?;
 
-        self.settle_members(&mut replay.members, noted.as_ref(), held, recovery.last)?;
+        self.reconcile_members(&mut replay.members, noted.as_ref(), held, recovery.last)?;
 
         report::recovered(&directory, base.index(), recovery, &replay, began);
         if directory.identity.durability == Durability::Os {
@@ -205,7 +205,7 @@ impl Start<'_> {
 
     /// Makes two lists of the members agree: `members` comes from the checkpoint and the log, and `noted`
     /// from the files that list the members. `last` is the last entry of the log.
-    fn settle_members(
+    fn reconcile_members(
         &self,
         members: &mut Membership,
         noted: Option<&Membership>,

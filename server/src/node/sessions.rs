@@ -152,7 +152,9 @@ impl Node {
     /// end the session is not applied yet.
     pub(super) fn is_certain_in_session(&self, at: &SessionSequence) -> Result<(), Refusal> {
         let is_certain = |replica: &Replica| {
-            replica.is_settled() && !self.ending.contains(at.session) && !self.opening_ends_sessions()
+            replica.has_applied_earlier_terms()
+                && !self.ending.contains(at.session)
+                && !self.opening_ends_sessions()
         };
         if !self.replica.as_ref().is_none_or(is_certain) {
             return Err(Refusal::NotReady(

@@ -419,10 +419,10 @@ impl Node {
         if follows && needs_leader(operation) {
             return Err(Refusal::NotLeader { leader: self.leader_hint() });
         }
-        let is_settled = self.replica.as_ref().is_some_and(Replica::is_settled);
+        let is_current = self.replica.as_ref().is_some_and(Replica::has_applied_earlier_terms);
         // No other node can answer a request for the status of this node, so this refusal is final.
         let is_about_this_node = matches!(operation, Operation::Status { .. } | Operation::Warnings);
-        Err(match is_settled || is_about_this_node {
+        Err(match is_current || is_about_this_node {
             true => Refusal::BadRequest(why),
             false => {
                 Refusal::NotReady(format!("it may lack the latest changes of users, and without them {why}"))
@@ -435,7 +435,7 @@ impl Node {
     /// is an exception: it judges requests by the users in its log. It must accept a change of the quorum or
     /// the members, because only such a change makes commits possible again.
     fn check_settled(&self, now: Time, operation: &Operation<'_>) -> Result<(), Refusal> {
-        let waits = |replica: &Replica| !replica.is_settled() && replica.leads_quorum(now);
+        let waits = |replica: &Replica| !replica.has_applied_earlier_terms() && replica.leads_quorum(now);
         // If the disk is full or stalled, a later check refuses the change and names that reason.
         let can_append = self.disk_watch.obstacle().is_none();
         match is_change(operation) && can_append && self.replica.as_ref().is_some_and(waits) {
@@ -482,7 +482,7 @@ impl Node {
         if let Some(leader) = self.replica.as_ref().filter(|replica| replica.leads_quorum(now)) {
             let is_pending =
                 |change: &Change| change.term == leader.term() && change.index > leader.applied();
-            if !leader.is_settled() || self.users.change.as_ref().is_some_and(is_pending) {
+            if !leader.has_applied_earlier_terms() || self.users.change.as_ref().is_some_and(is_pending) {
                 return Err(Refusal::NotReady(
                     "an earlier change of users is not complete: try again".into(),
                 ));

@@ -411,7 +411,7 @@ impl Replica {
     }
 
     /// Whether this node leads, and has applied all entries of earlier leaders.
-    pub fn is_settled(&self) -> bool {
+    pub fn has_applied_earlier_terms(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if self.applied >= leader.first_of_term)
     }
 

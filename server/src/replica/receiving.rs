@@ -257,8 +257,8 @@ impl Replica {
         let Some(incoming) = &mut self.receiver.incoming else { return };
         let Incoming { from, index, total_bytes, .. } = *incoming;
         let Some(written) = incoming.written else { return };
-        let has_settled = !is_busy && incoming.waiting.is_empty();
-        let is_asked = incoming.asked.is_some() && (has_settled || incoming.is_installing);
+        let is_written = !is_busy && incoming.waiting.is_empty();
+        let is_asked = incoming.asked.is_some() && (is_written || incoming.is_installing);
         if std::mem::take(&mut incoming.has_written) || is_asked {
             let round = if is_asked { incoming.take_round(promised) } else { 0 };
             self.acknowledge_checkpoint(from, index, round, CheckpointState::Received(written));

@@ -58,9 +58,9 @@ impl Terms {
     }
 
     /// Whether an entry of `term` can never be at `index`, because an earlier entry has a later term. Only
-    /// entries up to `settled` are considered, because later ones may still be truncated.
-    pub fn rule_out(&self, term: Term, index: Index, settled: Index) -> bool {
-        self.starts(settled.min(index)).last().is_some_and(|(_, last)| *last > term)
+    /// entries up to `committed` are considered, because later ones may still be truncated.
+    pub fn rule_out(&self, term: Term, index: Index, committed: Index) -> bool {
+        self.starts(committed.min(index)).last().is_some_and(|(_, last)| *last > term)
     }
 
     /// The last index of the term to which the entry at `index` belongs.

@@ -233,7 +233,8 @@ fn each_node_of_a_cluster_that_has_grown_keeps_its_keys_and_users() {
             let mut server = start_single(stored.path(), &new);
             let builder = Client::builder().servers([server.announced_address().to_string()]);
             let app = builder.token(&token).deadline(PATIENCE).connect().unwrap();
-            let found = iter(app.scan(prefix(b"key/"))).map(Result::unwrap).map(|item| (item.key, item.value));
+            let found =
+                iter(app.scan(prefix(b"key/"))).map(Result::unwrap).map(|item| (item.key, item.value));
             assert!(found.eq(imported()), "{release}, node {node}: other keys");
             let refused = app.get("last").wait().unwrap_err();
             assert!(matches!(refused, Error::Refused { .. }), "{release}, node {node}: {refused}");

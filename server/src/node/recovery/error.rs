@@ -41,7 +41,8 @@ pub enum RecoveryError {
     /// The vote is from a lower term than the last entry of the log or the checkpoint (R5).
     #[error(
         "the vote files are out of date: they end with term {promised}, but this node has entries of term \
-         {last}. Put back the current vote files. If they are lost, start this node with an empty directory"
+         {last}. Put back the current vote files. If they are lost, {}",
+        DirectoryError::REPLACE
     )]
     OldVote {
         /// The promised term.
@@ -105,14 +106,15 @@ impl RecoveryError {
         let node = identity.node;
         let advice = match quorums.replicas() == 1 || identity.leadership == Leadership::Configured(node) {
             true => {
-                "if this cannot be repaired, restore a backup as a new cluster ('quorate-server restore'), \
-                 because no other node is sure to have this data"
+                "if this cannot be repaired, keep the directory, because no other node is sure to have this \
+                 data, and restore a backup as a new cluster ('quorate-server restore'). 'quorate-server \
+                 recover' may get more from this or another node's directory"
                     .into()
             }
             false => format!(
-                "if this cannot be repaired, but another node leads, start this one with an empty directory, \
-                 and run 'quorate admit {node}' once it has caught up; if no node leads, restore a backup as \
-                 a new cluster ('quorate-server restore')"
+                "if this cannot be repaired, keep the directory aside; if another node leads, start this one \
+                 with an empty directory, and run 'quorate admit {node}' once it has caught up; if no node \
+                 leads, restore a backup of the node that holds most as a new cluster ('quorate-server restore')"
             ),
         };
         Self::Lost { error: Box::new(self), advice }

@@ -261,7 +261,8 @@ fn a_directory_and_its_backup_and_its_recovery_have_the_same_doubt() {
         move |data: &Path| store_members(&RealDisk, data, &members).unwrap()
     };
     let voter = Some(MemberRole::Voter(newcomer.incarnation));
-    let cases: [(_, &dyn Fn(&Path), _); 10] = [
+    type Change<'a> = &'a dyn Fn(&Path);
+    let cases: [(_, Change<'_>, _); 10] = [
         (&founder, &|_| (), None),
         (&founder, &with_role(voter), Some(Replaced)),
         (&newcomer, &|_| (), Some(NotAdmitted)),

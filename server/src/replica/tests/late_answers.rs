@@ -156,7 +156,7 @@ fn a_follower_answers_no_round_of_an_earlier_leader() {
         }
         assert!(!cluster.member(3).transfers.is_empty(), "it has yet to say what it has");
         cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
-        while !cluster.replica(2).is_settled() {
+        while !cluster.replica(2).has_applied_earlier_terms() {
             pass(&mut cluster);
             assert!(cluster.now < Duration::from_secs(60));
         }

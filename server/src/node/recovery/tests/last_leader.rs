@@ -37,8 +37,8 @@ fn the_last_leader_is_refused_if_its_log_ends_before_a_checkpoint_that_it_took_i
     assert!(error.is_damage() && error.to_string().contains("the log ends at entry 4"), "{error}");
 }
 
-/// Release 94ed675 left zeros in place of the first term that the node has led.
-fn vote_as_release_94ed675(disk: &SimDisk) {
+/// Release 0.1.0 left zeros in place of the first term that the node has led.
+fn vote_as_first_release(disk: &SimDisk) {
     for path in ["vote-a", "vote-b"].map(|name| Path::new(DATA).join(name)) {
         let mut bytes = disk.images().contents(&path).unwrap().to_vec();
         bytes[45..53].fill(0);
@@ -61,9 +61,9 @@ fn a_node_continues_after_a_checkpoint_that_may_have_been_ahead_of_its_disk() {
             write_checkpoint(disk, 2);
             write_configured_checkpoint(disk, 8, vec![(1, 1)], Some(configuration(2)));
         }),
-        ("release 94ed675 did not wait for the disk", |disk| {
+        ("release 0.1.0 did not wait for the disk", |disk| {
             [2, 8].into_iter().for_each(|index| write_checkpoint(disk, index));
-            vote_as_release_94ed675(disk);
+            vote_as_first_release(disk);
         }),
     ];
     for (why, prepare) in cases {
