@@ -64,7 +64,7 @@ struct Server {
     reported: Option<String>,
     /// Whether the caller has named this server.
     is_named: bool,
-    /// Whether the server has ever accepted the client at this address.
+    /// Whether the server has ever answered at this address.
     was_reached: bool,
     /// The latency of the server's answers, and when it was last measured.
     latency: Option<(Duration, Instant)>,
@@ -376,6 +376,11 @@ impl Route {
     fn only_has_number_of_leader(&self, at: usize) -> bool {
         let reported = &self.servers[at].reported;
         self.leader == Some(at) && reported.as_ref().is_some_and(|own| *own != self.leader_address)
+    }
+
+    /// Notes that a server has no place for the client. Its address is right.
+    pub(crate) fn turned_away(&mut self, at: usize) {
+        self.servers[at].was_reached = true;
     }
 
     /// Notes that there is no connection to a server. `refusal` is the reason if the next attempt to connect

@@ -390,6 +390,10 @@ impl link::Listener for Listener {
         self.shared.note(&self.link, |route, at| route.welcomed(at, welcome)).unwrap_or(Ok(()))
     }
 
+    fn turned_away(&self) {
+        self.shared.note(&self.link, Route::turned_away);
+    }
+
     fn lost(&self, refusal: Option<Error>) {
         self.shared.note(&self.link, |route, at| route.lost(at, refusal, Instant::now()));
     }

@@ -361,7 +361,8 @@ fn a_closed_cluster_is_measured_with_a_token_that_nothing_shows() {
     let keys = [key_of("root"), key_of("bench")];
     let users =
         vec![Mutation::Set { key: &keys[0], value: &root }, Mutation::Set { key: &keys[1], value: &bench }];
-    let client = Client::builder().servers(cluster.addresses()).deadline(DEADLINE).connect().unwrap();
+    let client = Client::builder().servers(cluster.addresses()).deadline(DEADLINE);
+    let client = client.token(format!("root.{secret}")).connect().unwrap();
     smol::block_on(client.batch(users)).unwrap();
 
     let directory = tempfile::tempdir().unwrap();

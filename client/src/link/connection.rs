@@ -51,6 +51,9 @@ pub(crate) trait Listener {
     /// server.
     fn welcomed(&self, welcome: &Welcome) -> Result<(), HelloRefusal>;
 
+    /// Called when a server has answered, but has no place for the client now.
+    fn turned_away(&self) {}
+
     /// Called when a connection was lost or could not be made. `refusal` is set if the next attempt will fail
     /// for the same reason.
     fn lost(&self, refusal: Option<Error>);
@@ -87,6 +90,9 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                 }
             }
             Some(Err(error)) => {
+                if matches!(error, ConnectError::Refused(HelloRefusal::TooManyConnections)) {
+                    listener.turned_away();
+                }
                 listener.lost(lasting(&link, &error));
                 link.failed(&error, backoff.next_pause());
             }

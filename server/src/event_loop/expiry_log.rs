@@ -24,7 +24,7 @@ impl ExpiryLog {
         let left = time_left(expiry);
         if left < EXPIRY_WARNING && self.is_due(client, now) {
             tracing::warn!(
-                "the certificate of the client \"{client}\" {}: give it a new one",
+                "the certificate of the client \"{client}\" {}: make another",
                 expiry_in_words(left)
             );
         }

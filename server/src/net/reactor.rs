@@ -349,6 +349,9 @@ impl Socket {
     pub(crate) fn shut_down(&self) {
         // An error means that the connection is already closed.
         let _ = self.stream.shutdown(Shutdown::Both);
+        // The system reports this, too, but a busy loop looks late. The descriptor stays open until then.
+        self.readiness.is_readable.set(true);
+        self.readiness.reader.take().into_iter().for_each(Waker::wake);
     }
 }
 

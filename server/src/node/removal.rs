@@ -1,7 +1,7 @@
 //! Notices that this node is no member of the cluster, so that its clients continue at a member.
 //!
-//! A removed node gets no further entries. Its watches would stay silent, and its session reads would show
-//! old data, for as long as it runs. So it refuses watches and session reads with `Refusal::Stopping`.
+//! A removed node gets no further entries. Its watches would stay silent, and its reads would show
+//! old data, for as long as it runs. So it refuses watches and reads with `Refusal::Stopping`.
 //! Clients of every release know this answer, and ask another node.
 //!
 //! A node usually learns of its removal from its log. If it was down at the time, or took no entries, it

@@ -140,6 +140,7 @@ fn a_node_that_the_others_refuse_says_why_and_they_stay_ready() {
     cluster.servers.pop();
     std::fs::remove_dir_all(cluster.directory.path().join("node-3")).unwrap();
     let _other = start(&cluster, 3, &["--durability", "os"]);
+    wait_for("the port", || std::net::TcpStream::connect(http[2]).ok());
     let has = |node: usize, path, words| get(http[node - 1], path).1.contains(words).then_some(());
     wait_for("the cause", || has(3, "/readyz", "durability is"));
     wait_for("the metric", || {

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 /// Each release, and the revision of the key `counter` in the cluster of three nodes whose data this release
 /// has written.
-const RELEASES: [(&str, u64); 2] = [("0.1.0", 83), ("0.1.1", 0)];
+const RELEASES: [(&str, u64); 2] = [("0.1.0", 83), ("0.1.1", 83)];
 
 /// Keys with their values.
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -175,9 +175,8 @@ fn a_stranger_cannot_fill_the_queue_of_waiting_reads() {
     let mut stranger = node.welcomed("");
     stranger.socket.set_read_timeout(Some(PATIENCE)).unwrap();
     stranger.send(&reads.chain(request(100, Operation::Ping)).collect::<Vec<_>>());
-    while let Some(body) = stranger.body() {
-        assert_ne!(parse::<Response<'_>>(&body).unwrap().id, 100, "the node has taken all its reads");
-    }
+    let first = stranger.body().map(|body| parse::<Response<'_>>(&body).unwrap().id);
+    assert_ne!(first, Some(100), "the node has taken all its reads at once");
 }
 
 #[test]

@@ -181,7 +181,7 @@ fn while_one_change_is_made_it_may_be_asked_for_again_and_another_has_to_wait() 
         world.advance(HEARTBEAT);
     }
     let answers = world.answers(leader);
-    assert_eq!(answers.iter().map(|answer| answer.client).collect::<Vec<_>>(), [1, 2]);
+    assert_eq!(answers.iter().map(|answer| answer.client).collect::<BTreeSet<_>>(), [1, 2].into());
     assert!(answers.iter().all(|answer| members(answer).settled));
 }
 

@@ -169,7 +169,7 @@ fn a_removed_node_that_was_accepted_while_there_was_no_leader_is_refused_by_foll
 }
 
 #[test]
-fn a_removed_node_sends_its_watches_and_session_reads_to_other_nodes() {
+fn a_removed_node_sends_its_watches_and_reads_to_other_nodes() {
     let (mut world, leader) = super::configuring::cluster(3, 2);
     let removed = follower(leader);
     let Receipt { term, index, .. } = world.ask(leader, set("a", "1")).receipt();
@@ -186,10 +186,9 @@ fn a_removed_node_sends_its_watches_and_session_reads_to_other_nodes() {
     let mut ended: Vec<_> = ended.map(|answer| (answer.id(), answer.refusal())).collect();
     ended.sort_by_key(|(id, _)| *id);
     assert_eq!(ended, [(1, Refusal::Stopping), (2, Refusal::Stopping)]);
-    for operation in [watch(), seen(index)] {
+    for operation in [watch(), seen(index), get(Consistency::Local, "a")] {
         assert_eq!(world.ask(removed, operation).refusal(), Refusal::Stopping);
     }
-    assert!(value(&world.ask(removed, get(Consistency::Local, "a"))).1.is_some(), "it still has its data");
 
     members(&configure(&mut world, leader, set_address(removed, "elsewhere:1")));
     wait(&mut world);
