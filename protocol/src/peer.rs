@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::bounded;
 use crate::response::Obstacle;
-use crate::{ClusterId, Index, MessageError, Term, frame, parse};
+use crate::{ClusterId, Index, MessageError, NodeSet, Term, frame, parse};
 
 /// The first protocol version in which a message may have a [`Postscript`].
 pub const POSTSCRIPT_VERSION: u16 = 7;
@@ -55,9 +55,15 @@ pub enum PeerMessage<'a> {
 pub enum Postscript {
     /// After a [`Vote`] or a [`Position`]: the sender knows that the log is committed up to this index (R27).
     Committed(Index),
-    /// After [`PeerMessage::Stored`]: the sender's running checksum of its applied entries, at a few ascending
-    /// indexes (R31). The first is where its checksum begins, and the last is its last applied entry.
-    Checksums(#[serde(deserialize_with = "bounded::<_, _, CHECKSUMS_MAX>")] Vec<(Index, u32)>),
+    /// After [`PeerMessage::Stored`]: what the sender has applied (R31).
+    Checksums {
+        /// The sender's running checksum of its applied entries, at a few ascending indexes. The first is where
+        /// its checksum begins, and the last is its last applied entry.
+        #[serde(deserialize_with = "bounded::<_, _, CHECKSUMS_MAX>")]
+        samples: Vec<(Index, u32)>,
+        /// The nodes from which the sender knows that it differs.
+        differs_from: NodeSet,
+    },
 }
 
 impl<'a> PeerMessage<'a> {
@@ -282,10 +288,12 @@ mod tests {
     #[test]
     fn a_postscript_follows_the_bytes_that_older_releases_know() {
         let vote = PeerMessage::Vote(Vote { term: 4, pre_vote: false, granted: true });
+        let checksums =
+            Postscript::Checksums { samples: vec![(0, 0), (7, 300)], differs_from: NodeSet::default() };
         for (postscript, body) in [
             (None, &[5, 4, 0, 1][..]),
             (Some(Postscript::Committed(9)), &[5, 4, 0, 1, 0, 9]),
-            (Some(Postscript::Checksums(vec![(0, 0), (7, 300)])), &[5, 4, 0, 1, 1, 2, 0, 0, 7, 0xac, 2]),
+            (Some(checksums), &[5, 4, 0, 1, 1, 2, 0, 0, 7, 0xac, 2, 0]),
         ] {
             let mut framed = Vec::new();
             vote.encode(postscript.as_ref(), &mut framed);
@@ -296,7 +304,7 @@ mod tests {
 
     #[test]
     fn too_many_checksums_and_bytes_after_a_postscript_are_refused() {
-        let too_many = [&[5, 4, 0, 1, 1, CHECKSUMS_MAX as u8 + 1][..], &[0; 2 * CHECKSUMS_MAX + 2]].concat();
+        let too_many = [&[5, 4, 0, 1, 1, CHECKSUMS_MAX as u8 + 1][..], &[0; 2 * CHECKSUMS_MAX + 3]].concat();
         assert!(PeerMessage::parse(&too_many).is_err());
         assert_eq!(PeerMessage::parse(&[5, 4, 0, 1, 0, 9, 9]), Err(MessageError::TrailingBytes(1)));
     }

@@ -191,7 +191,8 @@ fn meet(event_loop: &EventLoop, stream: &Stream, body: &[u8]) -> Result<(u16, Op
         return Ok((version, None));
     }
     event_loop.check_version(identity.node, version)?;
-    event_loop.meet(&identity)?;
+    event_loop.inbox.wake();
+    event_loop.node.borrow_mut().meet_caller(&identity, &mut *event_loop.effects.borrow_mut())?;
     if hello.authentication == HAS_USERS {
         event_loop.node.borrow_mut().note_users();
     }

@@ -62,16 +62,19 @@ impl Node {
         }
         let is_heard =
             self.follower(node).is_some_and(|its| its.is_heard(now, self.settings.election_timeout));
-        let worked_at = match self.link(node) {
+        let mut worked_at = match self.link(node) {
             Some(LinkState::Up { address, .. }) if is_heard => Some(address.clone()),
             _ => None,
         };
         // The leader has one link to each member, so the newest request gets it.
         for earlier in &mut self.configuring {
             if let Configuring::Trial(its) = earlier
-                && (its.node == node && its.address != address)
+                && its.node == node
             {
-                its.until = now;
+                worked_at = worked_at.or_else(|| its.worked_at.clone());
+                if its.address != address {
+                    its.until = now;
+                }
             }
         }
         let longest =

@@ -67,15 +67,6 @@ impl Node {
         &self.member_addresses
     }
 
-    /// Records the protocol version that a replica speaks. A replica with an earlier version than
-    /// [`CONFIGURATION_VERSION`] does not know entries that change the configuration.
-    pub fn note_version(&mut self, node: NodeId, version: u16) {
-        match version < CONFIGURATION_VERSION {
-            true => self.older.insert(node),
-            false => self.older.remove(node),
-        }
-    }
-
     /// Whether the log has entries that replicas with an earlier protocol version than [`CONFIGURATION_VERSION`] do
     /// not know. Such replicas must be refused.
     pub fn refuses_older_replicas(&self) -> bool {
@@ -221,7 +212,7 @@ impl Node {
             )));
         }
         // Each connected node gets the entry, also one that the entry removes.
-        if let Some(node) = self.older.iter().find(|node| self.connected.contains_key(node)) {
+        if let Some(node) = self.older_than(CONFIGURATION_VERSION).next() {
             return Err(Refusal::NotReady(format!(
                 "node {node} runs an older release, which does not know changes of the members and the quorum: \
                  upgrade it first, or stop it if you remove it"

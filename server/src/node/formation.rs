@@ -158,7 +158,7 @@ impl Formation {
 
     /// The identity with which this node joins the cluster of `peer`, if this node's directory is empty, and the
     /// cluster was formed with an earlier one.
-    fn joined(&self, peer: &ReplicaIdentity) -> Option<Identity> {
+    pub(super) fn joined(&self, peer: &ReplicaIdentity) -> Option<Identity> {
         let own = self.identity.node;
         let former = peer.founders.iter().find(|founder| founder.node == own);
         let is_replaced = former.is_some_and(|former| former.incarnation != self.identity.incarnation)

@@ -69,6 +69,23 @@ impl Node {
         Some(NodeAddress { node, address: self.formation.address(node)?.to_owned() })
     }
 
+    /// Like [`meet`](Self::meet), for a replica that has connected to this node. An empty directory joins only a
+    /// cluster that has accepted its own connection: a hello may come from another cluster, by a wrong address.
+    pub(crate) fn meet_caller(
+        &mut self,
+        peer: &ReplicaIdentity,
+        effects: &mut impl Effects,
+    ) -> Result<(), HelloRefusal> {
+        if self.formation.joined(peer).is_some() {
+            return Err(HelloRefusal::OtherSettings(format!(
+                "node {} has an empty data directory, and joins once a member has accepted its own connection: if \
+                 this lasts, check the addresses on both nodes",
+                self.formation.identity().node
+            )));
+        }
+        self.meet(peer, effects)
+    }
+
     /// Checks the introduction of another replica, and stores what this node learns from it.
     pub fn meet(&mut self, peer: &ReplicaIdentity, effects: &mut impl Effects) -> Result<(), HelloRefusal> {
         if self.formation.is_told_by(peer) {

@@ -44,6 +44,17 @@ impl Node {
         self.accepted.get(&node).copied()
     }
 
+    /// Records the protocol version that a replica speaks.
+    pub fn note_version(&mut self, node: NodeId, version: u16) {
+        self.versions.insert(node, version);
+    }
+
+    /// The connected replicas that speak an earlier protocol version than this one.
+    pub(super) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
+        let is_older = move |node: &NodeId| self.versions.get(node).is_some_and(|its| *its < version);
+        self.connected.keys().copied().filter(is_older)
+    }
+
     /// Whether a hello for the node `wanted` is for this one (R26). Hellos of older releases name no node.
     pub(crate) fn is_wanted(&self, wanted: Option<NodeId>) -> bool {
         wanted.is_none_or(|wanted| wanted == self.formation.identity().node) || is_on(Mutant::HelloForAnyNode)

@@ -145,9 +145,8 @@ pub struct Node {
     health: Health,
     /// How this node's last attempt to connect to each member has ended.
     links: BTreeMap<NodeId, LinkState>,
-    /// The replicas that ran an older release when they last connected. That release does not understand log
-    /// entries that change the members, and ignores the rights of users.
-    older: NodeSet,
+    /// The protocol version with which each replica has last connected.
+    versions: BTreeMap<NodeId, u16>,
     reads: WaitingReads,
     watches: Watches,
     users: Users,
@@ -219,7 +218,7 @@ impl Node {
             removal: Removal::default(),
             health: Health::default(),
             links: BTreeMap::new(),
-            older: NodeSet::default(),
+            versions: BTreeMap::new(),
             reads: WaitingReads::default(),
             watches: Watches::default(),
             users: Users::default(),
@@ -285,8 +284,8 @@ impl Node {
                 if self.formation.stored_by(from.node, cluster) {
                     self.identity_changed(effects);
                 }
-                if let Some(Postscript::Checksums(samples)) = postscript {
-                    self.compare(from, samples, effects);
+                if let Some(Postscript::Checksums { samples, differs_from }) = postscript {
+                    self.compare(from, samples, differs_from, effects);
                 }
             }
             Event::Message { from, message, postscript } => {
@@ -518,13 +517,12 @@ impl Node {
     /// Makes each replica with a replaced data directory a voting member again once it has caught up, if the
     /// settings allow that.
     fn admit_caught_up_replica(&mut self, now: Time) {
-        if !self.settings.admits_replaced || self.obstacle_to_admission().is_some() {
+        if !self.settings.admits_replaced {
             return;
         }
-        let Some(replica) = &mut self.replica else { return };
-        let learners = replica.followers().filter(|(_, progress)| progress.connected && !progress.voting);
+        let learners = self.followers().filter(|(_, progress)| progress.connected && !progress.voting);
         for node in learners.map(|(node, _)| node).collect::<Vec<_>>() {
-            let _ = replica.admit(now, node); // If the replica is not ready yet, a later tick tries again.
+            let _ = self.admit(now, node); // If the replica is not ready yet, a later tick tries again.
         }
     }
 

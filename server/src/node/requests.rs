@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_protocol::entry::{EndedSession, Payload};
+use quorate_protocol::peer::POSTSCRIPT_VERSION;
 use quorate_protocol::request::{self, Acks, Operation, Request, Write, WriteOptions};
 use quorate_protocol::response::{
     DiskStatus, FollowerStatus, Obstacle, Outcome, Refusal, Response, Role, Status,
@@ -243,7 +244,12 @@ impl Node {
 
     /// Admits a replica with a new data directory as a voting member, in place of its earlier incarnation
     /// (R27).
-    fn admit(&mut self, now: Time, node: NodeId) -> Result<Index, Refusal> {
+    pub(super) fn admit(&mut self, now: Time, node: NodeId) -> Result<Index, Refusal> {
+        // The votes of an older release do not say that the admission is committed, so an election could lack one.
+        let is_newcomer = self.follower(node).is_some_and(|its| !its.voting);
+        if is_newcomer && self.older_than(POSTSCRIPT_VERSION).any(|older| older == node) {
+            return Err(Refusal::NotReady(format!("node {node} runs an older release: upgrade it first")));
+        }
         let obstacle = self.obstacle_to_admission();
         let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
         if let Some(obstacle) = obstacle.filter(|_| replica.is_leader()) {

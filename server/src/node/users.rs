@@ -488,7 +488,7 @@ impl Node {
                 ));
             }
             self.users.check(client, write).map_err(Refusal::BadRequest)?;
-            let older = self.older.iter().find(|node| self.connected.contains_key(node));
+            let older = self.older_than(quorate_protocol::CONFIGURATION_VERSION).next();
             if let Some(node) = older.filter(|_| !self.has_users()) {
                 return Err(Refusal::NotReady(format!(
                     "node {node} runs an older release, which ignores the rights of users: upgrade it first"

@@ -424,16 +424,14 @@ impl Replica {
             self.enter_term(now, request.term, grants.then_some(from));
             return grants;
         }
-        match self.promise.voted_for {
-            // A node votes once per term. But it repeats its answer if the same candidate asks again (R6).
-            Some(voted_for) => grants && voted_for == from,
-            None if grants => {
-                self.promise(Promise { term: self.promise.term, voted_for: Some(from) });
-                self.restart_election_timer(now);
-                true
-            }
-            None => false,
+        // A vote is not repeated: the promise names only a node, and another of its data directories may ask
+        // now (R6). A candidate asks only once in a term.
+        let grants = grants && self.promise.voted_for.is_none();
+        if grants {
+            self.promise(Promise { term: self.promise.term, voted_for: Some(from) });
+            self.restart_election_timer(now);
         }
+        grants
     }
 
     /// Whether this node leads, or has heard a leader so recently that it votes for no other node (R9). With

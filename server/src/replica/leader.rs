@@ -171,6 +171,10 @@ impl Replica {
     pub(super) fn connected(&mut self, member: Member) {
         let Member { node, incarnation } = member;
         self.connected.insert(node, incarnation);
+        // An answer of this turn was meant for the earlier connection, which may have led to another directory.
+        self.outputs.retain(
+            |its| !matches!(its, Output::Send { to, message: Message::Ballot { .. } } if *to == node),
+        );
         let next = self.last + 1;
         self.with_progress(node, |progress| {
             if progress.incarnation != Some(incarnation) && progress.incarnation.is_some() {

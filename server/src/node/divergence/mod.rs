@@ -3,9 +3,9 @@
 //! No fault that the rules allow for leads there. A bug does, or a data directory that was edited or set back.
 //!
 //! Each replica sends its [`Checksum`] to every other one, and judges only by its own comparisons. It does not
-//! ask the leader, which may be the one that differs. A replica that differs from a majority of the voting
-//! members withdraws, and its data directory records that. It goes on sending its checksum, so that the others
-//! can name it.
+//! ask the leader, which may be the one that differs. A replica withdraws if it differs from a majority of the
+//! voting members that agree among themselves, and its data directory records that. It goes on sending its
+//! checksum, so that the others can name it.
 
 mod checksum;
 
@@ -47,7 +47,8 @@ impl fmt::Display for Divergence {
         f.write_str(match self.is_outvoted {
             true => {
                 ", so it neither serves nor votes: stop it, and move its data directory aside, which may hold \
-                 writes that the others lack. Then start it with an empty one, and run 'quorate admit'"
+                 writes that the others lack. If another node leads, start it with an empty one, and run \
+                 'quorate admit'. If none can lead, restore the data of one of them as a new cluster"
             }
             false => {
                 ": a node that differs from a majority stops serving, and needs a new data directory. If none \
@@ -103,17 +104,28 @@ impl Node {
         if now.saturating_sub(self.comparisons.sent) < COMPARE_EVERY || self.is_failing() {
             return;
         }
+        let differs_from = self.divergence().map(|its| its.nodes).unwrap_or_default();
         let Comparisons { checksum, others, sent } = &mut self.comparisons;
         *sent = now;
         others.retain(|node, _| replica.nodes().contains(*node));
         for to in self.connected.keys() {
             let samples = checksum.samples(others.get(to).map_or(&[], |its| &its.samples));
-            effects.send(*to, &PeerMessage::Stored(cluster), Some(&Postscript::Checksums(samples)));
+            effects.send(
+                *to,
+                &PeerMessage::Stored(cluster),
+                Some(&Postscript::Checksums { samples, differs_from }),
+            );
         }
     }
 
-    /// Compares a replica's checksum with that of this node.
-    pub(super) fn compare(&mut self, from: Member, samples: Vec<(Index, u32)>, effects: &mut impl Effects) {
+    /// Compares a replica's checksum with that of this node. That replica `differs_from` these nodes.
+    pub(super) fn compare(
+        &mut self,
+        from: Member,
+        samples: Vec<(Index, u32)>,
+        differs_from: NodeSet,
+        effects: &mut impl Effects,
+    ) {
         let Some(replica) = self.replica.as_mut().filter(|its| its.nodes().contains(from.node)) else {
             return;
         };
@@ -125,8 +137,13 @@ impl Node {
         if differs_at.is_none() {
             return;
         }
-        let against = self.comparisons.differing().filter(|(its, _)| replica.members().has(*its)).count();
-        let withdraws = against > usize::from(replica.quorums().replicas() / 2) && !replica.has_withdrawn();
+        // Replicas that differ from each other outvote no node: it may be the only sound one. The sender has
+        // compared with them by the time that it shows its difference again.
+        let is_against = |its: &Member| replica.members().has(*its) && !differs_from.contains(its.node);
+        let against = self.comparisons.differing().filter(|(its, _)| is_against(its)).count();
+        let is_outvoted =
+            known.is_some() && is_against(&from) && against > usize::from(replica.quorums().replicas() / 2);
+        let withdraws = is_outvoted && !replica.has_withdrawn();
         if withdraws {
             replica.withdraw();
             if let Err(error) = effects.store_diverged() {

@@ -48,7 +48,7 @@ fn a_follower_that_differs_is_named_by_all_and_takes_no_part_until_it_has_a_new_
     let (mut world, leader) = World::elected(3, 2);
     let odd = others(&world, leader)[0];
     let index = mislead(&mut world, leader, &[odd]);
-    wait(&mut world, 2);
+    wait(&mut world, 3);
     let rest = others(&world, odd);
     assert_eq!(verdict(&mut world, odd), Some((rest.clone(), true)));
     rest.iter().for_each(|id| assert_eq!(verdict(&mut world, *id), Some((vec![odd], false))));
@@ -64,7 +64,7 @@ fn a_follower_that_differs_is_named_by_all_and_takes_no_part_until_it_has_a_new_
 
     world.replace(odd);
     world.meet_all();
-    wait(&mut world, 2);
+    wait(&mut world, 3);
     world.ids().for_each(|id| assert_eq!(verdict(&mut world, id), None));
 }
 
@@ -73,7 +73,7 @@ fn a_replica_that_has_withdrawn_helps_to_elect_no_leader() {
     let (mut world, leader) = World::elected(3, 2);
     let followers = others(&world, leader);
     mislead(&mut world, leader, &followers[..1]);
-    wait(&mut world, 2);
+    wait(&mut world, 3);
     world.isolate(leader);
     wait(&mut world, 5);
     followers.iter().for_each(|id| assert_eq!(replica(&mut world, *id).leader(), None));
@@ -96,7 +96,7 @@ fn without_a_majority_against_them_replicas_that_differ_say_so_and_go_on() {
     for (m, misled) in [(2, &[2][..]), (4, &[3, 4])] {
         let mut world = World::formed(m, 2);
         mislead(&mut world, 1, misled);
-        wait(&mut world, 2);
+        wait(&mut world, 3);
         assert_eq!(verdict(&mut world, 1), Some((misled.to_vec(), false)));
         world.ids().for_each(|id| assert!(verdict(&mut world, id).is_some_and(|(_, is_out)| !is_out)));
         world.ask(1, set("b", "value")).receipt();
@@ -112,6 +112,19 @@ fn a_difference_is_found_among_the_entries_that_a_restart_has_applied_again() {
     }
     world.ids().for_each(|id| world.restart(id));
     world.meet_all();
-    wait(&mut world, 2);
+    wait(&mut world, 3);
     assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
+}
+
+#[test]
+fn a_sound_replica_is_not_outvoted_by_two_that_differ_from_each_other() {
+    let (mut world, leader) = World::elected(3, 2);
+    let followers = others(&world, leader);
+    mislead(&mut world, leader, &followers[..1]);
+    wait(&mut world, 3);
+    world.isolate(followers[0]); // It has withdrawn, and the operator has stopped it.
+    mislead(&mut world, leader, &followers[1..]);
+    wait(&mut world, 3);
+    let withdrawn: Vec<_> = world.ids().filter(|id| replica(&mut world, *id).has_withdrawn()).collect();
+    assert!(!withdrawn.contains(&leader), "nodes {withdrawn:?} are told to give up their directories");
 }

@@ -42,3 +42,14 @@ fn a_node_that_meets_a_formed_one_knows_that_the_cluster_has_formed() {
         world.ask(3, set("a", "1")).receipt();
     });
 }
+
+#[test]
+fn a_hello_of_another_cluster_that_refuses_this_node_does_not_keep_a_new_cluster_from_forming() {
+    let (mut running, mut new) = (World::formed(3, 2), World::new(3, 2));
+    [2, 3].into_iter().for_each(|id| new.replace(id)); // Other incarnations than in the running cluster.
+    // The address that node 1 has for node 3 leads to node 3 of the new cluster.
+    let hello = running.machine(1).node.introduction();
+    let machine = new.machine(3);
+    assert!(machine.node.meet_caller(&hello, &mut machine.effects).is_err());
+    new.form().ask(1, set("a", "1")).receipt();
+}

@@ -1,10 +1,12 @@
 //! Earlier data directories of node 3 come back (R26, R27). The first is called A, the next ones B and C.
 
 use quorate_protocol::Incarnation;
+use quorate_protocol::peer::RequestVote;
 
 use super::super::cluster::{Disk, LONG};
 use super::*;
 use crate::mutant::{Mutant, shows};
+use crate::replica::{Message, Output};
 
 fn link(cluster: &mut Cluster, one: u8, other: u8) {
     cluster.connect(one, other);
@@ -150,4 +152,110 @@ fn a_candidate_that_does_not_know_of_the_commit_of_an_admission_counts_the_newco
     assert!(cluster.replica(2).commit() < admission && cluster.replica(3).commit() >= admission);
     cluster.isolate(1);
     assert!(campaign_with_3(&mut cluster, 2).is_some());
+}
+
+/// Exchanges the running process of node 3 with the one that runs beside the cluster. Neither restarts.
+fn switch(cluster: &mut Cluster, beside: &mut Cluster) {
+    std::mem::swap(cluster.member(3), beside.member(3));
+}
+
+/// Delivers the messages of one node to another one, and then the answers.
+fn exchange(cluster: &mut Cluster, from: u8, to: u8) {
+    cluster.deliver(from, to);
+    cluster.deliver(to, from);
+}
+
+#[test]
+fn a_voter_gives_its_vote_of_one_term_to_only_one_directory_of_a_node() {
+    let (mut cluster, mut beside) = (cluster(3, 3), cluster(3, 3));
+    let (a, first) = replace(&mut cluster);
+    pass(&mut cluster, 3);
+    // After a restart, only the members' files say that the admission of B is committed.
+    cluster.crash(1);
+    cluster.crash(2);
+    switch(&mut cluster, &mut beside);
+    cluster.swap(3, a);
+    link(&mut cluster, 1, 2);
+    cluster.now += LONG;
+    cluster.campaign(1);
+    (0..10).for_each(|_| exchange(&mut cluster, 1, 2)); // Node 2 stores no entry.
+    assert!(cluster.replica(1).is_leader() && cluster.replica(1).commit() < first);
+    link(&mut cluster, 1, 3);
+    talk(&mut cluster, 3);
+    let second = admit(&mut cluster).unwrap();
+    talk(&mut cluster, 3);
+    assert!(cluster.replica(3).durable() == second && cluster.replica(3).is_voting());
+    cluster.crash(1);
+    cluster.crash(2);
+
+    // B learns the term from node 2.
+    switch(&mut cluster, &mut beside);
+    link(&mut cluster, 2, 3);
+    cluster.now += LONG;
+    cluster.campaign(3);
+    exchange(&mut cluster, 3, 2);
+    cut(&mut cluster, 2, 3);
+
+    // A gets the pre-vote of node 2. Its request to node 1 is slow.
+    switch(&mut cluster, &mut beside);
+    link(&mut cluster, 1, 3);
+    link(&mut cluster, 2, 3);
+    cluster.now += LONG;
+    cluster.campaign(3);
+    exchange(&mut cluster, 3, 2);
+    let slow = std::mem::take(&mut cluster.link(3, 1).queue);
+    cut(&mut cluster, 2, 3);
+
+    // B is elected with node 2, and loses that link.
+    switch(&mut cluster, &mut beside);
+    link(&mut cluster, 2, 3);
+    cluster.campaign(3);
+    (0..2).for_each(|_| exchange(&mut cluster, 3, 2));
+    assert!(cluster.replica(3).is_leader());
+    let term = cluster.replica(3).term();
+    cut(&mut cluster, 2, 3);
+
+    // A gets its last pre-vote, and asks for the same term.
+    switch(&mut cluster, &mut beside);
+    link(&mut cluster, 2, 3);
+    cluster.link(3, 1).queue = slow;
+    (0..2).for_each(|_| exchange(&mut cluster, 3, 1));
+    exchange(&mut cluster, 3, 2);
+    assert!(
+        !(cluster.replica(3).is_leader() && cluster.replica(3).term() == term),
+        "A and B lead term {term}"
+    );
+}
+
+#[test]
+fn a_newcomer_with_the_shorter_log_helps_to_elect_a_node_that_does_not_know_of_its_commit() {
+    let mut cluster = cluster(3, 2);
+    let (_, admission) = replace(&mut cluster);
+    cluster.deliver(1, 3);
+    cluster.sync(3);
+    cut(&mut cluster, 1, 3);
+    cluster.propose(b"value").unwrap();
+    cluster.sync(1);
+    cluster.deliver(1, 2);
+    cluster.sync(2);
+    cluster.deliver(2, 1);
+    cut(&mut cluster, 1, 2);
+    link(&mut cluster, 1, 3);
+    probe(&mut cluster);
+    cluster.isolate(1);
+    assert!(cluster.replica(2).commit() < admission && cluster.replica(3).commit() >= admission);
+    assert!(cluster.replica(2).last() > cluster.replica(3).last());
+    assert!(campaign_with_3(&mut cluster, 2).is_some());
+}
+
+#[test]
+fn a_vote_is_not_sent_on_a_connection_that_began_after_the_request() {
+    let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 2) };
+    let (mut replica, mut outputs) = (Replica::new(settings, fresh(3)), Vec::new());
+    let request = RequestVote { term: 1, pre_vote: false, hand_over: false, last_index: 0, last_term: 0 };
+    replica.step(LONG, Input::Message { from: member(3), message: &PeerMessage::RequestVote(request) });
+    replica.step(LONG, Input::Connected(Member { incarnation: Incarnation(103), ..member(3) }));
+    replica.finish_turn(LONG, &mut outputs);
+    assert_eq!(replica.promised().voted_for, Some(node(3)));
+    assert!(!outputs.iter().any(|its| matches!(its, Output::Send { message: Message::Ballot { .. }, .. })));
 }
