@@ -57,6 +57,11 @@ impl Node {
 
     /// Whether a hello for the node `wanted` is for this one (R26). Hellos of older releases name no node.
     pub(crate) fn is_wanted(&self, wanted: Option<NodeId>) -> bool {
-        wanted.is_none_or(|wanted| wanted == self.formation.identity().node) || is_on(Mutant::HelloForAnyNode)
+        Self::is_hello_for(self.formation.identity().node, wanted)
+    }
+
+    /// Like [`is_wanted`](Self::is_wanted), for the node with the number `own`.
+    pub(crate) fn is_hello_for(own: NodeId, wanted: Option<NodeId>) -> bool {
+        wanted.is_none_or(|wanted| wanted == own) || is_on(Mutant::HelloForAnyNode)
     }
 }

@@ -27,7 +27,7 @@
 //! rarer events
 //! m=2, one removed; terms 4, crash 1, read 1                   39,521                   33
 //! m=1, one added; terms 4, crashes 3                          108,676                   35
-//! m=3, n from 2 to 1; terms 2, replaced 1                     650,762                   62
+//! m=3, n from 2 to 1; terms 2, replaced 1                     588,881                   63
 //! m=3, n from 2 to 1; terms 3, crash 1                      2,415,081                   72
 //! m=3, n from 2 to 3; terms 2, late 1                         653,230                   60
 //! m=3, n from 2 to 3 and to 1; terms 2                         64,024                   61

@@ -20,10 +20,11 @@ use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+use super::super::super::ballots::Ballots;
 use super::super::super::{Membership, Progress, Replica, Role};
-use super::disk::{Disk, Operation};
-use super::node::{is_replaced, replaced};
-use super::{Index, Member, NodeId};
+use super::disk::{Directory, Disk, Operation, directory_of};
+use super::node::Node;
+use super::{Member, NodeId};
 
 /// A hasher whose result depends only on its input (the finaliser of splitmix64, chained).
 #[derive(Default)]
@@ -83,22 +84,40 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    pub(super) fn of(replica: &Replica, disk: &Disk, reads: &impl Hash, kind: u64) -> Self {
+    pub(super) fn of(node: &Node) -> Self {
+        let Node { replica, disk, .. } = node;
+        let directories = Self::of_directories(node);
         let mut own = Digest::default();
-        (kind, configurations(replica), noted_configurations(disk)).hash(&mut own);
+        (node.kind, directories.own, configurations(replica), noted_configurations(disk)).hash(&mut own);
         hash_replica(replica, &mut own);
         hash_disk(disk, replica.generation, &mut own);
-        reads.hash(&mut own);
-        let towards = replica.settings.nodes.iter();
-        Self { own: own.finish(), towards: towards.map(|node| towards_node(replica, disk, node)).collect() }
+        node.reads.hash(&mut own);
+        node.shelf.disks.values().for_each(|disk| disk.commit.hash(&mut own));
+        let towards = replica.settings.nodes.iter().zip(directories.towards);
+        let towards = towards.map(|(other, shelved)| hash_of((towards_node(replica, disk, other), shelved)));
+        Self { own: own.finish(), towards: towards.collect() }
+    }
+
+    /// Which directory a node uses, and what it would find in each of the others. This leaves out their commit
+    /// indexes, which a restart with prompt messages ignores.
+    pub(super) fn of_directories(node: &Node) -> Self {
+        let mut own = Digest::default();
+        (node.directory(), node.shelf.newest).hash(&mut own);
+        for (directory, disk) in &node.shelf.disks {
+            (directory, disk.promise.term, &disk.entries, disk.led, disk.held).hash(&mut own);
+            noted_configurations(disk).hash(&mut own);
+        }
+        let towards = |other: NodeId| {
+            let of = |disk: &Disk| (disk.promise.voted_for == Some(other), noted_admissions(disk, other));
+            hash_of(node.shelf.disks.values().map(of).collect::<Vec<_>>())
+        };
+        Self { own: own.finish(), towards: node.replica.settings.nodes.iter().map(towards).collect() }
     }
 }
 
 fn hash_replica(replica: &Replica, digest: &mut Digest) {
     let indexes = (replica.last, replica.durable, replica.commit, replica.applied);
-    let own = Member { node: replica.settings.node, incarnation: replica.settings.incarnation };
-    (replica.promise.term, indexes, replica.obstacle.is_some()).hash(digest);
-    (is_replaced(own), replica.held).hash(digest);
+    (replica.promise.term, indexes, replica.obstacle.is_some(), replica.held).hash(digest);
     replica.terms.starts(replica.last).hash(digest);
     // The hash includes the boundaries of the batches, because they determine which entries are sent
     // together.
@@ -116,7 +135,7 @@ fn hash_replica(replica: &Replica, digest: &mut Digest) {
             (1, follower.matched, follower.commit, asked).hash(digest);
         }
         Role::Candidate(candidate) => (2, candidate.pre_vote).hash(digest),
-        Role::Inquirer(inquiry) => (3, inquiry.pre_vote).hash(digest),
+        Role::Inquirer(inquiry) => (3, inquiry.pre_vote, inquiry.highest).hash(digest),
     }
     replica.silenced.filter(|silenced| silenced.term == replica.promise.term).hash(digest);
 }
@@ -150,39 +169,43 @@ pub(super) fn noted_configurations(disk: &Disk) -> u64 {
 }
 
 fn towards_node(replica: &Replica, disk: &Disk, node: NodeId) -> u64 {
-    let votes = match &replica.role {
-        Role::Candidate(candidate) => {
-            (candidate.votes.nodes().contains(node), candidate.answers.nodes().contains(node))
-        }
-        _ => (false, false),
+    let sent = |ballots: &Ballots| -> Vec<_> {
+        let its = ballots.0.iter().filter(|(member, _)| member.node == node);
+        its.map(|(member, committed)| (directory_of(member.incarnation), *committed)).collect()
     };
-    let position = match &replica.role {
-        Role::Inquirer(inquiry) => inquiry.answers.nodes().contains(node).then_some(inquiry.highest),
-        _ => None,
+    let ballots = match &replica.role {
+        Role::Candidate(candidate) => (sent(&candidate.votes), sent(&candidate.answers)),
+        Role::Inquirer(inquiry) => (Vec::new(), sent(&inquiry.answers)),
+        Role::Leader(_) | Role::Follower(_) => Default::default(),
     };
     let is_voted_for = replica.promise.voted_for == Some(node);
     let progress = replica.follower(node).map(progress);
-    let members = (members(replica, node), disk.members.as_ref().map(|noted| noted_of(noted, node)));
-    hash_of((is_voted_for, replica.leader == Some(node), votes, position, progress, members))
+    let members = (members(replica, node), noted_admissions(disk, node));
+    hash_of((is_voted_for, replica.leader == Some(node), ballots, progress, members))
 }
 
-/// What the stored members say about a node: the index at which its new disk was admitted, and whether this
-/// admission is known to be committed.
-fn noted_of(noted: &Membership, node: NodeId) -> (Option<Index>, bool) {
-    let newcomer = replaced(node);
-    let admitted = noted.admission_of(newcomer);
-    (admitted, noted.has_committed(0, newcomer))
+/// A hash of the admissions of a node's directories, and of which of them are known to be committed. Once there
+/// is a configuration, [`configurations`] covers them instead.
+fn admissions(members: &Membership, node: NodeId) -> u64 {
+    let mut digest = Digest::default();
+    let Some((_, admissions, committed)) = members.admissions() else { return 0 };
+    for (at, Member { incarnation, .. }) in admissions.into_iter().filter(|(_, its)| its.node == node) {
+        (at, directory_of(incarnation), at <= committed).hash(&mut digest);
+    }
+    digest.finish()
 }
 
-/// A hash of what this replica knows about the replacement of the disk of `node`.
+/// Like [`admissions`], for the members that a node has stored beside its log.
+fn noted_admissions(disk: &Disk, node: NodeId) -> Option<u64> {
+    disk.members.as_ref().map(|noted| admissions(noted, node))
+}
+
+/// A hash of what this replica knows about the directories of `node`.
 pub(super) fn members(replica: &Replica, node: NodeId) -> u64 {
-    let newcomer = replaced(node);
-    let is_newcomer = |incarnation| incarnation == newcomer.incarnation;
-    let admitted = noted_of(&replica.members, node);
-    let is_told_apart =
-        |progress: &&Progress| !progress.voting || progress.incarnation.is_some_and(is_newcomer);
+    let linked = replica.connected.get(&node).copied().map(directory_of);
+    let is_told_apart = |progress: &&Progress| !progress.voting || linked > Some(0);
     let counts = replica.follower(node).filter(is_told_apart).map(|progress| progress.voting);
-    hash_of((admitted, replica.connected.get(&node).copied().is_some_and(is_newcomer), counts))
+    hash_of((admissions(&replica.members, node), linked, counts))
 }
 
 fn progress(progress: &Progress) -> u64 {
@@ -197,8 +220,8 @@ pub(super) struct Parts<'a> {
     pub(super) nodes: Vec<&'a Marks>,
     /// Messages as (from, to, content). Nodes are given by position, from 0.
     pub(super) messages: Vec<(usize, usize, u64)>,
-    /// The leader of each term.
-    pub(super) leaders: &'a [Option<usize>],
+    /// The leader of each term, with its directory.
+    pub(super) leaders: &'a [Option<(usize, Directory)>],
     /// A hash of the properties that contain no node numbers.
     pub(super) rest: u64,
 }
@@ -248,7 +271,7 @@ impl Parts<'_> {
             }
         }
         for (term, leader) in self.leaders.iter().enumerate() {
-            if *leader == Some(node) {
+            if leader.is_some_and(|(leader, _)| leader == node) {
                 sum = sum.wrapping_add(scramble(term as u64 | 1 << 40));
             }
         }
@@ -272,8 +295,8 @@ impl Parts<'_> {
             sum = sum.wrapping_add(term(*what, place[*from] | 32, place[*to]));
         }
         for (at, leader) in self.leaders.iter().enumerate() {
-            if let Some(leader) = leader {
-                sum = sum.wrapping_add(term(at as u64, place[*leader], 64));
+            if let Some((leader, directory)) = leader {
+                sum = sum.wrapping_add(term(at as u64 | directory << 32, place[*leader], 64));
             }
         }
         sum

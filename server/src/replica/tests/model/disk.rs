@@ -1,12 +1,33 @@
 //! The disk of one node, in memory. Operations become durable in order, and a restart finds what is durable.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_protocol::entry::{self, Entry};
 
 use super::super::super::{Membership, Promise, Recovered, Tail, Terms};
 use super::*;
+
+/// Which data directory of a node is meant: 0 for its first one, 1 for the next, and so on. Unlike an
+/// incarnation, this does not depend on the number of the node.
+pub(super) type Directory = u64;
+
+pub(super) fn directory_of(incarnation: Incarnation) -> Directory {
+    incarnation.0 / 100
+}
+
+pub(super) fn incarnation_of(node: NodeId, directory: Directory) -> Incarnation {
+    Incarnation(100 * directory + u64::from(node.get()))
+}
+
+/// The data directories that a node does not use now.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Shelf {
+    /// The last directory that the node got.
+    pub(super) newest: Directory,
+    /// The directories that may come back, as they were when last used.
+    pub(super) disks: BTreeMap<Directory, Disk>,
+}
 
 /// The data that a node has given to its disk, and the part of it that is durable. A promise (a new term or
 /// vote) is durable at once.
@@ -68,6 +89,14 @@ impl Disk {
             done = self.sync().or(done);
         }
         done
+    }
+
+    /// Makes the next `kept` operations durable, and loses the others.
+    pub(super) fn crash(&mut self, kept: usize) {
+        for _ in 0..kept {
+            self.sync();
+        }
+        self.submitted.clear();
     }
 
     /// Makes the entries after the first `kept` unreadable.

@@ -17,10 +17,14 @@ pub(super) struct Counts {
     pub(super) crashes: u8,
     /// Disks that are replaced by empty ones.
     pub(super) wipes: u8,
+    /// Earlier directories that come back.
+    pub(super) returns: u8,
     /// Logs that are damaged.
     pub(super) damages: u8,
     pub(super) reads: u8,
     pub(super) heartbeats: u8,
+    /// Hellos that a node accepts from a node to which it has a good link.
+    pub(super) hellos: u8,
     /// Appends and answers that may arrive late, in a model whose other messages arrive at once or never
     /// ([`Network::Prompt`]).
     pub(super) delays: u8,
@@ -37,7 +41,8 @@ impl Counts {
             Event::Crash { .. } => self.crashes += 1,
             Event::Read { .. } => self.reads += 1,
             Event::Heartbeat => self.heartbeats += 1,
-            Event::Wipe => self.wipes += 1,
+            Event::Wipe { .. } => self.wipes += 1,
+            Event::Return { .. } => self.returns += 1,
             Event::Damage { .. } => self.damages += 1,
             Event::Configure { .. } => self.changes += 1,
             Event::Stand
@@ -61,6 +66,7 @@ pub(super) fn small(m: u8, n: u8, terms: Term, entries: u8) -> Small {
         has_pre_votes: false,
         network: Network::InOrder,
         forgets: true,
+        is_prepared: false,
         mutant: None,
         notes: false,
     }
@@ -81,6 +87,11 @@ impl Small {
 
     pub(super) fn with_wipes(mut self, wipes: u8) -> Self {
         self.most.wipes = wipes;
+        self
+    }
+
+    pub(super) fn with_returns(mut self, returns: u8) -> Self {
+        self.most.returns = returns;
         self
     }
 

@@ -22,21 +22,23 @@
 //!   is durable at once, as the core's contract requires. After a restart, the node applies the entries that
 //!   its log knows to be committed (none with prompt messages). The other nodes notice the restart at once.
 //! - **Admission** (R26, R27): a disk is replaced by an empty one, and its node returns as another
-//!   incarnation. A leader may admit it whenever the core allows that.
+//!   incarnation. Any earlier directory of a node may come back in the place of the present one
+//!   ([`directories`]). A leader may admit each directory whenever the core allows that.
+//! - **Addresses** (R26): a hello for one node may reach another one ([`addresses`]).
 //! - **Changes of the configuration** (R27): a leader may append each configuration that the model names
 //!   ([`targets`]), whenever the core allows that.
 //! - **Repair** (R8, R19): a log loses any suffix while its node is down. The node knows where the log ended,
 //!   and asks the others when it would otherwise campaign.
 //! - **Limits** apply to terms, client entries, changes of the configuration, crashes, replaced disks,
-//!   damaged logs, late messages, reads and heartbeats. With delayed messages they also apply to the rounds
-//!   of one leader, because overtaking messages would cause mismatches without end, and each mismatch begins
-//!   a round for all followers. Each leader adds the first entry of its term. Deliveries and pending messages
-//!   are not limited.
+//!   returning directories, damaged logs, late messages, hellos, reads and heartbeats. With delayed messages
+//!   they also apply to the rounds of one leader, because overtaking messages would cause mismatches without
+//!   end, and each mismatch begins a round for all followers. Each leader adds the first entry of its term.
+//!   Deliveries and pending messages are not limited.
 //!
 //! # How far it goes
 //!
-//! `cargo test` explores the smallest clusters. This command explores all models in [`searches`] and
-//! [`changes`] completely. The header of [`changes`] has its own table.
+//! `cargo test` explores the smallest clusters. This command explores all models in [`searches`],
+//! [`changes`] and [`directories`] completely. The headers of the last two have their own tables.
 //!
 //! ```text
 //! QUORATE_EXHAUSTIVE=1 cargo test --release -p quorate-server --lib replica::tests::model -- --nocapture --test-threads=1
@@ -55,10 +57,10 @@
 //! 3 2     2       1        0     late 1            1,509,463      50
 //! 3 2     2       0        1     late 1            1,597,283      50
 //! 3 2     2       1        1     read 1            9,866,520      61
-//! 3 2     2       0        0     replaced, late 1  1,668,114      62
-//! 3 2     2       1        0     replaced 1          445,926      51
-//! 3 3     2       1        0     replaced 1          186,219      54
-//! 3 2     3       0        0     replaced 1          730,068      62
+//! 3 2     2       0        0     replaced, late 1  1,068,371      62
+//! 3 2     2       1        0     replaced 1          339,924      53
+//! 3 3     2       1        0     replaced 1          129,804      53
+//! 3 2     3       0        0     replaced 1          579,222      62
 //! 3 2     3       1        0     damaged 1        17,356,477      70
 //! 3 2     3       0        0     damaged 2         3,156,528      71
 //!
@@ -88,10 +90,13 @@
 //!
 //! The model leaves out leases, because they depend on clocks. It leaves out leadership transfers, because a
 //! node may campaign at any time anyway. It also leaves out obstacles, batches of several writes, repeated
-//! messages and checkpoints. Log reads are answered at once. Each node's disk is replaced at most once.
+//! messages and checkpoints. Log reads are answered at once. Two directories of one node never run at
+//! the same time, and all replicas are of this release.
 
+mod addresses;
 mod changes;
 mod digest;
+mod directories;
 mod disk;
 mod facts;
 mod limits;
@@ -116,7 +121,7 @@ use digest::{Parts, hash_of};
 use disk::Operation;
 use limits::Counts;
 use network::Network;
-use node::{Envelope, Event, Manner, Node, Turn, gives_up_alone, is_about_to_settle, is_replaced};
+use node::{Envelope, Event, Manner, Node, Turn, gives_up_alone, is_about_to_settle};
 use rules::{Committed, History, Rule};
 use still::{Cut, Outlook, Still};
 use targets::{TARGETS_MAX, Target};
@@ -138,6 +143,8 @@ struct Small {
     network: Network,
     /// Whether a message of an ended term is lost instead of refused.
     forgets: bool,
+    /// Whether the search begins in the state that [`prepare`](Self::prepare) makes.
+    is_prepared: bool,
     mutant: Option<Mutant>,
     /// Whether to record [`facts`] about the nodes, for a comparison with another model.
     notes: bool,
@@ -159,6 +166,7 @@ enum Step {
     Lost(Arc<Envelope>),
     /// Other events overtake the message.
     Delayed(Arc<Envelope>),
+    Greets(addresses::Hello),
 }
 
 #[derive(Clone, Debug)]
@@ -224,6 +232,8 @@ impl State {
         let changes = self.used.changes < model.most.changes;
         let outlook = Outlook {
             restarts,
+            wipes: self.used.wipes < model.most.wipes,
+            admits: model.most.wipes > 0,
             reads: model.most.reads > 0,
             writes: self.used.entries < model.most.entries || model.most.wipes > 0 || changes,
             changes,
@@ -293,11 +303,16 @@ impl Small {
         Manner { has_pre_votes: self.has_pre_votes, is_prompt: self.network == Network::Prompt }
     }
 
+    /// Runs production code, with the known bug of this model if it has one.
+    fn run<T>(&self, code: impl FnOnce() -> T) -> T {
+        match self.mutant {
+            Some(mutant) => with(mutant, code),
+            None => code(),
+        }
+    }
+
     fn take_turn(&self, node: &Node, event: &Event) -> Option<Turn> {
-        let run = || match self.mutant {
-            Some(mutant) => with(mutant, || node.turn(event, self.manner())),
-            None => node.turn(event, self.manner()),
-        };
+        let run = || self.run(|| node.turn(event, self.manner()));
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
             let broken = Some(Rule::NoAssertionFails);
             let (sent, applied) = (Vec::new(), Vec::new());
@@ -334,21 +349,22 @@ impl Small {
         for kept in 0..node.disk.entries.len() {
             may(used.damages < most.damages, Event::Damage { kept });
         }
-        may(used.wipes < most.wipes && !is_replaced(node.member()), Event::Wipe);
-        for newcomer in state.nodes.iter().map(|node| node.member()).filter(|member| is_replaced(*member)) {
-            may(is_leader, Event::Admit { node: newcomer.node });
+        for newcomer in state.nodes.iter().filter(|node| node.was_wiped()) {
+            may(is_leader, Event::Admit { node: newcomer.member().node });
         }
         for target in self.targets.into_iter().flatten() {
             let is_new = is_leader && !target.is_newest_of(&node.replica);
             may(is_new && used.changes < most.changes, Event::Configure { target });
         }
         may(is_about_to_settle(&node.replica), Event::Settle);
+        events.extend(self.swaps(node, used));
         events
     }
 
     fn may_restart(&self, used: &Counts) -> bool {
         let most = &self.most;
-        used.crashes < most.crashes || used.wipes < most.wipes || used.damages < most.damages
+        let swaps = used.wipes < most.wipes || used.returns < most.returns;
+        swaps || used.crashes < most.crashes || used.damages < most.damages
     }
 
     /// Whether a leader that hears no other replica steps down. A change of the configuration may alter this.
@@ -408,7 +424,7 @@ impl Model for Small {
             digest: 0,
         };
         state.seal(self);
-        vec![state]
+        vec![if self.is_prepared { self.prepare(state) } else { state }]
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
@@ -425,6 +441,7 @@ impl Model for Small {
         for message in state.heads(self.network).chain(&state.late) {
             self.push_arrivals(message, steps);
         }
+        steps.extend(self.hellos(state).map(Step::Greets));
     }
 
     fn next_state(&self, last: &State, step: Step) -> Option<State> {
@@ -432,7 +449,7 @@ impl Model for Small {
         match step {
             Step::Happens { at, event } => {
                 next.used.count(&event);
-                if event == Event::Wipe {
+                if event.swaps_directory() {
                     next.sent.retain(|sent| place(sent.to) != at); // The link led to the old incarnation.
                     next.late.retain(|late| place(late.to) != at);
                 }
@@ -459,6 +476,7 @@ impl Model for Small {
                 next.used.delays += 1;
                 next.late.push(message);
             }
+            Step::Greets(hello) => self.greet(&mut next, hello),
         }
         next.seal(self);
         if self.notes {
@@ -498,6 +516,9 @@ impl Model for Small {
             Property::always("known changes are committed", |_, state: &State| {
                 state.keeps(Rule::KnownChangesAreCommitted)
             }),
+            Property::always("stray hellos change nothing", |_, state: &State| {
+                state.keeps(Rule::StrayHellosChangeNothing)
+            }),
             Property::always("no assertion fails", |_, state: &State| state.keeps(Rule::NoAssertionFails)),
             Property::sometimes("a second leader commits", |_, state: &State| {
                 state.history.committed.iter().any(|committed| committed.by > 1)
@@ -515,9 +536,13 @@ impl Model for Small {
                 state.nodes.iter().any(cuts)
             }),
             Property::sometimes("a newcomer counts", |_, state: &State| {
-                let counts = |node: &Arc<Node>| is_replaced(node.member()) && node.replica.is_voting();
+                let counts = |node: &Arc<Node>| node.directory() > 0 && node.replica.is_voting();
                 state.nodes.iter().any(counts)
             }),
+            Property::sometimes("a former directory is admitted again", |_, state: &State| {
+                state.history.committed.iter().any(directories::admits_a_founder)
+            }),
+            Property::sometimes("a link is replaced", |_, state: &State| state.used.hellos > 0),
             Property::sometimes("a damaged log is whole again", |_, state: &State| {
                 let is_whole = |node: &Arc<Node>| node.replica.held().is_none();
                 state.used.damages > 0 && state.nodes.iter().all(is_whole)

@@ -157,7 +157,9 @@ impl Small {
             PeerMessage::Append(append) => self.forgets && append.term < promise.term,
             PeerMessage::RequestVote(request) if request.pre_vote => false,
             PeerMessage::RequestVote(request) => {
-                let has_voted = request.term == promise.term && promise.voted_for.is_some();
+                // If another directory of the sender has got the vote, it is up to the core to refuse.
+                let is_for_another = promise.voted_for.is_some_and(|node| node != envelope.from);
+                let has_voted = request.term == promise.term && is_for_another;
                 self.forgets && (request.term < promise.term || has_voted)
             }
             PeerMessage::Vote(vote) if vote.pre_vote => false,

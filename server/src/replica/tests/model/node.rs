@@ -14,7 +14,7 @@ use super::super::super::{
     Settings, Time,
 };
 use super::digest::{Marks, hash_of};
-use super::disk::{Disk, Operation, split};
+use super::disk::{Directory, Disk, Operation, Shelf, directory_of, incarnation_of, split};
 use super::rules::Rule;
 use super::still::Essence;
 use super::targets::Target;
@@ -59,8 +59,16 @@ pub(super) enum Event {
     Crash {
         kept: usize,
     },
-    /// The node is killed, and restarted with an empty disk.
-    Wipe,
+    /// The node is killed, and restarted with an empty directory. The directory that it had keeps `kept`
+    /// operations, as in a crash. `None` says that no directory of this node comes back any more.
+    Wipe {
+        kept: Option<usize>,
+    },
+    /// Like `Wipe`, but the node is restarted with a directory that it had before.
+    Return {
+        directory: Directory,
+        kept: Option<usize>,
+    },
     /// The node is killed, and after the restart only the first `kept` entries of its log are readable.
     Damage {
         kept: usize,
@@ -69,7 +77,11 @@ pub(super) enum Event {
 
 impl Event {
     pub(super) fn is_restart(&self) -> bool {
-        matches!(self, Self::Crash { .. } | Self::Wipe | Self::Damage { .. })
+        self.swaps_directory() || matches!(self, Self::Crash { .. } | Self::Damage { .. })
+    }
+
+    pub(super) fn swaps_directory(&self) -> bool {
+        matches!(self, Self::Wipe { .. } | Self::Return { .. })
     }
 }
 
@@ -96,10 +108,10 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
-    fn new(from: Member, to: NodeId, message: Message) -> Arc<Self> {
-        let message = without_figures(message);
-        let what = hash_of((format!("{message:?}"), is_replaced(from)));
-        let Member { node: from, incarnation } = from;
+    fn new(sender: &Node, to: NodeId, message: Message) -> Arc<Self> {
+        let message = without_figures(message, sender);
+        let Member { node: from, incarnation } = sender.member();
+        let what = hash_of((format!("{message:?}"), directory_of(incarnation)));
         Arc::new(Self { from, incarnation, to, message, what })
     }
 
@@ -144,10 +156,12 @@ impl Hash for Envelope {
     }
 }
 
-/// Removes those values of an acknowledgement that only appear in the leader's status. With them, the search
-/// would have to visit many more states.
-fn without_figures(message: Message) -> Message {
+/// Removes those values of an acknowledgement that only appear in the leader's status. Also removes the commit
+/// index from a ballot if no log can have an admission of its sender, as it is only compared with those. With
+/// these values, the search would have to visit many more states.
+fn without_figures(message: Message, sender: &Node) -> Message {
     match message {
+        Message::Ballot { message, .. } if !sender.was_wiped() => Message::Ballot { message, committed: 0 },
         Message::Small(PeerMessage::Ack(ack)) => Message::Small(PeerMessage::Ack(Ack {
             applied: 0,
             applied_ago_us: 0,
@@ -157,15 +171,6 @@ fn without_figures(message: Message) -> Message {
         })),
         other => other,
     }
-}
-
-/// The only replacement of a node's disk in the model.
-pub(super) fn replaced(node: NodeId) -> Member {
-    Member { node, incarnation: Incarnation(100 + u64::from(node.get())) }
-}
-
-pub(super) fn is_replaced(member: Member) -> bool {
-    member == replaced(member.node)
 }
 
 /// The other members at the beginning of the cluster.
@@ -195,8 +200,7 @@ pub(super) fn is_about_to_settle(replica: &Replica) -> bool {
 /// answer requests for votes. A node whose disk was replaced counts here: some tests switch on a bug that
 /// lets it campaign.
 pub(super) fn may_lead(replica: &Replica) -> bool {
-    let own = Member { node: replica.settings.node, incarnation: replica.settings.incarnation };
-    replica.is_leader() || replica.is_voting() || is_replaced(own)
+    replica.is_leader() || replica.is_voting() || directory_of(replica.settings.incarnation) > 0
 }
 
 /// A linearizable read that waits.
@@ -211,9 +215,10 @@ pub(super) struct Read {
 pub(super) struct Node {
     pub(super) replica: Replica,
     pub(super) disk: Disk,
+    pub(super) shelf: Shelf,
     clock: Time,
     /// See [`Small::kind_of`].
-    kind: u64,
+    pub(super) kind: u64,
     pub(super) reads: Vec<Read>,
     pub(super) marks: Marks,
     pub(super) essence: Essence,
@@ -241,6 +246,7 @@ impl Node {
                 Recovered { members: founders_of(&settings), ..Recovered::default() },
             ),
             disk: Disk::default(),
+            shelf: Shelf::default(),
             clock: LONG,
             kind,
             reads: Vec::new(),
@@ -285,6 +291,16 @@ impl Node {
         Member { node: self.id(), incarnation: self.replica.settings.incarnation }
     }
 
+    /// The directory that the node uses now.
+    pub(super) fn directory(&self) -> Directory {
+        directory_of(self.replica.settings.incarnation)
+    }
+
+    /// Whether the node has had more than one directory.
+    pub(super) fn was_wiped(&self) -> bool {
+        self.shelf.newest > 0
+    }
+
     pub(super) fn may_lead(&self) -> bool {
         may_lead(&self.replica)
     }
@@ -293,8 +309,8 @@ impl Node {
         // Each question about the end of a log contains a random number. The generator starts again here, so
         // that equal questions are equal messages.
         self.replica.timeouts = Timeouts::new(0, self.replica.settings.node);
-        self.marks = Marks::of(&self.replica, &self.disk, &self.reads, self.kind);
-        self.essence = Essence::of(&self.replica, &self.disk, &self.reads, self.kind);
+        self.marks = Marks::of(self);
+        self.essence = Essence::of(self);
         self.identity = hash_of((self.id(), &self.marks));
     }
 
@@ -335,17 +351,16 @@ impl Node {
             }
             Event::Settle => {} // Every turn of a leader does this.
             Event::Crash { kept } => {
-                for _ in 0..*kept {
-                    self.disk.sync();
-                }
+                self.disk.crash(*kept);
                 self.restart(carried);
             }
-            Event::Wipe => {
-                self.disk = Disk::default();
-                self.replica.settings.incarnation = replaced(self.id()).incarnation;
-                self.restart(carried);
+            Event::Wipe { kept } => {
+                self.shelf.newest += 1;
+                self.swap(self.shelf.newest, *kept, carried);
             }
+            Event::Return { directory, kept } => self.swap(*directory, *kept, carried),
             Event::Damage { kept } => {
+                self.disk.crash(0);
                 self.disk.damage(*kept);
                 self.restart(carried);
             }
@@ -389,8 +404,22 @@ impl Node {
         self.replica.step(self.clock, Input::message(from, &message, envelope.message.postscript().as_ref()));
     }
 
+    /// Restarts the node with another directory, which is empty unless it is on the shelf.
+    fn swap(&mut self, directory: Directory, kept: Option<usize>, carried: &mut Carried) {
+        let next = self.shelf.disks.remove(&directory).unwrap_or_default();
+        let mut last = std::mem::replace(&mut self.disk, next);
+        match kept {
+            Some(kept) => {
+                last.crash(kept);
+                self.shelf.disks.insert(self.directory(), last);
+            }
+            None => self.shelf.disks.clear(),
+        }
+        self.replica.settings.incarnation = incarnation_of(self.id(), directory);
+        self.restart(carried);
+    }
+
     fn restart(&mut self, carried: &mut Carried) {
-        self.disk.submitted.clear();
         self.reads.clear();
         let others = std::mem::take(&mut self.replica.connected);
         self.replica = Replica::new(
@@ -452,7 +481,7 @@ impl Node {
             }
             // A node may campaign at any time anyway.
             Output::Send { message: Message::Small(PeerMessage::TimeoutNow(_)), .. } => {}
-            Output::Send { to, message } => carried.sent.push(Envelope::new(self.member(), to, message)),
+            Output::Send { to, message } => carried.sent.push(Envelope::new(self, to, message)),
             Output::Apply(entries) => carried.applied.extend(split(&entries)),
             Output::Stop(_) => carried.broken = Some(Rule::NothingCommittedIsCut),
             Output::Held(held) => self.disk.held = held,

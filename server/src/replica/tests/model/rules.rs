@@ -7,6 +7,7 @@ use quorate_protocol::entry::{Entry, MembershipChange};
 use quorate_protocol::peer::PeerMessage;
 
 use super::super::super::Message;
+use super::disk::Directory;
 use super::node::{Event, Node, Turn};
 use super::*;
 
@@ -36,6 +37,8 @@ pub(super) enum Rule {
     /// R27. No node regards a change as committed before it is. A node that does so counts only the new
     /// members from then on.
     KnownChangesAreCommitted,
+    /// R26. A hello that is meant for another node changes nothing.
+    StrayHellosChangeNothing,
     /// The core's own assertions.
     NoAssertionFails,
 }
@@ -51,8 +54,8 @@ pub(super) struct Committed {
 /// The past events that the rules refer to.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
-    /// The leader of each term, from term 1 on.
-    pub(super) leaders: Vec<Option<usize>>,
+    /// The leader of each term, from term 1 on. Two directories of one node are two leaders.
+    pub(super) leaders: Vec<Option<(usize, Directory)>>,
     /// The committed entries, from index 1 on.
     pub(super) committed: Vec<Committed>,
 }
@@ -119,8 +122,8 @@ fn check_leader(node: &Node, at: usize, history: &mut History) -> Result<(), Rul
     }
     let term = node.replica.term() as usize;
     history.leaders.resize(history.leaders.len().max(term), None);
-    let holder = *history.leaders[term - 1].get_or_insert(at);
-    ensure(holder == at, Rule::OneLeaderATerm)
+    let own = (at, node.directory());
+    ensure(*history.leaders[term - 1].get_or_insert(own) == own, Rule::OneLeaderATerm)
 }
 
 fn check_applied(

@@ -146,10 +146,14 @@ fn rules_hold_when_messages_overtake_each_other_and_refusals_and_pre_votes_are_t
 /// The header of the parent module contains the figures.
 #[test]
 fn the_whole_space_keeps_the_rules() {
+    keep_the_rules_if_exhaustive(whole());
+}
+
+pub(super) fn keep_the_rules_if_exhaustive(models: impl Iterator<Item = Small>) {
     if !is_exhaustive() {
         return println!("only with QUORATE_EXHAUSTIVE=1");
     }
-    for model in whole() {
+    for model in models {
         let found = explore(model, 2, Duration::from_secs(2 * 3600));
         assert!(found.broken.is_empty() && found.is_whole);
     }
@@ -159,7 +163,7 @@ pub(super) fn is_exhaustive() -> bool {
     std::env::var("QUORATE_EXHAUSTIVE").is_ok()
 }
 
-fn finds(mutant: Mutant, model: Small, rule: &str) {
+pub(super) fn finds(mutant: Mutant, model: Small, rule: &str) {
     let found = explore(Small { mutant: Some(mutant), ..model }, 1, SHORT);
     assert!(found.broken.contains(&rule), "{mutant:?}: {:?}", found.broken);
 }
@@ -211,6 +215,7 @@ fn prompt_messages_lead_to_whatever_delayed_ones_lead_to() {
     compare(|cluster| cluster(3, 2, 2, 0), 0);
     compare(|cluster| cluster(3, 3, 2, 0), 0);
     compare(|cluster| cluster(3, 2, 1, 0).with_crashes(1), 0);
+    compare(|cluster| cluster(3, 2, 1, 0).with_wipes(1).with_returns(1), 1);
     if is_exhaustive() {
         compare(|cluster| cluster(3, 2, 2, 0).with_damages(1), 0);
         compare(|cluster| cluster(3, 2, 2, 0).with_wipes(1), 1);

@@ -8,8 +8,8 @@
 //! - the leader that a node follows, and the index up to which their logs match, once that node no longer
 //!   leads or cannot exchange messages with the follower;
 //! - the fact that a node was a candidate, because its votes have arrived or never will;
-//! - a leader's knowledge of a node that it can no longer reach, except the part that counts for commits and
-//!   for accepting writes;
+//! - a leader's knowledge of a node that it can no longer reach, except the part that counts for commits, for
+//!   admissions and for accepting writes;
 //! - a leadership that can have no further effect, because the leader could just as well have stepped down;
 //! - votes and leaders in terms that all nodes that may campaign have promised, because no node can be
 //!   elected in them any more. Nodes that are no members vote, but do not campaign. They become members only
@@ -19,17 +19,18 @@
 //! - the exact term of a node whose term is lower than those of all others, because no other node votes or
 //!   campaigns in a term lower than its own.
 //!
+//! A node that gets another directory may go back to an earlier term. So the terms of the directories that may
+//! come back count like those of nodes that may campaign.
+//!
 //! Changes of the configuration keep leaderships relevant. While a leader may still append a configuration,
 //! or must record that one is committed, its leadership always counts as one that has an effect. Then a
 //! leader's knowledge of a follower also matters if the follower was removed, because it may be added again.
 
-use std::hash::Hash;
-
-use super::super::super::{Flow, Progress, Replica, Role};
+use super::super::super::{Flow, Progress, Role};
 use super::digest::{Marks, configurations, hash_of, members, noted_configurations};
-use super::disk::{Disk, Operation};
-use super::node::{gives_up_alone, is_about_to_settle, is_replaced, may_lead};
-use super::{Index, Member, NodeId, Term};
+use super::disk::Operation;
+use super::node::{Node, gives_up_alone, is_about_to_settle, may_lead};
+use super::{Index, NodeId, Term};
 
 /// The properties of a node that can affect later steps, while no message to or from the node is pending or
 /// late.
@@ -59,8 +60,10 @@ pub(super) struct Essence {
     last: Index,
     commit: Index,
     is_syncing: bool,
-    /// Whether its disk was replaced.
-    is_replaced: bool,
+    /// See [`Marks::of_directories`].
+    directories: Marks,
+    /// The lowest term in the directories that may come back.
+    shelved_term: Option<Term>,
     /// The incarnation of each node that this node knows.
     members: Vec<u64>,
     /// The leader's knowledge of each node.
@@ -72,6 +75,7 @@ pub(super) struct Essence {
 struct Followed {
     /// Whether the leader knows the node at all. It forgets nodes that were removed.
     is_known: bool,
+    is_voting: bool,
     durable: Index,
     commit_sent: Index,
     is_reachable: bool,
@@ -89,6 +93,7 @@ impl Followed {
         let kind = std::mem::discriminant(&flow);
         Self {
             is_known: true,
+            is_voting: progress.voting,
             durable,
             commit_sent,
             is_reachable: is_heard && flow == Flow::Streaming,
@@ -99,14 +104,15 @@ impl Followed {
 }
 
 impl Essence {
-    pub(super) fn of(replica: &Replica, disk: &Disk, reads: &impl Hash, kind: u64) -> Self {
+    pub(super) fn of(node: &Node) -> Self {
+        let Node { replica, disk, reads, .. } = node;
         let followed = |node| replica.follower(node).map(Followed::of).unwrap_or_default();
         let indexes = (replica.last, replica.durable, replica.commit);
         // A leader that has stepped down may resume its leadership in the same term.
         let silenced = replica.silenced.filter(|silenced| silenced.term == replica.promise.term);
         let known = (configurations(replica), silenced.is_some());
         let mut essence = Self {
-            kind,
+            kind: node.kind,
             log: hash_of((indexes, &disk.entries, replica.held, known)),
             noted: noted_configurations(disk),
             led: disk.led,
@@ -121,10 +127,8 @@ impl Essence {
             last: replica.last,
             commit: replica.commit,
             is_syncing: !disk.submitted.is_empty(),
-            is_replaced: is_replaced(Member {
-                node: replica.settings.node,
-                incarnation: replica.settings.incarnation,
-            }),
+            directories: Marks::of_directories(node),
+            shelved_term: node.shelf.disks.values().map(|disk| disk.promise.term).min(),
             members: replica.settings.nodes.iter().map(|node| members(replica, node)).collect(),
             followers: replica.settings.nodes.iter().map(followed).collect(),
             ..Self::default()
@@ -141,6 +145,11 @@ impl Essence {
         essence
     }
 
+    /// The lowest term in any directory of the node.
+    fn earliest_term(&self) -> Term {
+        self.shelved_term.map_or(self.term, |shelved| shelved.min(self.term))
+    }
+
     fn add(&mut self, operation: &Operation, present: u64) {
         match operation {
             Operation::Append { generation, first, entries, .. } => {
@@ -155,6 +164,10 @@ impl Essence {
 pub(super) struct Outlook {
     /// Whether a node may be restarted.
     pub(super) restarts: bool,
+    /// Whether a node may get an empty directory.
+    pub(super) wipes: bool,
+    /// Whether a leader may admit a directory.
+    pub(super) admits: bool,
     /// Whether reads may arrive, or are waiting.
     pub(super) reads: bool,
     /// Whether a client may write, a new member may be admitted, or the configuration may change.
@@ -185,7 +198,8 @@ impl Still<'_> {
 
     /// The lowest promised term of the nodes that may campaign. No node can be elected in it any more.
     pub(super) fn lowest_term(&self) -> Term {
-        self.electable().map(|node| self.term(node)).min().unwrap_or(0)
+        let shelved = self.nodes.iter().filter_map(|node| node.shelved_term);
+        self.electable().map(|node| self.term(node)).chain(shelved).min().unwrap_or(0)
     }
 
     /// The nodes that lead or may campaign.
@@ -202,7 +216,7 @@ impl Still<'_> {
             return own.term;
         }
         let others = (0..self.nodes.len()).filter(|other| *other != node);
-        let lowest = others.map(|other| self.nodes[other].term).min().unwrap_or(0);
+        let lowest = others.map(|other| self.nodes[other].earliest_term()).min().unwrap_or(0);
         own.term.max(lowest.saturating_sub(1))
     }
 
@@ -214,7 +228,7 @@ impl Still<'_> {
         let log = if self.is_out(node) { 0 } else { own.log };
         let towards = (0..self.nodes.len()).map(|other| self.towards(node, other));
         Marks {
-            own: hash_of((own.kind, log, stored, reads, own.is_replaced, self.term(node), leads)),
+            own: hash_of((own.kind, log, stored, reads, own.directories.own, self.term(node), leads)),
             towards: towards.collect(),
         }
     }
@@ -225,7 +239,7 @@ impl Still<'_> {
         let is_voted_for = own.term > self.lowest_term() && is(own.voted_for);
         let matched = self.follows(node, other).then_some(own.matched);
         let followed = self.leads(node).then(|| self.followed(node, other));
-        hash_of((is_voted_for, matched, followed, own.members[other]))
+        hash_of((is_voted_for, matched, followed, own.members[other], own.directories.towards[other]))
     }
 
     fn followed(&self, leader: usize, node: usize) -> u64 {
@@ -235,7 +249,8 @@ impl Still<'_> {
         if self.is_fed(leader, node) {
             return hash_of((self.cut.has(node, leader), followed.fed, rounds));
         }
-        let is_counted = outlook.restarts || own.commit < own.last;
+        let may_be_admitted = outlook.admits && !followed.is_voting;
+        let is_counted = outlook.restarts || own.commit < own.last || may_be_admitted;
         let durable = is_counted.then_some(followed.durable);
         let is_reachable = outlook.writes && followed.is_reachable;
         hash_of((durable, is_reachable, rounds, self.answers(node, leader)))
@@ -259,7 +274,8 @@ impl Still<'_> {
         let may_write = outlook.writes && reachable >= usize::from(outlook.reached_for_writes);
         let may_commit = own.is_syncing && own.commit < own.last;
         let may_feed = |other: usize| {
-            let is_linked_again = outlook.restarts && self.nodes[other].term <= own.term;
+            let is_linked_again =
+                outlook.wipes || outlook.restarts && self.nodes[other].earliest_term() <= own.term;
             is_linked_again || self.is_fed(node, other) || self.answers(other, node)
         };
         let mut others = (0..self.nodes.len()).filter(|other| *other != node);
@@ -270,7 +286,9 @@ impl Still<'_> {
     /// Whether no later step can break a rule, because no node can be elected any more, and no leadership can
     /// have a further effect.
     pub(super) fn is_over(&self) -> bool {
-        self.electable().all(|node| self.nodes[node].term == self.outlook.last_term)
+        let is_last = |term: Term| term == self.outlook.last_term;
+        self.electable().all(|node| is_last(self.nodes[node].term))
+            && self.nodes.iter().all(|node| node.shelved_term.is_none_or(is_last))
             && (0..self.nodes.len()).all(|node| !self.leads(node))
     }
 
