@@ -358,12 +358,6 @@ impl Membership {
         self.base.voter(node)
     }
 
-    /// The index of the entry that admitted a member, unless it was forgotten because it is old.
-    #[cfg(test)]
-    pub(super) fn admission_of(&self, member: Member) -> Option<Index> {
-        self.changes.iter().find(|(_, change)| *change == Change::Admit(member)).map(|(index, _)| *index)
-    }
-
     /// The members at `index` of the log.
     pub(super) fn roster(&self, index: Index) -> Roster {
         let mut roster = self.base.clone();
