@@ -202,8 +202,8 @@ pub enum HelloRefusal {
         /// The incarnation of the data directory with which the cluster was formed.
         expected: Incarnation,
     },
-    /// The two replicas were started with different settings.
-    #[error("the replicas were started with different settings: {0}")]
+    /// The two replicas do not fit together, for example in their settings or releases. The text says how.
+    #[error("{0}")]
     OtherSettings(String),
     /// Both sides belong to formed clusters, but to different ones.
     #[error("the refusing node belongs to another cluster, whose id is {0}: check the address")]
@@ -220,8 +220,8 @@ pub enum HelloRefusal {
     /// Another process with the same node number, but another data directory, is already connected.
     #[error(
         "two processes with different data directories run as node {node}: {incumbent} is connected, and \
-         {newcomer} is refused. Stop the one that should not run. If you stop {incumbent}, the other one \
-         connects by itself"
+         {newcomer} is refused. Stop {newcomer}. Only if it is meant to take over, stop {incumbent} instead, \
+         and run 'quorate members replace'"
     )]
     NodeTaken {
         /// The node number that both processes use.

@@ -234,8 +234,10 @@ pub enum Refusal {
          another cluster. Begin again without the token"
     )]
     TokenLost,
-    /// The node is stopping, or was removed from the cluster. Try another one.
-    #[error("the node that answered is stopping, or was removed from the cluster: use another node")]
+    /// The node is stopping, was removed from the cluster, or differs from a majority. Try another one.
+    #[error(
+        "the node that answered is stopping, was removed, or has other data than the cluster: use another node"
+    )]
     Stopping,
     /// The received bytes are not a request. The connection is closed after this response.
     #[error("the node closes the connection, as it cannot read a request: {0}")]

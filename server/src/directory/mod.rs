@@ -9,7 +9,8 @@
 //! DIR/members, members-b the members and the quorum, in two copies            members.rs
 //! DIR/joined             what a node was told when it joined its cluster      joined.rs
 //! DIR/boot               exists while a node with durability=os runs (R30)    boot.rs
-//! DIR/diverged           exists if the node differs from a majority (R31)     diverged.rs
+//! DIR/diverged           exists if the node differs from a majority (R31)     divergence.rs
+//! DIR/checksum           the checksum of the entries in the checkpoints (R31) divergence.rs
 //! DIR/log/               the log's segments, and a file that names the newest
 //! DIR/checkpoint/        checkpoints: the data at one index of the log
 //! ```
@@ -35,7 +36,7 @@
 //! have lost acknowledged entries, its directory is refused, and not turned into that of a new replica (R30).
 
 mod boot;
-mod diverged;
+mod divergence;
 mod error;
 mod held;
 mod identity;
@@ -63,7 +64,7 @@ pub use lock::DirectoryLock;
 pub use vote::{DamagedCopy, VoteFile};
 
 pub(crate) use boot::check as check_boot;
-pub(crate) use diverged::{is_diverged, store_diverged};
+pub(crate) use divergence::{MARKS_MAX, is_diverged, load_checksum, store_checksum, store_diverged};
 pub(crate) use error::failed;
 pub(crate) use held::{forget_held, load_held, remove_damaged, set_log_aside, store_held};
 pub(crate) use lock::{LockPlace, SharedLock};
@@ -85,6 +86,8 @@ pub(crate) const MEMBERS_TEMPORARY: &str = "members.tmp";
 pub(crate) const JOINED: &str = "joined";
 pub(crate) const BOOT: &str = "boot";
 pub(crate) const BOOT_TEMPORARY: &str = "boot.tmp";
+pub(crate) const CHECKSUM: &str = "checksum";
+pub(crate) const CHECKSUM_TEMPORARY: &str = "checksum.tmp";
 pub(crate) const DIVERGED: &str = "diverged";
 pub(crate) const LOG: &str = "log";
 pub(crate) const CHECKPOINT: &str = "checkpoint";

@@ -203,6 +203,13 @@ impl Effects for IoEffects {
             .store("record the difference in", move || directory::store_diverged(&*disk, &directory))?
     }
 
+    fn store_checksum(&mut self, marks: &BTreeMap<Index, u32>) {
+        let (disk, directory, marks) =
+            (self.writer.disk.clone(), self.writer.directory.clone(), marks.clone());
+        // The checkpoint that begins now reports a disk that is full or fails.
+        in_background(move || drop(directory::store_checksum(&*disk, &directory, &marks)));
+    }
+
     fn store_held(&mut self, held: Option<(Term, Index)>) -> Result<(), DirectoryError> {
         let DirectoryWriter { disk, directory, .. } = &self.writer;
         let (disk, directory) = (disk.clone(), directory.clone());

@@ -37,7 +37,7 @@ pub(super) fn ready(figures: &Figures) -> Vec<String> {
     out_of_service(figures).unwrap_or_else(|| {
         let mut reasons = Vec::new();
         if status.formed && !status.voting {
-            reasons.push("this node does not vote: it is no voting member yet, or was removed".into());
+            reasons.push("this node does not vote: it is a learner, or needs 'quorate admit'".into());
         }
         if status.repairing {
             reasons.push("this node repairs its damaged log".into());

@@ -18,7 +18,7 @@ use crate::node::{CallFigures, CallGroup};
 pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> String {
     let (status, Figures { calls, clients, .. }) = (&figures.status(), figures);
     let mut text = Exposition::default();
-    node(&mut text, status);
+    node(&mut text, status, &figures.health);
     health(&mut text, &figures.health);
     certificates(&mut text, tls, clients.certificate_expiry);
     connections(&mut text, clients);
@@ -32,7 +32,7 @@ pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> Str
     text.into_text()
 }
 
-fn node(text: &mut Exposition, status: &Status<'_>) {
+fn node(text: &mut Exposition, status: &Status<'_>, health: &Health) {
     let (node, version) = (status.node.to_string(), env!("CARGO_PKG_VERSION"));
     text.gauge("quorate_build_info", "The release, the cluster and the number of this node; always 1.")
         .labelled(&[("version", version), ("cluster", status.cluster), ("node", node.as_str())], 1);
@@ -44,13 +44,15 @@ fn node(text: &mut Exposition, status: &Status<'_>) {
         .value(u8::from(status.voting));
     text.gauge("quorate_repairing", "Whether this node replaces entries that its damaged log has lost.")
         .value(u8::from(status.repairing));
+    // A follower takes entries beyond its limit of memory, but would refuse writes as the leader.
+    let found = status.obstacle.or(health.problem(ProblemKind::Obstacle).map(|_| Obstacle::MemoryFull));
     let mut obstacles = text.gauge("quorate_obstacle", "Whether this keeps the node from taking writes.");
     for (kind, obstacle) in [
         ("disk-full", Obstacle::DiskFull),
         ("memory-full", Obstacle::MemoryFull),
         ("disk-stalled", Obstacle::DiskStalled),
     ] {
-        obstacles.labelled(&[("kind", kind)], u8::from(status.obstacle == Some(obstacle)));
+        obstacles.labelled(&[("kind", kind)], u8::from(found == Some(obstacle)));
     }
 }
 

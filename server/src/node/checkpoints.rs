@@ -255,7 +255,7 @@ impl Node {
         let terms = replica.terms().starts(index).to_vec();
         tracing::info!(index, keys = self.store.keys(), "writing a checkpoint");
         self.store.begin_snapshot();
-        self.comparisons.checksum.mark();
+        effects.store_checksum(self.comparisons.checksum.mark());
         if is_on(Mutant::LogDroppedEarly) {
             effects.log(LogCommand::DropBefore(index + 1));
         }

@@ -21,7 +21,7 @@ pub type ClientId = u64;
 /// What a node can do to the world outside. Production implements it with sockets and threads, the simulator
 /// with a simulated network and disk.
 ///
-/// The `store_…` methods return only when the data is durable. All others return at once. If they have a
+/// The `store_…` methods that have a result return only when the data is durable. All others return at once. If they have a
 /// result, it comes back as an [`Event`](super::Event).
 pub trait Effects {
     /// Sends a message to another replica, if this node is connected to it. A replica of an older release gets
@@ -84,6 +84,9 @@ pub trait Effects {
     fn store_diverged(&mut self) -> Result<(), DirectoryError> {
         Ok(())
     }
+
+    /// Stores the running checksum of the applied entries at these indexes, in the background (R31).
+    fn store_checksum(&mut self, _: &BTreeMap<Index, u32>) {}
 
     /// Connects this node to the other members in this map, at their `HOST:PORT`, and to no other node. Only
     /// production uses it, because tests connect the nodes themselves.

@@ -488,11 +488,7 @@ mod tests {
         let mut peer = formation(2, 22).introduction();
         peer.quorums = Quorums::new(3, 3).unwrap();
         let refusal = first.meet(&peer, true).unwrap_err().to_string();
-        assert_eq!(
-            refusal,
-            "the replicas were started with different settings: quorum is 2 on node 1 and 3 on node 2: start all \
-             nodes with the same value"
-        );
+        assert_eq!(refusal, "quorum is 2 on node 1 and 3 on node 2: start all nodes with the same value");
         peer.node = node(4);
         assert_eq!(first.meet(&peer, true), Err(HelloRefusal::UnknownNode(node(4))));
     }

@@ -63,7 +63,7 @@ pub struct State {
     pub store: Store,
     /// The state from which the replica starts.
     pub recovered: Recovered,
-    /// The checksum of the entries that were applied after the checkpoint.
+    /// The running checksum of the applied entries.
     pub(super) checksum: Checksum,
     /// The newest two checkpoints, and how many bytes of entries follow them.
     pub(super) checkpoints: Checkpoints,
@@ -181,7 +181,9 @@ impl Start<'_> {
         let members = base.members(&identity, noted.as_ref());
         let interval_bytes = self.node.checkpoint_interval_bytes;
         let checkpoints = Checkpoints::new(interval_bytes, base.index(), older.unwrap_or(0), store.bytes());
-        let mut replay = Replay::run(&reader, &recovery, &base, store, members, checkpoints)?;
+        let marks = if base.index() > 0 { directory::load_checksum(disk, path) } else { [].into() };
+        let checksum = Checksum::resume(base.index(), marks);
+        let mut replay = Replay::run(&reader, &recovery, &base, store, members, checksum, checkpoints)?;
         replay.check_vote(directory.vote.promise().term)?;
 
         self.reconcile_members(&mut replay.members, noted.as_ref(), held, recovery.last)?;

@@ -205,6 +205,8 @@ impl Row<'_> {
         let is_told_by = |other: &Row<'_>, problem: &Problem| match problem.kind {
             ProblemKind::Diverged => other.problem(ProblemKind::Outvoted).is_some(),
             ProblemKind::Refused => other.is_refused() && !self.is_refused(),
+            // The leader says where it looks for a learner, whose address no node may ever have reached.
+            ProblemKind::NotReached if other.is_learner && self.role() == role(Role::Leader) => false,
             ProblemKind::NotReached => other.own.is_none() && other.seen.is_none_or(|seen| !seen.reachable),
             ProblemKind::NotHeard => other.explains_link_to(self),
             _ => false,

@@ -127,7 +127,12 @@ impl<'a> Cluster<'a> {
         }
         let line =
             |(text, nodes): (_, NodeSet)| wrapped("", &format!("{}: {text}", nodes_words(nodes.iter())));
-        causes.into_iter().map(line).collect()
+        let mut text: String = causes.into_iter().map(line).collect();
+        let older = self.nodes(|row| row.own.is_some() && row.health.is_none());
+        if !older.is_empty() {
+            text += &line(("an older release runs there, so a missing link may be hidden", older));
+        }
+        text
     }
 
     /// The numbers of the nodes whose rows meet a condition.
@@ -198,6 +203,9 @@ impl<'a> Cluster<'a> {
             .into();
         };
         if let Some(NodeAddress { node, address }) = &newest.leader {
+            if self.nodes(|row| row.problem(ProblemKind::Outvoted).is_some()).contains(*node) {
+                return format!("takes no writes: the leader, node {node}, has stopped serving");
+            }
             let leads = format!("node {node} leads in term {}", newest.term);
             return match self.rows.iter().any(|row| row.is_named && row.id == Some(*node)) {
                 true => format!("{leads}, and was not reached: see the errors below"),

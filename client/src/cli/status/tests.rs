@@ -89,6 +89,9 @@ fn lost(node: u8, entries_behind: u64, lag_now_us: u64) -> FollowerStatus<'stati
 
 fn answered(status: Status<'_>) -> QueriedServer {
     let (server, mut bytes) = (address(status.node.get()), Vec::new());
+    let member = |node: NodeId| Member { node, incarnation: Incarnation(node.get().into()) };
+    let reached = status.followers.iter().map(|its| member(its.node)).collect();
+    let health = Health::new(member(status.node).incarnation, reached, Vec::new());
     frame::encode(&Response { id: 0, outcome: Outcome::Status(Box::new(status)) }, &mut bytes);
     let body = &bytes[frame::HEADER_BYTES..];
     let response: Response<'_> = quorate_protocol::parse(body).unwrap();
@@ -106,7 +109,7 @@ fn answered(status: Status<'_>) -> QueriedServer {
             learners,
             is_outside: false,
             warnings: Vec::new(),
-            health: None,
+            health: Some(health),
         }),
     }
 }
@@ -266,6 +269,21 @@ fn data_that_differs_is_said_first_with_the_advice_of_the_node_that_is_outvoted(
     assert_eq!((&*states[2], &*below), ("stopped: data differs", "node 3: empty it\n"));
     let (_, states, below) = judged(&[member(1), member(2)]);
     assert_eq!((&*states[2], &*below), ("data differs", "nodes 1 and 2: differs\n"));
+}
+
+#[test]
+fn a_leader_that_differs_is_not_said_to_lead() {
+    let outvoted =
+        reported(Status { role: Role::Follower, ..status(1) }, &[(ProblemKind::Outvoted, 2, "empty it")]);
+    let (verdict, ..) = judged(&[outvoted, answered(status(2)), answered(status(3))]);
+    assert!(verdict.ends_with("takes no writes: the leader, node 1, has stopped serving"), "{verdict}");
+}
+
+#[test]
+fn a_node_of_an_older_release_is_said_to_report_no_links() {
+    let mut asked = [1, 2, 3].map(|node| answered(status(node)));
+    asked[2].answer.as_mut().unwrap().health = None;
+    assert_eq!(judged(&asked).2, "node 3: an older release runs there, so a missing link may be hidden\n");
 }
 
 #[test]

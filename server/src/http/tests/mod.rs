@@ -146,6 +146,13 @@ fn metrics_of_leader() -> String {
     metrics(&figures, Some(tls))
 }
 
+#[test]
+fn a_follower_that_would_refuse_writes_as_the_leader_has_an_obstacle() {
+    let mut figures = Figures::of(&follower(), None);
+    figures.health.problems = vec![problem(ProblemKind::Obstacle, 1)];
+    assert!(metrics(&figures, None).contains("quorate_obstacle{kind=\"memory-full\"} 1"));
+}
+
 /// Expected text, which `QUORATE_GOLDEN=write` writes again.
 #[test]
 fn the_metrics_of_a_leader_are_those_in_the_file() {
@@ -166,7 +173,7 @@ fn a_node_is_ready_if_it_votes_knows_a_leader_and_is_at_most_a_second_behind() {
     assert_eq!(reasons(&follower(), None), "this node has not caught up with its leader since it started");
     let lost = Status { leader: None, voting: false, ..follower() };
     let both =
-        "this node does not vote: it is no voting member yet, or was removed; this node knows no leader";
+        "this node does not vote: it is a learner, or needs 'quorate admit'; this node knows no leader";
     assert_eq!(reasons(&lost, late(0)), both);
     let full = Status { obstacle: Some(Obstacle::DiskFull), ..follower() };
     assert_eq!(reasons(&full, late(0)), "", "it still answers reads");

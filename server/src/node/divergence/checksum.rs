@@ -1,22 +1,21 @@
 //! A running checksum of the entries that a node has applied, and its values at earlier indexes.
 //!
-//! The checksum is the sum of the entries' own checksums. It begins with 0 at the checkpoint from which the node
-//! has started, and nodes start from different ones. So two replicas compare by how much it has grown between two
-//! indexes. That needs no stored state, and replicas with equal entries can never seem to differ.
+//! The checksum is the sum of the entries' own checksums. It begins with 0 at the start of the log, or at a
+//! checkpoint whose entries the node has not summed, such as one from its leader. So two replicas compare by
+//! how much it has grown between two indexes, and replicas with equal entries can never seem to differ.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
 
+use crate::directory::MARKS_MAX;
+
 /// The checksum is remembered at this number of the latest indexes.
 const RECENT_MAX: usize = 1 << 14;
 
 /// It is also remembered at each multiple of this index. Replicas that are far apart have these in common.
 const MARK_EVERY: Index = 1 << 12;
-
-/// The oldest marks beyond this number are forgotten. They reach back 67 million entries.
-const MARKS_MAX: usize = 1 << 14;
 
 /// The running checksum of a node.
 #[derive(Debug)]
@@ -26,7 +25,8 @@ pub(in crate::node) struct Checksum {
     sum: u32,
     /// The checksum at the indexes just before `last`.
     recent: VecDeque<u32>,
-    /// The checksum at some earlier indexes, and where it begins.
+    /// The checksum at some earlier indexes, and where it begins. The oldest are forgotten after
+    /// 67 million entries.
     marks: BTreeMap<Index, u32>,
 }
 
@@ -34,6 +34,15 @@ impl Checksum {
     /// Begins a checksum of the entries after `index`.
     pub(in crate::node) fn after(index: Index) -> Self {
         Self { last: index, sum: 0, recent: VecDeque::new(), marks: [(index, 0)].into() }
+    }
+
+    /// Continues a checksum after `index`, if its stored `marks` have that index. Otherwise begins a new one.
+    pub(in crate::node) fn resume(index: Index, mut marks: BTreeMap<Index, u32>) -> Self {
+        marks.retain(|marked, _| *marked <= index);
+        match marks.get(&index) {
+            Some(&sum) => Self { sum, marks, ..Self::after(index) },
+            None => Self::after(index),
+        }
     }
 
     /// Adds the next entry.
@@ -49,12 +58,13 @@ impl Checksum {
         }
     }
 
-    /// Remembers the present checksum for long, as another replica may begin its own here.
-    pub(in crate::node) fn mark(&mut self) {
+    /// Remembers the present checksum for long, as another replica may begin its own here. Returns all marks.
+    pub(in crate::node) fn mark(&mut self) -> &BTreeMap<Index, u32> {
         self.marks.insert(self.last, self.sum);
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_first();
         }
+        &self.marks
     }
 
     fn at(&self, index: Index) -> Option<u32> {

@@ -39,20 +39,21 @@ impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nodes = self.nodes.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
         match self.index {
-            0 => write!(f, "this node has applied other entries than a majority of the members")?,
+            0 => write!(f, "the applied entries of this node differ from those of a majority")?,
             index => {
-                write!(f, "this node has applied other entries than {nodes}, at or before entry {index}")?
+                write!(f, "the applied entries of this node and {nodes} differ, at or before entry {index}")?
             }
         }
         f.write_str(match self.is_outvoted {
             true => {
-                ", so it neither serves nor votes: stop it, and move its data directory aside, which may hold \
-                 writes that the others lack. If another node leads, start it with an empty one, and run \
-                 'quorate admit'. If none can lead, restore the data of one of them as a new cluster"
+                ", so this node neither serves nor votes: stop it, and move its data directory aside, which may \
+                 hold writes that the others lack. If another node leads, start this one with an empty \
+                 directory, and run 'quorate admit'. If no other can lead, restore another node's data as a new \
+                 cluster"
             }
             false => {
-                ": a node that differs from a majority stops serving, and needs a new data directory. If none \
-                 does, compare their data with 'quorate-server dump'"
+                ": once all members run, the node that differs from a majority stops serving, and says how to \
+                 repair it. If there is no majority, compare their data with 'quorate-server dump'"
             }
         })
     }

@@ -31,17 +31,18 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Replays all entries after `base`. `store`, `members` and `checkpoints` are the state at `base`.
+    /// Replays all entries after `base`. The later arguments are the state at `base`.
     pub(super) fn run(
         reader: &LogReader,
         recovery: &Recovery,
         base: &Base,
         store: Store,
         members: Membership,
+        checksum: Checksum,
         checkpoints: Checkpoints,
     ) -> Result<Self, RecoveryError> {
         let (terms, applied, committed) = (base.terms(), base.index(), recovery.committed);
-        let (tail, checksum) = (Tail::default(), Checksum::after(applied));
+        let tail = Tail::default();
         let mut replay = Self { store, terms, members, tail, applied, committed, checksum, checkpoints };
         let from = if is_on(Mutant::ReplayFromCheckpoint) { applied.saturating_sub(1) } else { applied };
         replay.read(reader, from, recovery.last)?;

@@ -128,3 +128,22 @@ fn a_sound_replica_is_not_outvoted_by_two_that_differ_from_each_other() {
     let withdrawn: Vec<_> = world.ids().filter(|id| replica(&mut world, *id).has_withdrawn()).collect();
     assert!(!withdrawn.contains(&leader), "nodes {withdrawn:?} are told to give up their directories");
 }
+
+#[test]
+fn a_difference_is_found_although_all_have_restarted_from_later_checkpoints() {
+    let mut world = World::with(3, 2, |settings| settings.checkpoint_interval_bytes = 1000).form();
+    let odd = mislead(&mut world, 1, &[3]);
+    while world.machines.iter().any(|machine| machine.checkpoints.is_empty()) {
+        world.request(1, 1, 1, set("b", &"v".repeat(300)));
+        world.settle();
+    }
+    for id in world.ids() {
+        super::disks::take_checkpoint(&mut world, id);
+        world.restart(id);
+        assert!(world.status_without_rest(id).status().checkpoint > odd);
+        assert_eq!(verdict(&mut world, id), None);
+    }
+    world.meet_all();
+    wait(&mut world, 3);
+    assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
+}

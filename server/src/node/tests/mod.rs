@@ -189,6 +189,10 @@ impl Effects for Recorder {
         crate::directory::store_diverged(&RealDisk, &self.directory)
     }
 
+    fn store_checksum(&mut self, marks: &BTreeMap<Index, u32>) {
+        crate::directory::store_checksum(&RealDisk, &self.directory, marks).unwrap();
+    }
+
     fn store_held(&mut self, held: Option<(Term, Index)>) -> Result<(), DirectoryError> {
         crate::directory::store_held(&RealDisk, &self.directory, held)
     }

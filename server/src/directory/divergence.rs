@@ -1,0 +1,64 @@
+//! The files with which a node remembers how its entries compare with those of other replicas (R31).
+//!
+//! The file `diverged` is empty. It says that the node has applied other entries than a majority of the members.
+//!
+//! The file `checksum` is a [small file](super::small_file) with the magic "QRMCSUM\n", version 1, and this
+//! payload. Without it, a restart would leave the entries in a checkpoint out of all later comparisons.
+//!
+//! ```text
+//! count         varint
+//! for each:     index u64 varint, running checksum of the applied entries at that index u32 varint
+//! ```
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use quorate_protocol::{Index, parse};
+
+use super::error::{DirectoryError, failed};
+use super::small_file::SmallFile;
+use super::{CHECKSUM, CHECKSUM_TEMPORARY, DIVERGED};
+use crate::disk::Disk;
+
+/// The largest number of indexes in the file `checksum`.
+pub(crate) const MARKS_MAX: usize = 1 << 14;
+
+const FILE: SmallFile = SmallFile {
+    magic: *b"QRMCSUM\n",
+    version: 1,
+    payload_bytes_max: 3 + 15 * MARKS_MAX,
+    name: CHECKSUM,
+    temporary: CHECKSUM_TEMPORARY,
+    not_one: "it does not begin with the magic number of a checksum file",
+};
+
+/// Loads the running checksum at some indexes. A file that is missing or damaged has none, as a node can do
+/// without them.
+pub(crate) fn load_checksum(disk: &dyn Disk, directory: &Path) -> BTreeMap<Index, u32> {
+    FILE.load(disk, directory).ok().and_then(|payload| parse(&payload).ok()).unwrap_or_default()
+}
+
+/// Durably replaces the running checksum at some indexes.
+pub(crate) fn store_checksum(
+    disk: &dyn Disk,
+    directory: &Path,
+    marks: &BTreeMap<Index, u32>,
+) -> Result<(), DirectoryError> {
+    FILE.store(
+        disk,
+        directory,
+        &postcard::to_stdvec(marks).expect("numbers serialise, and a Vec takes every byte"),
+    )
+}
+
+/// Whether the node of this directory was found to differ from a majority.
+pub(crate) fn is_diverged(disk: &dyn Disk, directory: &Path) -> Result<bool, DirectoryError> {
+    Ok(disk.list(directory).map_err(failed("list", directory))?.iter().any(|name| name == DIVERGED))
+}
+
+/// Durably records that the node differs from a majority. Only a new directory ends that.
+pub(crate) fn store_diverged(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
+    let path = directory.join(DIVERGED);
+    disk.create(&path).map_err(failed("create", &path))?;
+    disk.sync_directory(directory).map_err(failed("sync", directory))
+}
