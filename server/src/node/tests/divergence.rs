@@ -138,7 +138,8 @@ fn a_difference_is_found_although_all_have_restarted_from_later_checkpoints() {
         world.settle();
     }
     for id in world.ids() {
-        super::disks::take_checkpoint(&mut world, id);
+        let header = world.machine(id).checkpoints.remove(0);
+        super::disks::take_checkpoint(&mut world, id, &header);
         world.restart(id);
         assert!(world.status_without_rest(id).status().checkpoint > odd);
         assert_eq!(verdict(&mut world, id), None);
