@@ -240,7 +240,9 @@ impl Replica {
             return Err(AdmitError::NotCaughtUp(node));
         };
         let member = Member { node, incarnation };
-        if self.members.standing(self.commit, member).votes() {
+        // A member that is being replaced may be admitted again. Its replacement may be gone, and at n = m
+        // nothing could be committed without it.
+        if self.members.standing(self.commit, member).counts() {
             return Err(AdmitError::IsMember(node));
         }
         // Normally, an admission waits until the first entry of the leader's term is committed (R15). But if

@@ -292,14 +292,11 @@ impl Membership {
     pub fn standing(&self, commit: Index, member: Member) -> Standing {
         let is_replacement = |index| self.incarnation_at(index, member.node).is_some();
         match (self.has_committed(commit, member), self.has(member)) {
+            (true, _) if self.is_being_replaced(commit, member) => Standing::Outgoing,
             (true, true) => Standing::Member,
             (false, true) if is_replacement(commit.max(self.committed)) => Standing::Incoming,
             (false, true) => Standing::Added,
-            (true, false)
-                if is_replacement(Index::MAX) || self.is_replaced_before_it_leaves(commit, member) =>
-            {
-                Standing::Outgoing
-            }
+            (true, false) if is_replacement(Index::MAX) => Standing::Outgoing,
             (true, false) => Standing::Leaving,
             (false, false) => Standing::NonMember,
         }
@@ -313,8 +310,8 @@ impl Membership {
     }
 
     /// Whether a change that may be uncommitted has admitted another disk of the same node in the place of
-    /// `member`. This also counts if a later change has removed the node.
-    fn is_replaced_before_it_leaves(&self, commit: Index, member: Member) -> bool {
+    /// `member`. This also counts if a later change has removed the node, or admitted `member` again.
+    fn is_being_replaced(&self, commit: Index, member: Member) -> bool {
         let committed = self.last_committed(commit);
         let replaces = |change: &Change| match change {
             Change::Admit(admitted) => admitted.node == member.node && *admitted != member,

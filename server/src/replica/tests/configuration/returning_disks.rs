@@ -6,7 +6,7 @@ use quorate_protocol::peer::RequestVote;
 use super::super::cluster::{Disk, LONG};
 use super::*;
 use crate::mutant::{Mutant, shows};
-use crate::replica::{Message, Output};
+use crate::replica::{Message, Output, Standing};
 
 fn link(cluster: &mut Cluster, one: u8, other: u8) {
     cluster.connect(one, other);
@@ -136,6 +136,23 @@ fn a_former_directory_is_admitted_again_and_then_votes() {
     cluster.isolate(1);
     assert!(campaign_with_3(&mut cluster, 2).is_some());
     write(&mut cluster);
+    assert_agreement(&cluster);
+}
+
+#[test]
+fn a_member_that_returns_before_its_replacement_is_committed_is_admitted_again() {
+    let mut cluster = cluster(3, 3);
+    let (a, first) = replace(&mut cluster);
+    cluster.swap(3, a);
+    cluster.connect_all();
+    pass(&mut cluster, 3);
+    assert!(cluster.replica(1).commit() < first, "B is gone, and every entry needs it");
+    let second = admit(&mut cluster).unwrap();
+    talk(&mut cluster, 3);
+    // B may know that it was admitted, so A must not campaign yet.
+    assert_eq!((cluster.replica(3).last(), cluster.replica(3).standing()), (second, Standing::Outgoing));
+    write(&mut cluster);
+    assert_eq!(cluster.replica(3).standing(), Standing::Member);
     assert_agreement(&cluster);
 }
 
