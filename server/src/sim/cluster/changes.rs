@@ -3,7 +3,8 @@
 //! It asks the leader for one random change after the other. Some requests are refused, and some end without
 //! a known result. The client then goes on with another change. A node that was removed keeps its disk, and
 //! comes back later: as a learner first, and then as a voting member. The leader refuses its own removal. It
-//! is then asked to transfer its leadership, and the next leader removes it.
+//! is then asked to transfer its leadership, and the next leader removes it. The client also adds and removes
+//! a learner whose address leads to a member.
 //!
 //! The client asks for no change after which the cluster could not survive the present damage (`harm`).
 
@@ -46,6 +47,8 @@ struct Asked {
     /// since, it does not know the request.
     node: Place,
     life: LifeNumber,
+    /// The number of configurations that leaders had appended before the request.
+    appended: usize,
 }
 
 impl Changes {
@@ -107,7 +110,8 @@ impl Cluster {
         let request = self.changes.requests;
         let operation = Operation::Configure(change.clone());
         let message = postcard::to_stdvec(&Request { id: request, deadline_ms: DEADLINE_MS, operation });
-        self.changes.open = Some(Asked { request, change, node: asked, life });
+        let appended = self.oracle.configurations.appended_at().count();
+        self.changes.open = Some(Asked { request, change, node: asked, life, appended });
         self.request_arrives(CHANGER, asked, message.unwrap().into());
     }
 
@@ -125,12 +129,13 @@ impl Cluster {
         if let Some(node) = leaving.take_if(|node| place_of(*node) != leader) {
             return ConfigurationChange::Remove { node };
         }
-        let place = random.below(self.plan.members() as u64) as Place;
+        let place = random.below(self.plan.alias() as u64 + 1) as Place;
         let node = node_id(place as u8 + 1);
         match random.below(2) {
             _ if !members.has_place(place) => {
                 ConfigurationChange::SetAddress { node, address: address(node) }
             }
+            _ if place == self.plan.alias() => ConfigurationChange::Remove { node },
             _ if !members.votes(place) => ConfigurationChange::Promote { node },
             0 => ConfigurationChange::Remove { node },
             _ => {
@@ -146,8 +151,7 @@ impl Cluster {
         let open = &mut self.changes.open;
         let Some(asked) = open.take_if(|asked| asked.request == response.id) else { return };
         match &response.outcome {
-            Outcome::Members(members) => self.check_done(members),
-            Outcome::Unknown { .. } => {}
+            Outcome::Members(_) | Outcome::Unknown { .. } => {}
             Outcome::Refused(refusal) => {
                 self.counts.add(Happened::ConfigurationsRefused);
                 if let (ConfigurationChange::Remove { node }, Refusal::BadRequest(_)) =
@@ -162,22 +166,36 @@ impl Cluster {
         }
     }
 
-    /// Checks the answer that a change is done: a committed `Settle` entry must confirm the change. Operators
-    /// rely on this answer when they stop removed nodes.
-    fn check_done(&self, answer: &Members) {
-        let Members { index, settled, configuration, .. } = answer;
-        let known = &self.oracle.configurations;
+    /// Checks the answer that a change is done, when it is sent: a committed `Settle` entry must confirm the
+    /// change. Operators rely on this answer when they stop removed nodes. A request that changes nothing and
+    /// removes no node needs only a committed configuration.
+    pub(super) fn check_done(&self, from: Place, message: &[u8]) {
+        let Response { id, outcome } = parse(message).expect("what a node answers can be read");
+        let Outcome::Members(answer) = outcome else { return };
+        let Members { index, settled, configuration, .. } = *answer;
+        assert!(settled, "the change with entry {index} is answered as done, but not as committed");
         // A node that has started from a checkpoint may no longer know which entry has set the configuration.
         // It then answers with index 0.
-        let is_known = *index > 0;
+        if index == 0 {
+            return;
+        }
+        let known = &self.oracle.configurations;
+        let must_settle = |asked: &Asked| {
+            let is_new = known.appended_at().skip(asked.appended).any(|at| at == index);
+            asked.request == id && (is_new || matches!(asked.change, ConfigurationChange::Remove { .. }))
+        };
         assert!(
-            *settled && (!is_known || known.has_settled(*index)),
+            known.has_settled(index) || !self.changes.open.as_ref().is_some_and(must_settle),
             "the change with entry {index} is answered as done, but has not settled"
         );
-        assert!(
-            !is_known || known.at(*index).quorums() == configuration.quorums(),
-            "entry {index} is answered as {configuration:?}, but is {:?}",
-            known.at(*index)
+        let committed = match index <= self.oracle.last() {
+            true => Some(known.at(index).quorums()),
+            false => self.known_change(from, index - 1).map(|(_, members)| members.quorums()),
+        };
+        assert_eq!(
+            committed,
+            Some(configuration.quorums()),
+            "entry {index} is answered as {configuration:?}"
         );
     }
 

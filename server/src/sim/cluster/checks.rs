@@ -2,7 +2,7 @@
 //! gives them the right to say it.
 
 use quorate_protocol::entry::MembershipChange;
-use quorate_protocol::{Index, Leadership, Member, Term};
+use quorate_protocol::{Index, Leadership, Member, NodeSet, Term};
 
 use super::Cluster;
 use super::configurations::{Configurations, Roster};
@@ -63,8 +63,8 @@ impl Cluster {
     /// this also checks that a read quorum of the old members holds the change, and also a read quorum of the
     /// new members. Then every election needs the vote of a node that holds the change, so no node that lacks
     /// the change can be elected (R27).
-    fn known_change(&self, place: Place, index: Index) -> Option<(Index, Roster)> {
-        let members = self.members[place].life.as_ref()?.node.replica()?.members();
+    pub(super) fn known_change(&self, place: Place, index: Index) -> Option<(Index, Roster)> {
+        let members = self.members[place].replica()?.members();
         let change = members.last_committed(0);
         if change <= index {
             return None;
@@ -134,9 +134,7 @@ impl Cluster {
         match *said {
             Said::Append { term } => {
                 assert_eq!(promise.term, term, "node {id} appends in a term that it has not promised");
-                if self.oracle.leads(term, id) {
-                    self.counts.add(Happened::LeaderChanges);
-                }
+                self.oracle.leads(term, member);
             }
             Said::Ack { term, durable } => {
                 assert_eq!(promise.term, term, "node {id} acknowledges in a term that it has not promised"); // R12
@@ -201,7 +199,7 @@ impl Cluster {
             may(applied, member, before)
                 || may(applied, member, commit)
                 || may(applied, member, known)
-                || machine.has_noted_its_admission()
+                || machine.has_noted_admission(0)
                 || self.known_change(place, self.oracle.last()).is_some_and(may_after),
             "node {} {does}, but the entries up to {commit}, which it has committed, do not allow this to {}",
             place + 1,
@@ -217,6 +215,7 @@ impl Cluster {
         assert!(commit >= life.commit, "the commit index goes back from {} to {commit}", life.commit); // R16
         assert!(term >= life.term, "the term goes back from {} to {term}", life.term);
         assert_eq!(replica.applied(), life.applied, "what is applied");
+        assert_eq!(life.node.divergence(), None, "node {} finds replicas that differ", place + 1); // R31
         let becomes_leader = is_leader && (!life.is_leader || term > life.term);
         let steps_down = !is_leader && life.is_leader;
         if becomes_leader {
@@ -240,11 +239,9 @@ impl Cluster {
     /// Checks the entries that a leader believes to be durable on the followers of its term. These entries
     /// must be on the followers' disks, or have been there before the disks were harmed (R12).
     fn check_beliefs(&self, place: Place) {
-        let Some(leader) = self.members[place].life.as_ref().and_then(|life| life.node.replica()) else {
-            return;
-        };
+        let Some(leader) = self.members[place].replica() else { return };
         for (node, progress) in leader.followers() {
-            let follower = &self.members[place_of(node)];
+            let Some(follower) = self.members.get(place_of(node)) else { continue };
             let is_of_term = follower.promise.term == leader.term();
             let is_this_disk = progress.incarnation == Some(follower.incarnation);
             if progress.durable == 0 || !is_of_term || !is_this_disk {
@@ -264,9 +261,7 @@ impl Cluster {
     /// committed in later terms do not count: a slow node may begin to lead when another node already leads a
     /// later term.
     fn becomes_leader(&mut self, place: Place) {
-        let Some(replica) = self.members[place].life.as_ref().and_then(|life| life.node.replica()) else {
-            return;
-        };
+        let Some(replica) = self.members[place].replica() else { return };
         let term = replica.term();
         let is_earlier = |index: &Index| self.oracle.committed(*index).is_some_and(|entry| entry.by < term);
         let earlier = (1..=self.oracle.last()).rev().find(is_earlier);
@@ -277,7 +272,8 @@ impl Cluster {
             let wanted = Some(self.oracle.term(index));
             assert_eq!(held, wanted, "node {} leads term {term} with another entry {index}", place + 1);
         }
-        if self.oracle.leads(term, node_id(place as u8 + 1)) {
+        self.oracle.leads(term, self.members[place].member());
+        if self.oracle.wins(term) {
             self.counts.add(Happened::LeaderChanges);
             // A leader that leads again in its term needs no votes (R10a), and the members may have changed.
             self.check_votes(place, term, last);
@@ -287,11 +283,15 @@ impl Cluster {
 
     /// Checks that an elected leader has the votes of an election quorum of the voting members after entry
     /// `last` (R2, R26). If an election needs the votes of all members, a restarted leader may continue
-    /// without votes (rules.md, Edges).
+    /// without votes (rules.md, Edges). A vote counts only if its disk is among these members, or has
+    /// replaced one of them for good.
     fn check_votes(&self, place: Place, term: Term, last: Index) {
         let later = self.known_change(place, last).map(|(_, members)| members);
         let members = later.as_ref().unwrap_or_else(|| self.oracle.configurations.at(last));
+        let counts =
+            |voter: &Member| members.has(*voter) || self.oracle.configurations.has_after(last, *voter);
         let voters = self.oracle.voters(term, node_id(place as u8 + 1));
+        let voters: NodeSet = voters.filter(counts).map(|voter| voter.node).collect();
         let needed = members.quorums().election_quorum();
         let is_elected = self.plan.leadership == Leadership::Elected && needed < members.quorums().replicas();
         assert!(

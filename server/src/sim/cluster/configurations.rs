@@ -4,7 +4,7 @@
 //! the new ones hold it. A node that has this entry may not know that it is committed, and then counts both
 //! groups. Only a second entry ends this. Until that one is committed, the cluster needs the quorums of both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use quorate_protocol::{
@@ -80,8 +80,13 @@ impl Roster {
         self.voters.get(&node).copied()
     }
 
-    fn has(&self, member: Member) -> bool {
+    pub(super) fn has(&self, member: Member) -> bool {
         self.incarnation(member.node) == Some(member.incarnation)
+    }
+
+    /// Whether another disk of the member's node votes.
+    fn has_another(&self, member: Member) -> bool {
+        self.incarnation(member.node).is_some_and(|its| its != member.incarnation)
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = Member> {
@@ -125,6 +130,8 @@ pub(super) struct Configurations {
     settled: Vec<Index>,
     /// The configurations that leaders have appended, whether they were committed later or not.
     appended: Vec<(Index, Roster)>,
+    /// The admissions that leaders have appended, whether they were committed later or not.
+    admissions: BTreeSet<(Index, Member)>,
 }
 
 impl Configurations {
@@ -144,7 +151,7 @@ impl Configurations {
     /// incarnation. The last change need not have settled, because a failure may have made that impossible.
     pub(super) fn configure(&mut self, index: Index, configuration: &Configuration) {
         let (before, after) = (self.newest(), Roster::of(configuration));
-        let is_same = |member: Member| before.incarnation(member.node).is_none_or(|_| before.has(member));
+        let is_same = |member: Member| !before.has_another(member);
         assert!(after.voters().all(is_same), "entry {index} replaces a disk: {after:?} after {before:?}");
         self.committed.push((index, after));
         self.configured.push(index);
@@ -161,6 +168,22 @@ impl Configurations {
         if !self.appended.contains(&appended) {
             self.appended.push(appended);
         }
+    }
+
+    /// The indexes of the configurations that leaders have appended, in the order in which they did.
+    pub(super) fn appended_at(&self) -> impl Iterator<Item = Index> {
+        self.appended.iter().map(|(index, _)| *index)
+    }
+
+    /// Records an admission that a node has added to its log.
+    pub(super) fn append_admission(&mut self, index: Index, member: Member) {
+        self.admissions.insert((index, member));
+    }
+
+    /// Whether an entry after the committed entry `last` may admit another disk of the member's node.
+    pub(super) fn may_replace(&self, member: Member, last: Index) -> bool {
+        let mut open = self.admissions.iter().filter(|(index, _)| *index > last);
+        open.any(|(_, other)| other.node == member.node && *other != member)
     }
 
     /// These configurations, and in addition the members after a later change. That change is committed, but
@@ -256,19 +279,26 @@ impl Configurations {
         all
     }
 
-    /// The entry that made a node with this disk a voting member: 0 for an original member, and none if there
-    /// is no such entry yet.
+    /// The entry that made a node with this disk a voting member: 0 for an original member. None if there is
+    /// no such entry yet, or if another disk has replaced this one since.
     pub(super) fn admitted_by(&self, member: Member) -> Option<Index> {
-        let mut all = self.committed.iter().chain(&self.appended);
+        let replaced = self.committed.iter().rposition(|(_, roster)| roster.has_another(member));
+        let since = &self.committed[replaced.map_or(0, |at| at + 1)..];
+        let (first, _) = since.first()?;
+        let mut all = since.iter().chain(self.appended.iter().filter(|(index, _)| index > first));
         all.find(|(_, roster)| roster.has(member)).map(|(index, _)| *index)
+    }
+
+    /// Whether a committed entry after `index` has this disk as a voting member.
+    pub(super) fn has_after(&self, index: Index, member: Member) -> bool {
+        self.committed.iter().any(|(since, roster)| *since > index && roster.has(member))
     }
 
     /// Whether a node may give its vote, if it knows the entries up to `commit` to be committed. A disk must
     /// not vote in the place of another one of the same node (R26). A node that is no member may vote: a
     /// candidate counts its vote only if the candidate's log has made it a member.
     pub(super) fn may_vote(&self, member: Member, commit: Index) -> bool {
-        let is_free = |roster: &Roster| roster.incarnation(member.node).is_none_or(|_| roster.has(member));
-        self.known(commit).any(is_free)
+        self.known(commit).any(|roster| !roster.has_another(member))
     }
 
     /// Whether a node may become a candidate, if it knows the entries up to `commit` to be committed. A node

@@ -5,9 +5,12 @@
 //! (R27). It also dials every replica that has connected to it. That replica may have become a member with an
 //! entry that this node lacks, and then it needs this node's answers.
 //!
+//! An address may lead to another node than the wanted one: for a while, or for good if a learner was added
+//! under another name of a member. Such an attempt must change nothing (R26).
+//!
 //! In some runs, one node begins with the previous release, which does not know entries that set a
 //! configuration. No other node sends it such an entry. A node whose log has one does not connect to the
-//! older node until that node is upgraded.
+//! older node until that node is upgraded. Its links carry no postscripts, and their hellos name no node.
 
 use quorate_protocol::entry::{self, Entry, MembershipChange};
 use quorate_protocol::handshake::ReplicaIdentity;
@@ -16,23 +19,39 @@ use quorate_protocol::{Member, NodeSet, REPLICA_VERSION, VERSION, parse};
 
 use super::Cluster;
 use super::machine::Arrived;
-use super::schedule::{Doing, Happening, LifeNumber, Place};
+use super::schedule::{Doing, Happening, LifeNumber, Moment, Place};
 use super::trace::{Happened, Line};
 use crate::sim::node::node_id;
 
 impl Cluster {
-    pub(super) fn dial(&mut self, from: Place, to: Place) {
-        let now = self.schedule.now;
+    pub(super) fn dial(&mut self, from: Place, wanted: Place) {
+        let (now, to) = (self.schedule.now, self.behind_address(wanted));
         let other = &self.members[to];
-        let answers = other.life.is_some() && other.paused_until <= now;
+        let answers = to != from && other.life.is_some() && other.paused_until <= now;
         let Some(life) = &self.members[from].life else { return };
-        let is_wanted = life.peers.contains(other.id());
+        let is_wanted = life.peers.contains(node_id(wanted as u8 + 1));
         if !answers || !is_wanted || self.network.is_cut(from, to) || self.network.is_cut(to, from) {
-            return self.redial(from, to);
+            return self.redial(from, wanted);
         }
-        let (life, identity) = (life.number, Box::new(life.node.introduction()));
+        let (lives, identity) = ((life.number, other.lives), Box::new(life.node.introduction()));
         let delay = self.network.delay(from, to, now, &mut self.random);
-        self.schedule.after(delay, Happening::Hello { from, life, to, identity });
+        self.schedule.after(delay, Happening::Hello { from, lives, wanted, to, identity });
+    }
+
+    /// The node to which the address of `wanted` leads now.
+    fn behind_address(&self, wanted: Place) -> Place {
+        match self.wrong_addresses.get(&wanted) {
+            Some((reached, until)) if self.is_faulty && self.schedule.now < *until => *reached,
+            _ if wanted == self.plan.alias() => self.plan.behind_alias(),
+            _ => wanted,
+        }
+    }
+
+    /// Lets the address of `wanted` lead to the node `reached` for a while, and ends the connections to it.
+    pub(super) fn mislead(&mut self, wanted: Place, reached: Place, until: Moment) {
+        self.node_note(wanted, || format!("has an address that leads to node {}", reached + 1));
+        self.wrong_addresses.insert(wanted, (reached, until));
+        (0..self.plan.members()).for_each(|from| self.hang_up(from, wanted));
     }
 
     fn redial(&mut self, from: Place, to: Place) {
@@ -40,25 +59,67 @@ impl Cluster {
         self.later(from, pause, Doing::Dial(to));
     }
 
-    pub(super) fn hello(&mut self, from: Place, life: LifeNumber, to: Place, identity: &ReplicaIdentity) {
+    pub(super) fn hello(
+        &mut self,
+        from: Place,
+        (life, answering): (LifeNumber, LifeNumber),
+        wanted: Place,
+        to: Place,
+        identity: &ReplicaIdentity,
+    ) {
         if self.members[from].life.as_ref().is_none_or(|dialling| dialling.number != life) {
             return;
         }
-        if self.members[to].life.is_none() || self.network.is_cut(to, from) || self.is_too_old(from, to) {
+        if self.members[to].lives != answering {
+            return self.redial(from, wanted);
+        }
+        if wanted != to {
+            return self.hello_at_wrong_node(from, wanted, to, identity);
+        }
+        if !self.accepts(from, wanted, to, identity) {
             return self.redial(from, to);
         }
-        let Some(effects) = self.members[to].meet(self.schedule.now, identity) else {
-            return self.redial(from, to);
-        };
-        self.carry_out(to, effects);
-        self.want_turn(to);
-        let version = self.version(from).min(self.version(to));
-        let Some(answering) = &mut self.members[to].life else { return };
-        answering.peers.insert(identity.node);
-        answering.node.note_version(identity.node, version);
+        let Some(answering) = &self.members[to].life else { return };
         let welcome = Doing::Welcome(to, answering.number, Box::new(answering.node.introduction()));
         let delay = self.network.delay(to, from, self.schedule.now, &mut self.random);
         self.schedule.after(delay, Happening::Node(from, life, welcome));
+    }
+
+    /// Lets the node `to` handle a hello that was sent for `wanted`. Returns whether it accepts the connection.
+    fn accepts(&mut self, from: Place, wanted: Place, to: Place, identity: &ReplicaIdentity) -> bool {
+        let version = self.version(from).min(self.version(to));
+        let named = (version == REPLICA_VERSION).then(|| node_id(wanted as u8 + 1));
+        let is_wanted = self.members[to].life.as_ref().is_some_and(|life| life.node.is_wanted(named));
+        if !is_wanted || self.network.is_cut(to, from) || self.is_too_old(from, to) {
+            return false;
+        }
+        let Some(effects) = self.members[to].meet(self.schedule.now, identity, true) else { return false };
+        self.carry_out(to, effects);
+        self.want_turn(to);
+        let Some(answering) = &mut self.members[to].life else { return false };
+        answering.peers.insert(identity.node);
+        answering.node.note_version(identity.node, version);
+        true
+    }
+
+    /// Handles a hello that has reached another node than the wanted one. If that node accepts it, it closes
+    /// the caller's earlier connection. The caller sees who has answered, and hangs up in any case.
+    fn hello_at_wrong_node(&mut self, from: Place, wanted: Place, to: Place, identity: &ReplicaIdentity) {
+        let is_alias = wanted == self.plan.alias();
+        self.counts.add(if is_alias { Happened::HellosForAliases } else { Happened::HellosAtWrongAddresses });
+        let good = self.network.link(from, to).connection;
+        if self.accepts(from, wanted, to, identity) {
+            self.hang_up(from, to);
+        }
+        let is_older = self.version(from).min(self.version(to)) < REPLICA_VERSION;
+        assert!(
+            is_older || self.network.link(from, to).connection == good,
+            "node {} has lost its connection to node {} by a hello for node {}",
+            from + 1,
+            to + 1,
+            wanted + 1
+        );
+        self.redial(from, wanted);
     }
 
     pub(super) fn welcome(
@@ -71,7 +132,7 @@ impl Cluster {
         if self.is_too_old(from, to) {
             return self.redial(from, to);
         }
-        let Some(effects) = self.members[from].meet(self.schedule.now, identity) else {
+        let Some(effects) = self.members[from].meet(self.schedule.now, identity, false) else {
             return self.redial(from, to);
         };
         self.carry_out(from, effects);
@@ -83,6 +144,7 @@ impl Cluster {
         let dialler = self.members[from].member();
         let Some(life) = &mut self.members[from].life else { return };
         life.node.note_version(identity.node, version);
+        life.sends_with(identity.node, version);
         let lives = (life.number, answering);
         self.network.connect(from, to, dialler, lives, self.schedule.now);
         let answerer = Member { node: identity.node, incarnation: identity.incarnation };
@@ -141,12 +203,13 @@ impl Cluster {
         self.version(one) != self.version(other) && (refuses(one) || refuses(other))
     }
 
-    /// Checks that a node with the previous release receives no entry that the previous release cannot read.
+    /// Checks that a node with the previous release receives nothing that the previous release cannot read.
     pub(super) fn check_older(&self, to: Place, message: &[u8]) {
         if self.version(to) == REPLICA_VERSION {
             return;
         }
-        let Ok(PeerMessage::Append(append)) = parse::<PeerMessage<'_>>(message) else { return };
+        let message = parse(message).expect("the previous release reads no postscript");
+        let PeerMessage::Append(append) = message else { return };
         let is_unknown = |entry: &Entry<'_>| {
             let change = entry.membership_change();
             matches!(change, Some(MembershipChange::Configure(_) | MembershipChange::Settle))

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use quorate_protocol::entry::Entry;
-use quorate_protocol::peer::{PeerMessage, Postscript};
+use quorate_protocol::peer::{POSTSCRIPT_VERSION, PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, NodeSet, Term};
 
@@ -88,6 +88,8 @@ pub(super) struct SimEffects {
     random: Random,
     /// Clients that do not read their answers.
     pub(super) slow: BTreeSet<ClientId>,
+    /// The protocol version of the last connection to each node.
+    pub(super) versions: BTreeMap<NodeId, u16>,
     /// The effects of this turn, each with its delay since the beginning of the turn.
     pub(super) recorded: Vec<(Moment, Effect)>,
     /// Time that this turn has spent waiting for the disk.
@@ -112,6 +114,7 @@ impl SimEffects {
             vote,
             random,
             slow: BTreeSet::new(),
+            versions: BTreeMap::new(),
             recorded: Vec::new(),
             spent: 0,
             disk_delay: plan.delay,
@@ -142,6 +145,7 @@ fn encoded(message: &impl serde::Serialize) -> Rc<[u8]> {
 impl Effects for SimEffects {
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
         let (said, round) = (Said::of(message), RoundSaid::of(message));
+        let postscript = postscript.filter(|_| self.versions.get(&to) >= Some(&POSTSCRIPT_VERSION));
         let message = postscript.map_or_else(|| encoded(message), |its| encoded(&(message, its)));
         self.effect(Effect::Send { to: place_of(to), said, round, message });
     }

@@ -5,6 +5,7 @@ use quorate_protocol::request::{Operation, Request};
 
 use super::Cluster;
 use super::clients::OPERATOR;
+use super::directories::Next;
 use super::schedule::{Happening, LifeNumber, MILLISECOND, Moment, Place, SECOND};
 use super::trace::{Happened, Line};
 use crate::disk::simulated::Kept;
@@ -64,6 +65,12 @@ pub(super) enum Fault {
     RotVote,
     /// A machine loses power, and gets an empty disk.
     ReplaceDisk,
+    /// A machine loses power, and gets back one of its earlier disks.
+    ReturnDisk,
+    /// A follower gets several disks in a row, each while the last one is being admitted.
+    Shuffle,
+    /// For a while, the address of one node leads to another node.
+    WrongAddress,
 }
 
 /// What ends a fault. A fault that lasts for a fixed time ends by itself, and needs no repair.
@@ -81,6 +88,8 @@ pub(super) enum Repair {
     Succeed(Place, Vec<(Place, Place)>, Moment),
     /// A leader that has lost its leadership gets it back.
     Return,
+    /// A shuffle does its next step.
+    Shuffle,
     /// A node that was told to stop has had enough time.
     End(Place, LifeNumber),
     /// The present leader is asked to transfer its leadership.
@@ -90,7 +99,7 @@ pub(super) enum Repair {
 }
 
 impl Fault {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 26] = [
         Self::Kill,
         Self::PowerLoss,
         Self::PowerLossOfAll,
@@ -114,6 +123,9 @@ impl Fault {
         Self::RotLog,
         Self::RotVote,
         Self::ReplaceDisk,
+        Self::ReturnDisk,
+        Self::Shuffle,
+        Self::WrongAddress,
     ];
 
     /// A random selection of faults.
@@ -230,7 +242,19 @@ impl Cluster {
             Fault::CrashAheadOfDisk => self.members[victim].crashes_ahead_of_disk = true,
             Fault::RotLog => self.rot_log(victim),
             Fault::RotVote => self.rot_vote(victim),
-            Fault::ReplaceDisk => self.replace_disk(victim),
+            Fault::ReplaceDisk => self.exchange_directory(victim, Next::Empty),
+            Fault::ReturnDisk => {
+                let replaced = self.members.iter().filter(|member| !member.unused.is_empty());
+                let places: Vec<Place> = replaced.map(|member| member.place).chain([victim]).collect();
+                let place = self.random.of(&places);
+                self.exchange_directory(place, Next::Earlier);
+            }
+            Fault::Shuffle => self.shuffle_directories(),
+            Fault::WrongAddress => {
+                let (wanted, reached) = self.any_link(victim);
+                let until = self.schedule.now + 2 * self.fault_length();
+                self.mislead(wanted, reached, until);
+            }
             Fault::HandOver => {
                 let to = self.random.below(u64::from(self.plan.m) + 1) as u8;
                 self.ask_to_hand_over(victim, (to > 0).then(|| node_id(to)));
@@ -301,7 +325,7 @@ impl Cluster {
         self.schedule.after(after, Happening::Repair(next));
     }
 
-    fn cut_links(&mut self, fault: Fault, links: Vec<(Place, Place)>, length: Moment) {
+    pub(super) fn cut_links(&mut self, fault: Fault, links: Vec<(Place, Place)>, length: Moment) {
         let now = self.schedule.now;
         let shown: Vec<_> = links.iter().map(|(from, to)| format!("{}→{}", from + 1, to + 1)).collect();
         self.trace.note(now, Line::World(format!("{fault:?}: {}", shown.join(" "))));
@@ -329,10 +353,7 @@ impl Cluster {
             Fault::OneWay if one != other => (Happened::OneWayCuts, vec![(one, other)]),
             Fault::Split => {
                 let side = self.random.below(1 << members);
-                let on_side = |place: &Place| side & 1 << *place != 0;
-                let pairs = (0..members).flat_map(|from| (0..members).map(move |to| (from, to)));
-                let cut = pairs.filter(|(from, to)| on_side(from) != on_side(to));
-                (Happened::Splits, cut.collect())
+                (Happened::Splits, self.links_across(|place| side & 1 << place != 0))
             }
             Fault::Isolate => {
                 let (inward, outward) = self.random.of(&[(true, true), (true, false), (false, true)]);
@@ -342,6 +363,13 @@ impl Cluster {
             }
             _ => (Happened::LinkCuts, Vec::new()),
         }
+    }
+
+    /// The links between the nodes of one side and all others.
+    pub(super) fn links_across(&self, is_on_side: impl Fn(Place) -> bool) -> Vec<(Place, Place)> {
+        let members = self.plan.members();
+        let pairs = (0..members).flat_map(|from| (0..members).map(move |to| (from, to)));
+        pairs.filter(|(from, to)| is_on_side(*from) != is_on_side(*to)).collect()
     }
 
     pub(super) fn restart_later(&mut self, place: Place) {
@@ -389,8 +417,9 @@ impl Cluster {
                     self.stopped(place, "has stopped", false);
                 }
             }
-            Repair::Crash(..) | Repair::Succeed(..) | Repair::HandOver | Repair::Return
+            Repair::Crash(..) | Repair::Succeed(..) | Repair::HandOver | Repair::Return | Repair::Shuffle
                 if !self.is_faulty => {}
+            Repair::Shuffle => self.go_on_shuffling(),
             Repair::Return => self.return_leadership(),
             Repair::HandOver => {
                 if let Some(leader) = self.leader() {

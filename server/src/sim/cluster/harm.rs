@@ -1,4 +1,4 @@
-//! Faults that destroy data: logs that rot, and disks that are replaced by empty ones.
+//! Faults that destroy data: logs that rot, and disks that are replaced by empty or earlier ones.
 //!
 //! This module limits the damage to what a cluster can survive, so that the promises that a run checks stay
 //! true: no acknowledged write is lost, and a healed cluster continues to work. After such a fault, a node
@@ -11,6 +11,8 @@
 //! - Only one disk is replaced at a time, and never that of a configured leader, because an election needs e
 //!   votes of the other nodes. No disk is replaced at n = 1 and in a cluster that elects with two nodes,
 //!   because the others could not work without it.
+//! - An earlier disk that comes back counts as a replacement, even if it is still the member. Its node is whole
+//!   only when no admission of another of its disks can be committed any more.
 //! - At most one harmed node may be *mute*. A mute node may not know the members, because the entry that
 //!   admitted one of them may be in the log that it lacks. So it may be unable to vote, or to tell whose
 //!   answers about missing entries count.
@@ -32,20 +34,18 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::{Incarnation, Index, Leadership, Term};
 
 use super::Cluster;
-use super::clients::OPERATOR;
 use super::configurations::Roster;
 use super::holdings::Mark;
 use super::machine::{Machine, founder};
 use super::oracle::Oracle;
-use super::schedule::{Happening, MILLISECOND, Place};
+use super::schedule::Place;
 use super::trace::Happened;
 use crate::directory;
 use crate::disk::simulated::{Images, SimDisk};
-use crate::replica::Membership;
+use crate::replica::{Membership, Replica};
 use crate::sim::Random;
 use crate::sim::node::DATA;
 
@@ -116,17 +116,15 @@ impl Machine {
         indexes.max().unwrap_or(0)
     }
 
-    /// Whether the node knows all members, itself included, even without its log.
-    fn knows_members(&self, oracle: &Oracle) -> bool {
+    /// Whether the node knows all members, itself included, even without its log. The entry `admitted` has
+    /// made it a member.
+    fn knows_members(&self, admitted: Index, oracle: &Oracle) -> bool {
         let configurations = &oracle.configurations;
-        if configurations.admitted_by(self.member()).is_none() {
-            return false;
-        }
         if self.newest_checkpoint() >= configurations.last_change() {
             return true;
         }
         let knows_all = |noted: Membership| configurations.newest().voters().all(|member| noted.has(member));
-        self.has_noted_its_admission() && self.noted().is_some_and(knows_all)
+        self.has_noted_admission(admitted) && self.noted().is_some_and(knows_all)
     }
 
     /// The last committed change of the members that the node ever had. A node forgets a change that it takes
@@ -160,15 +158,26 @@ impl Machine {
         directory::load_members(&self.disk, Path::new(DATA)).unwrap()
     }
 
-    /// Whether the node's disk records that the node's admission is committed.
-    pub(super) fn has_noted_its_admission(&self) -> bool {
-        self.noted().is_some_and(|noted| noted.has_committed(0, self.member()))
+    /// Whether the node's disk records that an admission of this disk is committed, at `index` or later.
+    pub(super) fn has_noted_admission(&self, index: Index) -> bool {
+        let is_recent =
+            |noted: &Membership| noted.last_committed(0) >= index || self.newest_checkpoint() >= index;
+        self.noted().is_some_and(|noted| noted.has_committed(0, self.member()) && is_recent(&noted))
     }
 
     /// Records that the whole content of the disk may be lost.
     pub(super) fn loses_what_it_held(&mut self) {
         let lost = (self.incarnation, self.holdings.everything());
         self.harmed().lost.push(lost);
+    }
+
+    /// Records that a disk has come back. What it held when it was taken away no longer counts as lost.
+    pub(super) fn regains_what_it_held(&mut self) {
+        let incarnation = self.incarnation;
+        let lost = &mut self.harmed().lost;
+        if let Some(at) = lost.iter().rposition(|(of, _)| *of == incarnation) {
+            lost.remove(at);
+        }
     }
 
     /// Flips a bit of the log, or destroys a sector of an older segment.
@@ -229,12 +238,28 @@ impl Cluster {
     /// Whether a harmed node may be unable to vote, or to tell which replicas' answers count. The log entry
     /// that names the members may be in the log that the node has lost.
     pub(super) fn is_mute(&self, place: Place) -> bool {
-        let member = &self.members[place];
-        member.harm.is_some() && !member.knows_members(&self.oracle)
+        self.members[place].harm.is_some() && !self.knows_members(place)
+    }
+
+    fn knows_members(&self, place: Place) -> bool {
+        self.admitted_by(place).is_some_and(|index| self.members[place].knows_members(index, &self.oracle))
+    }
+
+    /// The entry that has made a node's present disk a member. `None` if there is none, or if another disk of
+    /// the node may still take its place: a log has that admission, or a leader may append it.
+    fn admitted_by(&self, place: Place) -> Option<Index> {
+        let (member, configurations) = (self.members[place].member(), &self.oracle.configurations);
+        let sees_another = |(_, replica): (Place, &Replica)| {
+            let seen = replica.follower(member.node).and_then(|progress| progress.incarnation);
+            seen.is_some_and(|seen| seen != member.incarnation)
+        };
+        let is_open =
+            self.replicas().any(sees_another) || configurations.may_replace(member, self.oracle.last());
+        configurations.admitted_by(member).filter(|_| !is_open)
     }
 
     /// Whether the cluster survives if this node is harmed now.
-    fn bears_harm(&self, place: Place, is_replaced: bool) -> bool {
+    pub(super) fn bears_harm(&self, place: Place, is_replaced: bool) -> bool {
         let mut others = self.members.iter().filter(|member| member.place != place);
         let has_formed =
             others.all(|member| member.has_formed || member.incarnation != founder(member.place));
@@ -256,7 +281,7 @@ impl Cluster {
         let (n, m) = (roster.quorums().quorum(), roster.quorums().replicas());
         let own = &self.members[place];
         // A mute node (see `is_mute`) is no member, or possibly does not know that it is a member.
-        let becomes_mute = is_replaced || !own.knows_members(&self.oracle);
+        let becomes_mute = is_replaced || !self.knows_members(place);
         let is_alone = !others().any(|other| self.is_mute(other.place));
         let bears_mute = is_alone && others().all(|other| other.has_formed);
         // If a write needs every replica (n = m), the other nodes must know the members, even after a
@@ -316,33 +341,18 @@ impl Cluster {
         }
     }
 
-    /// Replaces a node's disk by an empty one.
-    pub(super) fn replace_disk(&mut self, place: Place) {
-        if !self.bears_harm(place, true) {
-            return;
-        }
-        self.crash_to_rot(place);
-        self.counts.add(Happened::ReplacedDisks);
-        let member = &mut self.members[place];
-        member.loses_what_it_held();
-        member.replace_disk();
-        let incarnation = member.incarnation;
-        self.node_note(place, || format!("has an empty disk: {incarnation}"));
-    }
-
     /// Checks whether a harmed node is whole again. It must vote and consider its log undamaged, and hold all
     /// entries that were committed when it first did both.
     pub(super) fn notice_whole(&mut self, place: Place) {
-        let committed = self.oracle.last();
-        let member = &mut self.members[place];
-        let admitted = self.oracle.configurations.admitted_by(member.member());
-        let has_noted = member.harm.is_some() && member.has_noted_its_admission();
-        let (Some(harm), Some(life)) = (&mut member.harm, &member.life) else { return };
-        let Some(replica) = life.node.replica() else { return };
-        let knows = |admitted| has_noted || replica.commit() >= admitted;
-        if member.held.is_some() || !admitted.is_some_and(knows) {
+        if self.members[place].harm.is_none() {
             return;
         }
+        let (committed, admitted) = (self.oracle.last(), self.admitted_by(place));
+        let member = &mut self.members[place];
+        let Some(replica) = member.replica() else { return };
+        let knows = |admitted| replica.commit() >= admitted || member.has_noted_admission(admitted);
+        let is_member = member.held.is_none() && admitted.is_some_and(knows);
+        let Some(harm) = member.harm.as_mut().filter(|_| is_member) else { return };
         let wanted = *harm.whole_at.get_or_insert(committed);
         if wanted == 0 || self.oracle.mark(wanted) == member.holdings.get(wanted) {
             member.harm = None;
@@ -408,21 +418,5 @@ impl Cluster {
                 member.id()
             );
         }
-    }
-
-    /// Lets the operator ask a leader to admit replaced disks.
-    pub(super) fn operator_looks(&mut self) {
-        let pause = 50 * MILLISECOND + self.random.below(300 * MILLISECOND);
-        self.schedule.after(pause, Happening::Operator);
-        let members = self.oracle.configurations.newest();
-        let is_replaced = |member: &&Machine| {
-            let has_new_disk = member.incarnation != founder(member.place);
-            member.harm.is_some() && has_new_disk && members.votes(member.place)
-        };
-        let Some(node) = self.members.iter().find(is_replaced).map(Machine::id) else { return };
-        let Some(asked) = self.leader() else { return };
-        let request = Request { id: 0, deadline_ms: 0, operation: Operation::Admit { node } };
-        let message = postcard::to_stdvec(&request).unwrap().into();
-        self.request_arrives(OPERATOR, asked, message);
     }
 }

@@ -58,7 +58,7 @@ impl Cluster {
         self.want_turn(place);
         self.later(place, MILLISECOND, Doing::Tick);
         self.drive_log(place);
-        for other in (0..self.plan.members()).filter(|other| *other != place) {
+        for other in (0..=self.plan.alias()).filter(|other| *other != place) {
             let delay = self.random.below(10 * MILLISECOND);
             self.later(place, delay, Doing::Dial(other));
             // Other nodes may still consider the last process of this node connected, and must learn that it

@@ -14,6 +14,7 @@ use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, Term, entry, parse};
 
 use super::demands::{Demand, is_made};
+use super::directories::Unused;
 use super::effects::{Effect, SimEffects};
 use super::harm::Harm;
 use super::holdings::{Holdings, Mark};
@@ -28,7 +29,7 @@ use crate::node::{
     self, ClientId, Event, Node, NodeError, Opened, RecoveryError, TransferCommand, TransferEvent,
     TransferWorker,
 };
-use crate::replica::{LogRead, Promise, ReadFor, Time};
+use crate::replica::{LogRead, Promise, ReadFor, Replica, Time};
 use crate::sim::Random;
 use crate::sim::history::checksum_of;
 use crate::sim::node::{DATA, node_id};
@@ -52,9 +53,6 @@ pub(super) enum Arrived {
 pub(super) fn founder(place: Place) -> Incarnation {
     Incarnation(place as u64 + 1)
 }
-
-/// The difference between the incarnations of two successive disks of a node.
-const NEXT_DISK: u64 = 100;
 
 pub(super) fn place_of(node: NodeId) -> Place {
     usize::from(node.get()) - 1
@@ -101,6 +99,11 @@ pub(super) struct Life {
 }
 
 impl Life {
+    /// Records the protocol version of a new connection to another node.
+    pub(super) fn sends_with(&mut self, to: NodeId, version: u16) {
+        self.effects.versions.insert(to, version);
+    }
+
     /// The first entry of the node's log.
     pub(super) fn log_first(&self) -> Index {
         self.reader.first()
@@ -135,6 +138,8 @@ pub(super) struct Machine {
     pub(super) has_rotted: bool,
     /// The data that the node has lost; none once the node is whole again.
     pub(super) harm: Option<Harm>,
+    /// The other data directories that the node has had.
+    pub(super) unused: Vec<Unused>,
     pub(super) paused_until: Moment,
     /// The disk does not answer until this time.
     pub(super) stalled_until: Moment,
@@ -163,6 +168,7 @@ impl Machine {
             held: None,
             has_rotted: false,
             harm: None,
+            unused: Vec::new(),
             paused_until: 0,
             stalled_until: 0,
             full_until: 0,
@@ -182,19 +188,15 @@ impl Machine {
         Member { node: self.id(), incarnation: self.incarnation }
     }
 
+    /// The node's replica, if the node runs and has formed the cluster.
+    pub(super) fn replica(&self) -> Option<&Replica> {
+        self.life.as_ref()?.node.replica()
+    }
+
     /// Whether a start has moved the log to the directory `damaged`, because the log was damaged.
     pub(super) fn is_set_aside(&self, found: &Found) -> bool {
         let everything = (found.promise.term, Index::MAX);
         self.has_rotted && found.held == Some(everything) && found.log.is_empty()
-    }
-
-    /// Replaces the disk by an empty one. The node must be down.
-    pub(super) fn replace_disk(&mut self) {
-        self.disk = SimDisk::default();
-        self.holdings = Holdings::default();
-        (self.promise, self.promising, self.held) = (Promise::default(), None, None);
-        (self.has_formed, self.has_rotted) = (false, false);
-        self.incarnation = Incarnation(self.incarnation.0 + NEXT_DISK);
     }
 
     /// Starts the node on its disk.
@@ -309,14 +311,22 @@ impl Machine {
     }
 
     /// Introduces another node, and returns the effects. None if this node has not noticed yet that the
-    /// previous link is gone, or does not know the other node as a member.
-    pub(super) fn meet(&mut self, now: Moment, peer: &ReplicaIdentity) -> Option<Vec<(Moment, Effect)>> {
+    /// previous link is gone, does not know the other node as a member, or is called before it has joined.
+    pub(super) fn meet(
+        &mut self,
+        now: Moment,
+        peer: &ReplicaIdentity,
+        is_called: bool,
+    ) -> Option<Vec<(Moment, Effect)>> {
+        let must_join = is_called && !self.has_formed && self.incarnation != founder(self.place);
         self.find_room(now);
         let Some(life) = &mut self.life else { return Some(Vec::new()) };
         life.effects.spent = 0;
-        match life.node.meet(peer, &mut life.effects) {
+        let meet = if is_called { Node::meet_caller } else { Node::meet };
+        match meet(&mut life.node, peer, &mut life.effects) {
             Ok(()) => Some(std::mem::take(&mut life.effects.recorded)),
             Err(HelloRefusal::NodeTaken { .. } | HelloRefusal::UnknownNode(_)) => None,
+            Err(HelloRefusal::OtherSettings(_)) if must_join => None,
             Err(refusal) => panic!("node {} refuses node {}: {refusal}", self.place + 1, peer.node),
         }
     }

@@ -9,13 +9,14 @@
 //! - `schedule`: simulated time.
 //! - `machine`: a node with its disk and its successive processes. `lives`: their start and end. `effects`:
 //!   the effects of a node's turns.
-//! - `holdings`: the entries that a node's disk must hold. `harm`: disks that lose data.
+//! - `holdings`: the entries that a node's disk must hold. `harm`: disks that lose data. `directories`: disks
+//!   that are replaced, and come back.
 //! - `network`, `connections`, `clients` (with `copies` for acknowledgements, and `repeats` for repeated
 //!   writes), `watchers`, `departed` (clients that disconnect at once), `changes` (a client that changes the
 //!   members and the quorum), `reads` (the work of other threads) and `faults`: everything around the nodes.
 //! - `oracle`: the committed entries, the rules, and the reason why the checks prove linearizability.
 //!   `configurations`: the members at each index. `checks`: the rules for nodes and their messages. `rounds`
-//!   and `bounds`: the rules for heartbeats and queues.
+//!   and `bounds`: the rules for heartbeats and queues. `divergence`: the nodes' own comparisons.
 //! - `returns`: a leader that loses its leadership and gets it back. `healing`: the end of the faults.
 //!   `absence`, `few`: disturbances that must not cost a healed cluster its leader.
 //! - `demands`: checks that can be switched off while the server does not meet them.
@@ -54,6 +55,8 @@ mod connections;
 mod copies;
 mod demands;
 mod departed;
+mod directories;
+mod divergence;
 mod effects;
 mod faults;
 mod few;
@@ -88,8 +91,9 @@ use crate::log::{Durable, LogCommand, LogError, LogEvent};
 use crate::node::NodeError;
 use crate::sim::Random;
 
-use changes::Changes;
+use changes::{CHANGER, Changes};
 use clients::{Client, Deed};
+use directories::Shuffle;
 use effects::Effect;
 use faults::Repair;
 use machine::{Arrived, Machine, place_of};
@@ -121,6 +125,9 @@ struct Cluster {
     members: Vec<Machine>,
     network: Network,
     returning: Option<Return>,
+    shuffle: Option<Shuffle>,
+    /// The nodes whose addresses lead to another node, each with that node and the end of the fault.
+    wrong_addresses: BTreeMap<Place, (Place, Moment)>,
     clients: Vec<Client>,
     watchers: Vec<Watcher>,
     /// Number of connections that the watchers have had.
@@ -155,8 +162,10 @@ impl Cluster {
             random: Random::new(plan.seed ^ 0x5eed),
             schedule: Schedule::default(),
             members: (0..members).map(|place| Machine::new(place, epoch)).collect(),
-            network: Network::new(plan.network, members),
+            network: Network::new(plan.network, plan.alias() + 1),
             returning: None,
+            shuffle: None,
+            wrong_addresses: BTreeMap::new(),
             clients: Vec::new(),
             watchers: Vec::new(),
             connections: 0,
@@ -211,7 +220,9 @@ impl Cluster {
     fn happens(&mut self, happening: Happening) {
         match happening {
             Happening::Node(place, life, doing) => self.node_does(place, life, doing),
-            Happening::Hello { from, life, to, identity } => self.hello(from, life, to, &identity),
+            Happening::Hello { from, lives, wanted, to, identity } => {
+                self.hello(from, lives, wanted, to, &identity)
+            }
             // After the end of the faults, late copies of messages are dropped. They would let a leader hear
             // nodes that are gone.
             Happening::Arrival { connection: None, .. } if !self.is_faulty => {}
@@ -224,7 +235,9 @@ impl Cluster {
                 }
                 life.inbox.push_back(Arrived::Message { from, message: message.clone() });
                 self.hears(from, to, &message);
+                self.hears_shuffled(from, to, &message);
                 self.check_older(to, &message);
+                self.count_comparison(&message);
                 let is_late_copy = connection.is_none();
                 self.trace.note(self.schedule.now, Line::Arrived { from: sender, to, message, is_late_copy });
                 self.want_turn(to);
@@ -388,7 +401,7 @@ impl Cluster {
                     self.answer_watcher(client as usize, place, at, message);
                 }
                 Effect::Respond { client, message } => {
-                    answers.push(message.clone());
+                    answers.push((client, message.clone()));
                     let delay = self.plan.network.delay + self.random.below(MILLISECOND);
                     let response = Happening::Response { client: client as usize, from: place, message };
                     self.schedule.at(at + delay, response);
@@ -427,7 +440,12 @@ impl Cluster {
         }
         // The answers are checked last. The check needs the list of applied entries, and a node reports an
         // entry as applied only after it has answered the client.
-        answers.iter().for_each(|answer| self.check_copies(answer));
+        for (client, answer) in answers {
+            match client as usize {
+                CHANGER => self.check_done(place, &answer),
+                _ => self.check_copies(&answer),
+            }
+        }
     }
 
     fn ask_log(&mut self, place: Place, at: Moment, command: LogCommand) {
@@ -439,9 +457,7 @@ impl Cluster {
                 self.oracle.made(index, mark, previous);
                 previous = mark.0;
             }
-            if self.plan.changes.is_some() {
-                self.oracle.appended(entries);
-            }
+            self.oracle.appended(entries);
         }
         member.ask_log(at, command);
     }
@@ -486,7 +502,7 @@ impl Cluster {
     }
 
     fn replicas(&self) -> impl Iterator<Item = (Place, &crate::replica::Replica)> {
-        self.members.iter().filter_map(|member| Some((member.place, member.life.as_ref()?.node.replica()?)))
+        self.members.iter().filter_map(|member| Some((member.place, member.replica()?)))
     }
 
     /// The leader of the highest term.

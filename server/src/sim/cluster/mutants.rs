@@ -56,7 +56,7 @@ const SLOW: [Mutant; 11] = [
     Mutant::AdmitsWithFullDisk,
 ];
 
-const MUTANTS: [Mutant; 32] = [
+const MUTANTS: [Mutant; 35] = [
     Mutant::AckBeforeSync,
     Mutant::SegmentNameNotSynced,
     Mutant::CheckpointNameNotSynced,
@@ -89,6 +89,9 @@ const MUTANTS: [Mutant; 32] = [
     Mutant::AdmitsWithFullDisk,
     Mutant::TokenIgnored,
     Mutant::DoneAgain,
+    Mutant::HelloForAnyNode,
+    Mutant::FormerDiskVotes,
+    Mutant::PassingDiskCounted,
 ];
 
 /// The result of the search for a mutant.

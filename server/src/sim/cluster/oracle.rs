@@ -23,9 +23,7 @@ use bytes::Bytes;
 use quorate_protocol::entry::{self, EndedSession, Entry, MembershipChange, Payload};
 use quorate_protocol::request::{Expected, Mutation, SessionSequence, Token, Write};
 use quorate_protocol::response::{Change, Item, NewValue, SessionError, Versioned, WriteResult};
-use quorate_protocol::{
-    Incarnation, Index, Member, NodeId, NodeSet, Quorums, SequenceNumber, SessionId, Term,
-};
+use quorate_protocol::{Incarnation, Index, Member, NodeId, Quorums, SequenceNumber, SessionId, Term};
 
 use super::configurations::{Configurations, Roster};
 use super::holdings::Mark;
@@ -74,7 +72,9 @@ pub(super) struct Oracle {
     made: Vec<Vec<(Term, u32, Term)>>,
     /// The effects of the committed entries on keys, in order.
     effects: Vec<(Index, Vec<u8>, Option<Vec<u8>>)>,
-    leaders: BTreeMap<Term, NodeId>,
+    leaders: BTreeMap<Term, Member>,
+    /// The terms whose leaders were seen to begin. Their first appends are recorded earlier, in `leaders`.
+    won: BTreeSet<Term>,
     /// The vote of each disk in each term.
     votes: BTreeMap<(Term, Member), NodeId>,
     /// The candidates of each term, with the ends of their logs.
@@ -368,15 +368,19 @@ impl Oracle {
         self.made.get(index as usize).into_iter().flatten().map(|(term, checksum, _)| (*term, *checksum))
     }
 
-    /// Records that a node leads a term. Returns whether that is new.
-    pub(super) fn leads(&mut self, term: Term, node: NodeId) -> bool {
-        let known = self.leaders.insert(term, node);
-        assert!(known.is_none_or(|known| known == node), "nodes {known:?} and {node} both lead term {term}");
-        known.is_none()
+    /// Records that a node leads a term with this disk.
+    pub(super) fn leads(&mut self, term: Term, member: Member) {
+        let known = self.leaders.insert(term, member);
+        assert!(known.is_none_or(|known| known == member), "{known:?} and {member:?} both lead term {term}");
+    }
+
+    /// Records that the election of a term is won. Returns whether that is new.
+    pub(super) fn wins(&mut self, term: Term) -> bool {
+        self.won.insert(term)
     }
 
     pub(super) fn leader(&self, term: Term) -> Option<NodeId> {
-        self.leaders.get(&term).copied()
+        self.leaders.get(&term).map(|member| member.node)
     }
 
     /// Records a promise of a node.
@@ -397,11 +401,13 @@ impl Oracle {
         );
     }
 
-    /// Records the configurations among entries that a node has given to its log.
+    /// Records the changes of the members among entries that a node has given to its log.
     pub(super) fn appended(&mut self, entries: &[u8]) {
         for entry in entry::iterate(entries).flatten() {
-            if let Some(MembershipChange::Configure(configuration)) = entry.membership_change() {
-                self.configurations.append(entry.index, &configuration);
+            match entry.membership_change() {
+                Some(MembershipChange::Configure(its)) => self.configurations.append(entry.index, &its),
+                Some(MembershipChange::Admit(its)) => self.configurations.append_admission(entry.index, its),
+                Some(MembershipChange::Settle) | None => {}
             }
         }
     }
@@ -412,14 +418,11 @@ impl Oracle {
         self.configurations.counting(self.last())
     }
 
-    /// The nodes that have voted for a candidate. A vote counts only if the voter's disk has been that of a
-    /// voting member.
-    pub(super) fn voters(&self, term: Term, candidate: NodeId) -> NodeSet {
-        let all = |node: u8| Member { node: node_id(node), incarnation: Incarnation(0) };
-        let votes = self.votes.range((term, all(1))..(term + 1, all(1)));
-        let counts = |voter: Member| self.configurations.admitted_by(voter).is_some();
-        let votes = votes.filter(|((_, voter), voted_for)| **voted_for == candidate && counts(*voter));
-        votes.map(|((_, voter), _)| voter.node).collect()
+    /// The disks that have voted for a candidate.
+    pub(super) fn voters(&self, term: Term, candidate: NodeId) -> impl Iterator<Item = Member> {
+        let first = Member { node: node_id(1), incarnation: Incarnation(0) };
+        let votes = self.votes.range((term, first)..(term + 1, first));
+        votes.filter(move |(_, voted_for)| **voted_for == candidate).map(|((_, voter), _)| *voter)
     }
 
     /// Records that a node is a candidate, and where its log ends.

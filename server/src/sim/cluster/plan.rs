@@ -182,20 +182,42 @@ impl Plan {
         if seed % 25 == 3 {
             plan.fill_memory();
         }
+        if seed % 13 == 4 {
+            plan.only_shuffle();
+        }
         plan
+    }
+
+    /// Leaves out the faults and slow disks that would cost the leader its leadership during most shuffles.
+    fn only_shuffle(&mut self) {
+        self.faults = vec![Fault::Shuffle];
+        self.fault_pause = 100 * MILLISECOND;
+        (self.disk.promise_sync, self.disk.slow_in_1000) = (0, 0);
     }
 
     /// Lets the clients open so many sessions that the memory is full. Deletes and new sessions must still be
     /// possible. Values are short, because followers also count the old values that they keep while they
-    /// write a checkpoint.
+    /// write a checkpoint. Clients are fast and faults are rare, so that there is time for enough sessions.
     fn fill_memory(&mut self) {
-        self.settings.memory_bytes_max = 32 << 10;
-        self.clients.value_bytes_max = 16;
+        self.settings.memory_bytes_max = 20 << 10;
+        (self.clients.value_bytes_max, self.clients.pause) = (16, 2 * MILLISECOND);
+        self.fault_pause = 2 * SECOND;
         self.sessions = SessionPlan { length: 4, timeout: 600 * SECOND, ..self.sessions };
     }
 
     pub(super) fn members(&self) -> usize {
         usize::from(self.m)
+    }
+
+    /// The place of a learner that has no machine. Its address is another name of a member, as after an
+    /// operator's mistake.
+    pub(super) fn alias(&self) -> Place {
+        self.members()
+    }
+
+    /// The member to which the address of the [alias](Self::alias) leads.
+    pub(super) fn behind_alias(&self) -> Place {
+        (self.seed / PAIRS.len() as u64) as usize % self.members()
     }
 
     pub(super) fn quorums(&self) -> Quorums {

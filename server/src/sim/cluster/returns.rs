@@ -51,10 +51,7 @@ impl Cluster {
         let Some(at) = voters.iter().position(|place| *place == leader) else { return };
         let next = at + 1 + self.random.below(voters.len() as u64 - 1) as usize;
         let follower = voters[next % voters.len()];
-        let others = (0..self.plan.members()).filter(|place| ![leader, follower].contains(place));
-        let cut =
-            others.flat_map(|other| [(leader, other), (other, leader), (follower, other), (other, follower)]);
-        let cut: Vec<_> = cut.collect();
+        let cut = self.links_across(|place| [leader, follower].contains(&place));
         cut.iter().for_each(|(from, to)| self.network.cut(*from, *to));
         self.node_note(leader, || format!("reaches only node {}", follower + 1));
         let until = self.schedule.now + 3 * SECOND;

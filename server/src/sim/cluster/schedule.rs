@@ -54,8 +54,15 @@ pub(super) enum Doing {
 pub(super) enum Happening {
     /// An event for a node. It is dropped if the node has restarted since.
     Node(Place, LifeNumber, Doing),
-    /// A node's hello arrives at another node. This process of the sender has sent it.
-    Hello { from: Place, life: LifeNumber, to: Place, identity: Box<ReplicaIdentity> },
+    /// A node's hello arrives at another node. It is meant for the node `wanted`. `lives` are the processes at the
+    /// two ends of its connection.
+    Hello {
+        from: Place,
+        lives: (LifeNumber, LifeNumber),
+        wanted: Place,
+        to: Place,
+        identity: Box<ReplicaIdentity>,
+    },
     /// A message arrives from this member. Without a connection it is a late copy.
     Arrival { from: Member, to: Place, connection: Option<u64>, message: Rc<[u8]> },
     /// A connection ends, and the node that has opened it notices.

@@ -1,0 +1,219 @@
+//! The data directories of a node. An empty one may replace the present one, and each earlier one may come
+//! back, as it was when it was last used (R26, R27). `harm` decides when the cluster survives that.
+//!
+//! Random faults hardly ever exchange a directory at the moments that matter: while its admission is not
+//! committed, or before it has heard that it was replaced. A [`Shuffle`] waits for these moments.
+
+use std::mem::replace;
+
+use quorate_protocol::peer::PeerMessage;
+use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::{Incarnation, Index, Member, Term};
+
+use super::Cluster;
+use super::clients::OPERATOR;
+use super::faults::{Fault, Repair};
+use super::holdings::Holdings;
+use super::machine::{Machine, founder};
+use super::schedule::{Happening, MILLISECOND, Moment, Place, SECOND};
+use super::trace::Happened;
+use crate::disk::simulated::SimDisk;
+use crate::replica::{Promise, Replica};
+
+/// The difference between the incarnations of two successive directories of a node.
+const NEXT_DIRECTORY: u64 = 100;
+
+/// A shuffle checks its progress at this interval.
+const STEP: Moment = 10 * MILLISECOND;
+
+/// The directories of each kind of shuffle, and whether the disks of the other followers stall meanwhile.
+const SHUFFLES: [(&[Next], bool); 4] = [
+    // A former member comes back, and does not know that it was replaced.
+    (&[Next::Empty, Next::Previous], false),
+    (&[Next::Earlier, Next::Earlier, Next::Earlier], false),
+    // A directory comes back that has never been a member, although the leader's log admits it.
+    (&[Next::Empty, Next::Empty, Next::Previous], true),
+    (&[Next::Earlier, Next::Earlier, Next::Previous], true),
+];
+
+/// A data directory that is not in use, with what the [`Machine`] knew about it.
+pub(super) struct Unused {
+    incarnation: Incarnation,
+    disk: SimDisk,
+    holdings: Holdings,
+    promise: Promise,
+    promising: Option<Promise>,
+    held: Option<(Term, Index)>,
+    has_formed: bool,
+    has_rotted: bool,
+}
+
+/// The directory that a node gets next.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Next {
+    Empty,
+    /// The one that the node had before the present one.
+    Previous,
+    /// Any of its earlier ones.
+    Earlier,
+}
+
+/// A follower that gets one directory after the other, each as soon as the leader has appended the admission
+/// of the last one.
+pub(super) struct Shuffle {
+    leader: Place,
+    follower: Place,
+    /// The directories that are still to come.
+    left: &'static [Next],
+    /// Whether the disks of the other followers do not answer, so that no admission is committed.
+    stalls_others: bool,
+    /// The links that were cut to silence the leader.
+    cut: Vec<(Place, Place)>,
+    /// The time at which the shuffle goes on without an admission.
+    until: Moment,
+}
+
+impl Machine {
+    /// A directory with which the node has never run.
+    fn empty_directory(&self) -> Unused {
+        let number = self.unused.len() as u64 + 1;
+        Unused {
+            incarnation: Incarnation(founder(self.place).0 + number * NEXT_DIRECTORY),
+            disk: SimDisk::default(),
+            holdings: Holdings::default(),
+            promise: Promise::default(),
+            promising: None,
+            held: None,
+            has_formed: false,
+            has_rotted: false,
+        }
+    }
+
+    /// Puts `next` in the place of the present directory. The node must be down.
+    fn use_directory(&mut self, next: Unused) {
+        self.loses_what_it_held();
+        let last = Unused {
+            incarnation: replace(&mut self.incarnation, next.incarnation),
+            disk: replace(&mut self.disk, next.disk),
+            holdings: replace(&mut self.holdings, next.holdings),
+            promise: replace(&mut self.promise, next.promise),
+            promising: replace(&mut self.promising, next.promising),
+            held: replace(&mut self.held, next.held),
+            has_formed: replace(&mut self.has_formed, next.has_formed),
+            has_rotted: replace(&mut self.has_rotted, next.has_rotted),
+        };
+        self.unused.push(last);
+        self.regains_what_it_held();
+    }
+}
+
+impl Cluster {
+    /// Gives a node another directory, if the cluster survives that. A node without earlier ones gets an empty
+    /// one.
+    pub(super) fn exchange_directory(&mut self, place: Place, next: Next) {
+        if !self.bears_harm(place, true) {
+            return;
+        }
+        self.crash_to_rot(place);
+        let member = &mut self.members[place];
+        let (happened, next) = match (next, member.unused.len()) {
+            (Next::Empty, _) | (_, 0) => (Happened::ReplacedDisks, member.empty_directory()),
+            (Next::Previous, count) => (Happened::ReturnedDisks, member.unused.remove(count - 1)),
+            (Next::Earlier, count) => {
+                (Happened::ReturnedDisks, member.unused.remove(self.random.below(count as u64) as usize))
+            }
+        };
+        let incarnation = next.incarnation;
+        member.use_directory(next);
+        self.counts.add(happened);
+        self.node_note(place, || format!("has another disk: {incarnation} ({happened:?})"));
+    }
+
+    /// Lets the operator ask a leader to admit a directory that is no member.
+    pub(super) fn operator_looks(&mut self) {
+        let pause = 50 * MILLISECOND + self.random.below(300 * MILLISECOND);
+        self.schedule.after(pause, Happening::Operator);
+        let waits = |place: &Place| self.is_mute(*place) && !self.members[*place].unused.is_empty();
+        let waiting = self.oracle.configurations.newest().places().find(waits);
+        if let Some((place, leader)) = waiting.zip(self.leader()) {
+            self.ask_to_admit(leader, place);
+        }
+    }
+
+    fn ask_to_admit(&mut self, leader: Place, place: Place) {
+        let operation = Operation::Admit { node: self.members[place].id() };
+        let message = postcard::to_stdvec(&Request { id: 0, deadline_ms: 0, operation }).unwrap().into();
+        self.request_arrives(OPERATOR, leader, message);
+    }
+
+    /// Begins a shuffle with any follower that may lose its directory.
+    pub(super) fn shuffle_directories(&mut self) {
+        let Some(leader) = self.leader().filter(|_| self.shuffle.is_none()) else { return };
+        let may_lose = |place: &Place| *place != leader && self.bears_harm(*place, true);
+        let followers: Vec<Place> = (0..self.plan.members()).filter(may_lose).collect();
+        if followers.is_empty() {
+            return;
+        }
+        let follower = self.random.of(&followers);
+        let (left, stalls_others) = self.random.of(&SHUFFLES);
+        self.shuffle = Some(Shuffle { leader, follower, left, stalls_others, cut: Vec::new(), until: 0 });
+        self.go_on_shuffling();
+    }
+
+    /// Checks the progress of the shuffle, and does its next step.
+    pub(super) fn go_on_shuffling(&mut self) {
+        let Some(mut shuffle) = self.shuffle.take() else { return };
+        let (now, leader, follower) = (self.schedule.now, shuffle.leader, shuffle.follower);
+        let is_stored = |replica: &Replica| {
+            let members = replica.members();
+            members.has(self.members[follower].member()) && members.change_after(replica.durable()).is_none()
+        };
+        if now < shuffle.until && !self.members[leader].replica().is_some_and(is_stored) {
+            self.ask_to_admit(leader, follower);
+        } else if let [next, left @ ..] = shuffle.left {
+            self.exchange_directory(follower, *next);
+            self.start(follower);
+            (shuffle.left, shuffle.until) = (left, now + 400 * MILLISECOND);
+        } else {
+            return self.end_shuffle(shuffle);
+        }
+        let is_stalled = |place| shuffle.stalls_others && ![leader, follower].contains(&place);
+        for other in self.members.iter_mut().filter(|its| is_stalled(its.place)) {
+            other.stalled_until = other.stalled_until.max(now + 2 * STEP);
+        }
+        self.shuffle = Some(shuffle);
+        self.schedule.after(STEP, Happening::Repair(Repair::Shuffle));
+    }
+
+    /// Silences the leader at the first acknowledgement of the last directory of a shuffle. So that directory learns
+    /// nothing new, and only the leader can have its admission.
+    pub(super) fn hears_shuffled(&mut self, from: Member, to: Place, message: &[u8]) {
+        if let Some(shuffle) = &mut self.shuffle
+            && shuffle.left.is_empty()
+            && shuffle.leader == to
+            && from == self.members[shuffle.follower].member()
+            && matches!(PeerMessage::parse(message), Ok((PeerMessage::Ack(_), _)))
+            && !shuffle.stalls_others
+            && shuffle.cut.is_empty()
+            && self.is_faulty
+        {
+            shuffle.cut = (0..self.plan.members()).map(|other| (to, other)).collect();
+            shuffle.cut.iter().for_each(|(from, to)| self.network.cut(*from, *to));
+        }
+    }
+
+    /// Restarts the leader, and leaves it just enough nodes for an election, with the follower among them. It
+    /// may win only if the follower's directory is a member.
+    fn end_shuffle(&mut self, Shuffle { leader, follower, cut, .. }: Shuffle) {
+        self.counts.add(Happened::Shuffles);
+        self.end_life(leader, None, "is killed after a shuffle");
+        self.mend_links(cut);
+        let members = self.oracle.configurations.newest();
+        let others = members.places().filter(|place| ![leader, follower].contains(place));
+        let reached = usize::from(members.quorums().election_quorum()).saturating_sub(2);
+        let side: Vec<Place> = others.take(reached).chain([leader, follower]).collect();
+        let links = self.links_across(|place| side.contains(&place));
+        self.cut_links(Fault::Shuffle, links, SECOND);
+        self.start(leader);
+    }
+}
