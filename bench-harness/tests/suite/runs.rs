@@ -349,15 +349,16 @@ fn a_cluster_that_ran_before_is_measured_verified_and_left_as_it_was() {
 
 #[test]
 fn a_closed_cluster_is_measured_with_a_token_that_nothing_shows() {
-    // The BLAKE3 hash of the token below.
-    const HASH: &str = "0988d1037313da05023f3c191bd9bb9003ecdd64fa5765492c7cd71a74bafe52";
-    let hash = std::array::from_fn(|byte| u8::from_str_radix(&HASH[2 * byte..][..2], 16).unwrap());
+    // The BLAKE3 hashes of the tokens below.
+    const ROOT: &str = "3c07e754a599ab470514897dbc4b6c860565e85f119dc7a779d40a7ead1e7038";
+    const BENCH: &str = "0988d1037313da05023f3c191bd9bb9003ecdd64fa5765492c7cd71a74bafe52";
+    let hash = |hex: &str| std::array::from_fn(|byte| u8::from_str_radix(&hex[2 * byte..][..2], 16).unwrap());
     let secret = format!("Z{}", "z".repeat(42));
     let token = format!("bench.{secret}");
     let cluster = quorate_server::testing::TestCluster::builder(3, 2).patience(DEADLINE).start().unwrap();
     let rights = vec![Right::Read(b"bench-".into()), Right::Write(b"bench-".into())];
-    let [root, bench] =
-        [vec![Right::Administer], rights].map(|rights| User { tokens: vec![hash], rights }.to_value());
+    let [root, bench] = [(ROOT, vec![Right::Administer]), (BENCH, rights)]
+        .map(|(hex, rights)| User { tokens: vec![hash(hex)], rights }.to_value());
     let keys = [key_of("root"), key_of("bench")];
     let users =
         vec![Mutation::Set { key: &keys[0], value: &root }, Mutation::Set { key: &keys[1], value: &bench }];
