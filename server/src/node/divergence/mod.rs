@@ -74,6 +74,8 @@ struct Comparison {
     samples: Vec<(Index, u32)>,
     /// The index up to which a difference was first found. Later samples may not reach back as far.
     differs_at: Option<Index>,
+    /// The nodes from which that directory has last said that it differs.
+    differs_from: NodeSet,
 }
 
 impl Comparisons {
@@ -134,13 +136,19 @@ impl Node {
         let known = others.get(&from.node).filter(|its| its.incarnation == from.incarnation);
         let known = known.and_then(|its| its.differs_at);
         let differs_at = known.or_else(|| checksum.first_difference(&samples));
-        others.insert(from.node, Comparison { incarnation: from.incarnation, samples, differs_at });
+        others.insert(
+            from.node,
+            Comparison { incarnation: from.incarnation, samples, differs_at, differs_from },
+        );
         if differs_at.is_none() {
             return;
         }
         // Replicas that differ from each other outvote no node: it may be the only sound one. The sender has
-        // compared with them by the time that it shows its difference again.
-        let is_against = |its: &Member| replica.members().has(*its) && !differs_from.contains(its.node);
+        // compared with them by the time that it shows its difference again. But after a restart it has
+        // forgotten those that are down, so their last word counts, too.
+        let others = &self.comparisons.others;
+        let agrees = |node| !differs_from.contains(node) && !others[&node].differs_from.contains(from.node);
+        let is_against = |its: &Member| replica.members().has(*its) && agrees(its.node);
         let against = self.comparisons.differing().filter(|(its, _)| is_against(its)).count();
         let is_outvoted =
             known.is_some() && is_against(&from) && against > usize::from(replica.quorums().replicas() / 2);

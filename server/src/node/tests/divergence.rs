@@ -148,3 +148,19 @@ fn a_difference_is_found_although_all_have_restarted_from_later_checkpoints() {
     wait(&mut world, 3);
     assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
 }
+
+#[test]
+fn a_sound_replica_is_not_outvoted_by_two_of_which_one_has_forgotten_that_they_differ() {
+    let (mut world, leader) = World::elected(3, 2);
+    let followers = others(&world, leader);
+    mislead(&mut world, leader, &followers[..1]);
+    wait(&mut world, 3);
+    world.isolate(followers[0]);
+    world.restart(followers[1]);
+    world.meet(leader, followers[1]).unwrap();
+    world.meet(followers[1], leader).unwrap();
+    wait(&mut world, 1);
+    mislead(&mut world, leader, &followers[1..]);
+    wait(&mut world, 3);
+    assert_eq!(verdict(&mut world, leader), Some((followers, false)));
+}
