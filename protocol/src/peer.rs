@@ -53,7 +53,8 @@ pub enum PeerMessage<'a> {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Postscript {
-    /// After a [`Vote`] or a [`Position`]: the sender knows that the log is committed up to this index (R27).
+    /// After a [`Vote`] or a [`Position`]: the sender knows that the log is committed up to this index, and
+    /// that it has become a voting member by then (R27). 0 says nothing.
     Committed(Index),
     /// After [`PeerMessage::Stored`]: what the sender has applied (R31).
     Checksums {

@@ -4,9 +4,10 @@
 //! directory, and says nothing for another directory of the same node (R26).
 //!
 //! A node may not know that an admission in its log is committed. It then needs a quorum among the members
-//! before the admission, too, although their directory of that node may be gone. So each answer names how far
-//! its sender knows the log to be committed. If that includes the sender's admission, the earlier directory
-//! has lost its place for good, and the answer also counts in that place (R27).
+//! before the admission, too, although their directory of that node may be gone. So each answer names the index
+//! of its sender's admission, if the sender knows that it is committed. The earlier directory has then lost
+//! its place for good, and the answer also counts in that place (R27). The sender's commit index would not do:
+//! it may have committed another entry where this node's log admits it.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +23,8 @@ use super::{Message, Output, Replica};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ballot {
     pub(super) member: Member,
-    /// How far the sender knew the log to be committed when it answered. Older releases do not say, so it is 0
-    /// for them.
+    /// The sender knew that an admission of it at or before this index is committed. Older releases do not say,
+    /// so it is 0 for them.
     pub(super) committed: Index,
 }
 
@@ -45,7 +46,7 @@ impl Ballots {
 impl Replica {
     /// This node's own answer, as it would send it now.
     pub(super) fn own_ballot(&self) -> Ballot {
-        Ballot { member: self.member(), committed: self.members.last_committed(self.commit) }
+        Ballot { member: self.member(), committed: self.members.admitted_by(self.commit, self.member()) }
     }
 
     /// Sends a vote, or where this node's log ends.

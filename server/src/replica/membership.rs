@@ -309,6 +309,18 @@ impl Membership {
             .any(|(at, change)| after < *at && *at <= through && *change == Change::Admit(member))
     }
 
+    /// The index of the last admission of `member` that is known to be committed; 0 if there is none. If a
+    /// checkpoint may have replaced that entry, a later committed index, before any further change.
+    pub(super) fn admitted_by(&self, commit: Index, member: Member) -> Index {
+        let committed = self.last_committed(commit);
+        let is_own = |(at, change): &&(Index, Change)| *at <= committed && *change == Change::Admit(member);
+        match self.changes.iter().rev().find(is_own) {
+            Some((at, _)) => *at,
+            None if !self.has_at(0, member) => 0,
+            None => self.changes.first().map_or(committed, |(at, _)| committed.min(at - 1)),
+        }
+    }
+
     /// Whether a change that may be uncommitted has admitted another disk of the same node in the place of
     /// `member`. This also counts if a later change has removed the node, or admitted `member` again.
     fn is_being_replaced(&self, commit: Index, member: Member) -> bool {

@@ -31,7 +31,7 @@ pub enum Input<'a> {
         from: Member,
         /// The message.
         message: &'a PeerMessage<'a>,
-        /// How far the sender knows the log to be committed.
+        /// The index by which the sender knows its own admission to be committed.
         committed: Index,
     },
     /// Part of a long message has arrived, which shows that the sender is alive. On a slow connection, the
@@ -199,7 +199,7 @@ pub enum Message {
     Ballot {
         /// The message.
         message: PeerMessage<'static>,
-        /// How far this replica knows the log to be committed.
+        /// The index by which this replica knows its own admission to be committed.
         committed: Index,
     },
     /// Any other message.

@@ -276,3 +276,49 @@ fn a_vote_is_not_sent_on_a_connection_that_began_after_the_request() {
     assert_eq!(replica.promised().voted_for, Some(node(3)));
     assert!(!outputs.iter().any(|its| matches!(its, Output::Send { message: Message::Ballot { .. }, .. })));
 }
+
+#[test]
+fn a_learner_that_knows_another_entry_to_be_committed_does_not_vote_as_if_it_were_admitted() {
+    let mut cluster = cluster(3, 3);
+    change(&mut cluster, &configuration(3, &[1, 2, 3], &[4]));
+    // Node 4 is to take the place of node 3. Only node 1 stores that.
+    cluster.propose(b"value").unwrap();
+    let replacement = configure(&mut cluster, &configuration(2, &[1, 2, 4], &[3])).unwrap();
+    cluster.isolate(1);
+    cluster.isolate(4);
+    cluster.sync(1);
+
+    // Node 2 is elected with A, and admits B at the same index. Neither node 1 nor A gets its entries.
+    cluster.now += LONG;
+    cluster.campaign(2);
+    (0..2).for_each(|_| exchange(&mut cluster, 2, 3));
+    let a = cluster.wipe(3);
+    link(&mut cluster, 2, 3);
+    cluster.settle();
+    link(&mut cluster, 1, 2);
+    exchange(&mut cluster, 2, 1);
+    assert_eq!(cluster.turn(2, |replica, now| replica.admit(now, node(3))), Ok(replacement));
+    cluster.sync(2);
+    cluster.crash(2);
+
+    // Node 1 is elected with A and node 4, and commits its change and a write.
+    let b = cluster.swap(3, a);
+    link(&mut cluster, 1, 4);
+    assert!(campaign_with_3(&mut cluster, 1).is_some());
+    write(&mut cluster);
+
+    // B gets the entries up to that change, but none of the new term.
+    cluster.swap(3, b);
+    link(&mut cluster, 1, 3);
+    while cluster.replica(3).commit() < replacement {
+        cluster.answer_read(1, 1);
+        let message = cluster.link(1, 3).queue.pop_front().unwrap();
+        cluster.receive(1, 3, &message);
+        cluster.deliver(3, 1);
+    }
+    cluster.isolate(1);
+    assert_eq!(cluster.replica(3).last(), replacement);
+    for _ in 0..2 {
+        assert_eq!(campaign_with_3(&mut cluster, 2), None, "node 2 leads without a committed write");
+    }
+}
