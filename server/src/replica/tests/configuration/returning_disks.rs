@@ -183,7 +183,7 @@ fn exchange(cluster: &mut Cluster, from: u8, to: u8) {
 }
 
 #[test]
-fn a_voter_gives_its_vote_of_one_term_to_only_one_directory_of_a_node() {
+fn two_directories_of_a_node_are_not_elected_in_one_term() {
     let (mut cluster, mut beside) = (cluster(3, 3), cluster(3, 3));
     let (a, first) = replace(&mut cluster);
     pass(&mut cluster, 3);
