@@ -178,7 +178,7 @@ fn a_second_process_with_a_taken_number_gets_in_only_when_the_first_has_no_link(
         world.event(1, up);
         let refusal = hello(&mut world, 1, &second).unwrap_err();
         assert!(matches!(refusal, HelloRefusal::NodeTaken { .. }), "{refusal}");
-        let words = ["as node 2", &first.advertise, "elsewhere:1 is refused", "Stop the one"];
+        let words = ["as node 2", &first.advertise, "elsewhere:1 is refused", "Stop elsewhere:1"];
         assert!(words.iter().all(|word| refusal.to_string().contains(word)), "{refusal}");
         assert_eq!(world.ask(1, set("a", "1")).receipt().holders.len(), 2);
         world.event(1, down);
