@@ -62,7 +62,8 @@ pub enum Postscript {
         /// its checksum begins, and the last is its last applied entry.
         #[serde(deserialize_with = "bounded::<_, _, CHECKSUMS_MAX>")]
         samples: Vec<(Index, u32)>,
-        /// The nodes from which the sender knows that it differs.
+        /// The nodes from which the sender differs, or may differ: all except those that it has found equal as
+        /// far as its difference from the receiver.
         differs_from: NodeSet,
     },
 }

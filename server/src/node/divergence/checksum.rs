@@ -83,6 +83,11 @@ impl Checksum {
         known.collect::<BTreeMap<_, _>>().into_iter().collect()
     }
 
+    /// The last of a replica's samples at which this node knows its own checksum; 0 if there is none.
+    pub(super) fn last_in_common(&self, theirs: &[(Index, u32)]) -> Index {
+        theirs.iter().map(|(index, _)| *index).rfind(|index| self.at(*index).is_some()).unwrap_or(0)
+    }
+
     /// The first of a replica's samples up to which it has applied other entries than this node.
     pub(super) fn first_difference(&self, theirs: &[(Index, u32)]) -> Option<Index> {
         let mut offsets =

@@ -74,7 +74,9 @@ struct Comparison {
     samples: Vec<(Index, u32)>,
     /// The index up to which a difference was first found. Later samples may not reach back as far.
     differs_at: Option<Index>,
-    /// The nodes from which that directory has last said that it differs.
+    /// The last index at which the checksums were compared.
+    compared: Index,
+    /// The nodes from which that directory has last said that it differs, or may differ.
     differs_from: NodeSet,
 }
 
@@ -107,12 +109,17 @@ impl Node {
         if now.saturating_sub(self.comparisons.sent) < COMPARE_EVERY || self.is_failing() {
             return;
         }
-        let differs_from = self.divergence().map(|its| its.nodes).unwrap_or_default();
+        let own = self.formation.identity().node;
         let Comparisons { checksum, others, sent } = &mut self.comparisons;
         *sent = now;
         others.retain(|node, _| replica.nodes().contains(*node));
         for to in self.connected.keys() {
             let samples = checksum.samples(others.get(to).map_or(&[], |its| &its.samples));
+            // Another replica takes this node's side only if the two were found equal as far as the difference.
+            let disputed = others.get(to).and_then(|its| its.differs_at).unwrap_or(Index::MAX);
+            let is_equal = |its: &Comparison| its.differs_at.is_none() && its.compared >= disputed;
+            let may_differ = |node: &NodeId| *node != own && !others.get(node).is_some_and(is_equal);
+            let differs_from = replica.nodes().iter().filter(may_differ).collect();
             effects.send(
                 *to,
                 &PeerMessage::Stored(cluster),
@@ -121,7 +128,7 @@ impl Node {
         }
     }
 
-    /// Compares a replica's checksum with that of this node. That replica `differs_from` these nodes.
+    /// Compares a replica's checksum with that of this node. That replica `differs_from` these nodes, or may.
     pub(super) fn compare(
         &mut self,
         from: Member,
@@ -136,16 +143,16 @@ impl Node {
         let known = others.get(&from.node).filter(|its| its.incarnation == from.incarnation);
         let known = known.and_then(|its| its.differs_at);
         let differs_at = known.or_else(|| checksum.first_difference(&samples));
+        let compared = checksum.last_in_common(&samples);
         others.insert(
             from.node,
-            Comparison { incarnation: from.incarnation, samples, differs_at, differs_from },
+            Comparison { incarnation: from.incarnation, samples, differs_at, compared, differs_from },
         );
         if differs_at.is_none() {
             return;
         }
-        // Replicas that differ from each other outvote no node: it may be the only sound one. The sender has
-        // compared with them by the time that it shows its difference again. But after a restart it has
-        // forgotten those that are down, so their last word counts, too.
+        // Replicas that differ from each other outvote no node: it may be the only sound one. Nor do replicas
+        // that have not compared with each other, so both must have said that they agree.
         let others = &self.comparisons.others;
         let agrees = |node| !differs_from.contains(node) && !others[&node].differs_from.contains(from.node);
         let is_against = |its: &Member| replica.members().has(*its) && agrees(its.node);

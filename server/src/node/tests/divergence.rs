@@ -164,3 +164,19 @@ fn a_sound_replica_is_not_outvoted_by_two_of_which_one_has_forgotten_that_they_d
     wait(&mut world, 3);
     assert_eq!(verdict(&mut world, leader), Some((followers, false)));
 }
+
+#[test]
+fn a_sound_replica_is_not_outvoted_by_two_that_have_not_compared_with_each_other() {
+    let (mut world, leader) = World::elected(3, 2);
+    let followers = others(&world, leader);
+    wait(&mut world, 1);
+    world.isolate(followers[0]);
+    world.meet(leader, followers[0]).unwrap();
+    world.meet(followers[0], leader).unwrap();
+    for misled in followers.chunks(1) {
+        wait(&mut world, 1);
+        mislead(&mut world, leader, misled);
+    }
+    wait(&mut world, 3);
+    assert_eq!(verdict(&mut world, leader), Some((followers, false)));
+}
