@@ -54,8 +54,9 @@ pub enum PeerMessage<'a> {
 #[non_exhaustive]
 pub enum Postscript {
     /// After a [`Vote`] or a [`Position`]: the sender knows that the log is committed up to this index, and
-    /// that it has become a voting member by then (R27). 0 says nothing.
-    Committed(Index),
+    /// that it has become a voting member by then (R27). The term is that of the entry at this index. An index
+    /// or a term of 0 says nothing.
+    Committed(Index, Term),
     /// After [`PeerMessage::Stored`]: what the sender has applied (R31).
     Checksums {
         /// The sender's running checksum of its applied entries, at a few ascending indexes. The first is where
@@ -294,7 +295,7 @@ mod tests {
             Postscript::Checksums { samples: vec![(0, 0), (7, 300)], differs_from: NodeSet::default() };
         for (postscript, body) in [
             (None, &[5, 4, 0, 1][..]),
-            (Some(Postscript::Committed(9)), &[5, 4, 0, 1, 0, 9]),
+            (Some(Postscript::Committed(9, 3)), &[5, 4, 0, 1, 0, 9, 3]),
             (Some(checksums), &[5, 4, 0, 1, 1, 2, 0, 0, 7, 0xac, 2, 0]),
         ] {
             let mut framed = Vec::new();
@@ -308,6 +309,6 @@ mod tests {
     fn too_many_checksums_and_bytes_after_a_postscript_are_refused() {
         let too_many = [&[5, 4, 0, 1, 1, CHECKSUMS_MAX as u8 + 1][..], &[0; 2 * CHECKSUMS_MAX + 3]].concat();
         assert!(PeerMessage::parse(&too_many).is_err());
-        assert_eq!(PeerMessage::parse(&[5, 4, 0, 1, 0, 9, 9]), Err(MessageError::TrailingBytes(1)));
+        assert_eq!(PeerMessage::parse(&[5, 4, 0, 1, 0, 9, 3, 9]), Err(MessageError::TrailingBytes(1)));
     }
 }

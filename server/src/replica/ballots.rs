@@ -7,12 +7,13 @@
 //! before the admission, too, although their directory of that node may be gone. So each answer names the index
 //! of its sender's admission, if the sender knows that it is committed. The earlier directory has then lost
 //! its place for good, and the answer also counts in that place (R27). The sender's commit index would not do:
-//! it may have committed another entry where this node's log admits it.
+//! it may have committed another entry where this node's log admits it. But a checkpoint does not say which entry
+//! made the sender a member, so it can only name a later one. The answer therefore has that entry's term, too.
 
 use std::collections::BTreeMap;
 
 use quorate_protocol::peer::PeerMessage;
-use quorate_protocol::{Index, Member, NodeId, NodeSet, Quorums};
+use quorate_protocol::{Index, Member, NodeId, NodeSet, Quorums, Term};
 
 use crate::mutant::{Mutant, is_on};
 
@@ -51,8 +52,17 @@ impl Replica {
 
     /// Sends a vote, or where this node's log ends.
     pub(super) fn send_ballot(&mut self, to: NodeId, message: PeerMessage<'static>) {
-        let committed = self.own_ballot().committed;
+        let index = self.own_ballot().committed;
+        // After a crash, the log may lack an admission that is known to be committed, or have another entry there.
+        let committed = (index, self.terms.term(index).filter(|_| index <= self.commit).unwrap_or(0));
         self.outputs.push(Output::Send { to, message: Message::Ballot { message, committed } });
+    }
+
+    /// The index of the committed entry that an answer names; 0 if this node's log does not lead to that entry.
+    /// An admission in this log may then be one that was never committed.
+    pub(super) fn unless_contradicted(&self, (index, term): (Index, Term)) -> Index {
+        let fits = self.terms.term(index).map_or(self.terms.last_term() <= term, |own| own == term);
+        if fits || term == 0 { index } else { 0 }
     }
 
     /// Whether an answer counts in any group of voting members.

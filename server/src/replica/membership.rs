@@ -317,7 +317,7 @@ impl Membership {
         match self.changes.iter().rev().find(is_own) {
             Some((at, _)) => *at,
             None if !self.has_at(0, member) => 0,
-            None => self.changes.first().map_or(committed, |(at, _)| committed.min(at - 1)),
+            None => self.changes.first().map_or(commit, |(at, _)| commit.min(at - 1)),
         }
     }
 

@@ -31,8 +31,8 @@ pub enum Input<'a> {
         from: Member,
         /// The message.
         message: &'a PeerMessage<'a>,
-        /// The index by which the sender knows its own admission to be committed.
-        committed: Index,
+        /// The index by which the sender knows its own admission to be committed, and that entry's term.
+        committed: (Index, Term),
     },
     /// Part of a long message has arrived, which shows that the sender is alive. On a slow connection, the
     /// rest may take longer than an election timeout.
@@ -88,7 +88,9 @@ impl<'a> Input<'a> {
     /// The input for a message that has arrived with this postscript.
     pub fn message(from: Member, message: &'a PeerMessage<'a>, postscript: Option<&Postscript>) -> Self {
         match postscript {
-            Some(&Postscript::Committed(committed)) => Self::Ballot { from, message, committed },
+            Some(&Postscript::Committed(index, term)) => {
+                Self::Ballot { from, message, committed: (index, term) }
+            }
             _ => Self::Message { from, message },
         }
     }
@@ -199,8 +201,8 @@ pub enum Message {
     Ballot {
         /// The message.
         message: PeerMessage<'static>,
-        /// The index by which this replica knows its own admission to be committed.
-        committed: Index,
+        /// The index by which this replica knows its own admission to be committed, and that entry's term.
+        committed: (Index, Term),
     },
     /// Any other message.
     Small(PeerMessage<'static>),
@@ -221,7 +223,7 @@ impl Message {
     /// What is sent after the message.
     pub fn postscript(&self) -> Option<Postscript> {
         match self {
-            Self::Ballot { committed, .. } => Some(Postscript::Committed(*committed)),
+            Self::Ballot { committed: (index, term), .. } => Some(Postscript::Committed(*index, *term)),
             _ => None,
         }
     }

@@ -250,7 +250,9 @@ impl Replica {
                 self.with_progress(node, |progress| progress.disconnect());
             }
             Input::Message { from, message } => self.receive(now, from, message, 0),
-            Input::Ballot { from, message, committed } => self.receive(now, from, message, committed),
+            Input::Ballot { from, message, committed } => {
+                self.receive(now, from, message, self.unless_contradicted(committed));
+            }
             Input::Receiving { from, began } => self.hear_part(now, from, began),
             Input::Durable(durable) => self.synced(durable),
             Input::LogRead { to, read } => self.log_read(to.node, read),

@@ -307,7 +307,11 @@ fn is_elected_knowing(committed: Index, voters: &[u8], payloads: &[Payload<'_>])
     for (term, pre_vote) in [(1, true), (2, false)] {
         let vote = PeerMessage::Vote(Vote { term, pre_vote, granted: true });
         for voter in voters {
-            turn(&mut replica, now, Input::Ballot { from: member(*voter), message: &vote, committed });
+            turn(
+                &mut replica,
+                now,
+                Input::Ballot { from: member(*voter), message: &vote, committed: (committed, 0) },
+            );
         }
     }
     replica.is_leader()

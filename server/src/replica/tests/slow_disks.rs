@@ -260,7 +260,7 @@ fn a_disk_that_hangs_is_given_no_vote_to_store() {
         let refusal = PeerMessage::Vote(Vote { term: 5, pre_vote, granted: false });
         assert_eq!(
             said,
-            [Output::Send { to: node(2), message: Message::Ballot { message: refusal, committed: 0 } }]
+            [Output::Send { to: node(2), message: Message::Ballot { message: refusal, committed: (0, 0) } }]
         );
     }
 }

@@ -228,7 +228,7 @@ fn a_vote_is_sent_to_no_other_incarnation_than_the_one_that_asked() {
     assert!(
         said.contains(&Output::Send {
             to: node(3),
-            message: Message::Ballot { message: vote, committed: 0 }
+            message: Message::Ballot { message: vote, committed: (0, 0) }
         }),
         "{said:?}"
     );

@@ -322,3 +322,72 @@ fn a_learner_that_knows_another_entry_to_be_committed_does_not_vote_as_if_it_wer
         assert_eq!(campaign_with_3(&mut cluster, 2), None, "node 2 leads without a committed write");
     }
 }
+
+#[test]
+fn a_promoted_learner_that_begins_with_a_checkpoint_does_not_vote_as_if_it_were_admitted() {
+    // The second time, the candidate's log ends before the checkpoint.
+    for writes in [0, 1] {
+        let mut cluster = cluster_with(3, 3, |settings| settings.tail_bytes_max = 0);
+        change(&mut cluster, &configuration(3, &[1, 2, 3], &[4]));
+        let a = cluster.wipe(3);
+        link(&mut cluster, 1, 3);
+        pass(&mut cluster, 2);
+        // A loses its place, and B is promoted. Only node 1 stores these changes.
+        configure(&mut cluster, &configuration(3, &[1, 2, 4], &[3])).unwrap();
+        for _ in 0..writes {
+            cluster.propose(b"value").unwrap();
+        }
+        cut(&mut cluster, 1, 2);
+        let mut members = configuration(2, &[1, 3, 4], &[2]).members().to_vec();
+        members.iter_mut().filter(|its| its.node == node(3)).for_each(|its| {
+            its.role = MemberRole::Voter(cluster.identity(3).incarnation);
+        });
+        let promotion = configure(&mut cluster, &Configuration::new(2, members).unwrap()).unwrap();
+        cluster.isolate(1);
+        cluster.isolate(4);
+        cluster.sync(1);
+
+        // Node 2 is elected with A, and admits B. Neither node 1 nor A gets its entries.
+        let b = cluster.swap(3, a);
+        link(&mut cluster, 2, 3);
+        cluster.now += LONG;
+        cluster.campaign(2);
+        (0..2).for_each(|_| exchange(&mut cluster, 2, 3));
+        let a = cluster.swap(3, b);
+        link(&mut cluster, 2, 3);
+        cluster.settle();
+        link(&mut cluster, 1, 2);
+        exchange(&mut cluster, 2, 1);
+        assert_eq!(cluster.turn(2, |replica, now| replica.admit(now, node(3))), Ok(promotion - writes));
+        cluster.sync(2);
+        cluster.crash(2);
+
+        // Node 1 is elected with A and node 4, and commits its changes and a write.
+        let b = cluster.swap(3, a);
+        link(&mut cluster, 1, 4);
+        assert!(campaign_with_3(&mut cluster, 1).is_some());
+        write(&mut cluster);
+
+        // B gets a checkpoint that ends with its promotion, and no entry of the new term.
+        cluster.member(1).disk.checkpoint = promotion;
+        cluster.swap(3, b);
+        link(&mut cluster, 1, 3);
+        for _ in 0..100 {
+            if cluster.replica(3).commit() < promotion {
+                cluster.answer_read(1, 1);
+                cluster.work_transfer(1);
+                exchange(&mut cluster, 1, 3);
+                cluster.work_transfer(3);
+            }
+        }
+        cluster.isolate(1);
+        assert_eq!((cluster.restored[1], cluster.replica(3).last()), (1, promotion));
+        link(&mut cluster, 2, 3);
+        for _ in 0..2 {
+            cluster.now += LONG;
+            cluster.campaign(2);
+            (0..2).for_each(|_| exchange(&mut cluster, 2, 3));
+            assert!(!cluster.replica(2).is_leader(), "node 2 leads without a committed write");
+        }
+    }
+}

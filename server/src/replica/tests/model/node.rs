@@ -161,7 +161,9 @@ impl Hash for Envelope {
 /// these values, the search would have to visit many more states.
 fn without_figures(message: Message, sender: &Node) -> Message {
     match message {
-        Message::Ballot { message, .. } if !sender.was_wiped() => Message::Ballot { message, committed: 0 },
+        Message::Ballot { message, .. } if !sender.was_wiped() => {
+            Message::Ballot { message, committed: (0, 0) }
+        }
         Message::Small(PeerMessage::Ack(ack)) => Message::Small(PeerMessage::Ack(Ack {
             applied: 0,
             applied_ago_us: 0,
@@ -389,7 +391,8 @@ impl Node {
                 return;
             }
             let from = Member { node, incarnation };
-            self.replica.step(self.clock, Input::Ballot { from, message: &message, committed: Index::MAX });
+            self.replica
+                .step(self.clock, Input::Ballot { from, message: &message, committed: (Index::MAX, 0) });
         }
     }
 
