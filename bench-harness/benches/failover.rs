@@ -13,7 +13,7 @@ use std::cell::{LazyCell, RefCell};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, Criterion, SamplingMode, criterion_group, criterion_main};
 use quorate_client::{Client, Durability, NodeStatus, Role};

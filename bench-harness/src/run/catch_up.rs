@@ -1,8 +1,8 @@
 //! Computes how long followers took to catch up, from samples of their lag.
 
 use super::faults::InjectedFault;
-use crate::plan::{Action, FaultTarget};
-use crate::report::{CatchUp, LagSample};
+use crate::model::plan::{Action, FaultTarget};
+use crate::model::report::{CatchUp, LagSample};
 
 /// Returns a [`CatchUp`] for each follower that lacked entries when a fault ended, for example when a paused
 /// node was resumed.

@@ -9,15 +9,15 @@ use std::time::Duration;
 use quorate_client::load::{self, FailedWrites, GAP_MIN, Gap};
 
 use super::faults::InjectedFault;
-use crate::plan::{Action, FaultTarget};
-use crate::report::{CatchUp, FaultEffect, LeaderSeen};
+use crate::model::plan::{Action, FaultTarget};
+use crate::model::report::{CatchUp, FaultEffect, LeaderSeen};
 
 /// A fault may affect writes that were sent up to this long before it. This is longer than a write usually
 /// takes, and shorter than the time between two faults.
 const SHORTLY: Duration = Duration::from_millis(100);
 
 /// Returns what each fault did to the writes, in the order of the faults. `pulse` has the times at which the
-/// small extra writes of [`crate::pulse`] were acknowledged.
+/// small extra writes of [`pulse`](super::probes::pulse) were acknowledged.
 pub(super) fn effects(
     injected: &[InjectedFault],
     load: &load::Report,
@@ -46,7 +46,7 @@ pub(super) fn effects(
 }
 
 /// Returns the periods in which no write of any kind was acknowledged. `load` has the gaps between the writes
-/// of the load generator. `pulse` has the times at which the small extra writes of [`crate::pulse`] were
+/// of the load generator. `pulse` has the times at which the small extra writes of [`pulse`](super::probes::pulse) were
 /// acknowledged. Each of these times shortens or splits the gap in which it lies.
 fn common_gaps(load: &[Gap], pulse: &[Duration], elapsed: Duration) -> Vec<Gap> {
     let mut gaps = Vec::new();

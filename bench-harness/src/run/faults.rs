@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::bail;
 
-use crate::cluster::Cluster;
-use crate::plan::{Action, Case, Fault, FaultTarget, NodeLink, Trigger};
-use crate::proxy::{LinkSettings, Proxy};
+use crate::model::plan::{Action, Case, Fault, FaultTarget, LinkSettings, NodeLink, Trigger};
+use crate::systems::quorate::cluster::Cluster;
+use crate::systems::quorate::proxy::Proxy;
 
 /// The state of a run's faults: those that are still to come, and the nodes that earlier ones have paused,
 /// killed or slowed. The nodes are recorded so that the earlier faults can be undone.
@@ -126,9 +126,17 @@ impl Faults {
         self.pending.iter()
     }
 
+    /// Slows the links and the disks that are slow from the start.
+    pub(super) fn set_up(&mut self, case: &Case, cluster: &mut Cluster) -> anyhow::Result<()> {
+        for disk in &case.slow_disks {
+            self.carry_out(&Action::SlowSync(FaultTarget::Node(disk.node), disk.delay), cluster)?;
+        }
+        self.set_links(cluster)
+    }
+
     /// Reconnects all nodes that a fault has cut off, and gives the network links between nodes the delays
     /// and rates with which the measurement starts.
-    pub(super) fn set_links(&self, cluster: &Cluster) -> anyhow::Result<()> {
+    fn set_links(&self, cluster: &Cluster) -> anyhow::Result<()> {
         if cluster.proxy().is_none() {
             return Ok(());
         }
@@ -205,7 +213,7 @@ impl Faults {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::plan::tests::case;
+    use crate::model::plan::tests::case;
 
     /// An action that was carried out at this time, and took 1 ms.
     pub(in crate::run) fn injected(t_s: f64, action: &str) -> InjectedFault {

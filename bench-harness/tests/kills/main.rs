@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
-use bench_harness::verify::verify;
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
+use bench_harness::systems::quorate::verify::verify;
 use chains::{Chain, Counts, Writers};
 use quorate_client::load::{self, Control, QuorateTarget, Reads, Record, Report, Workload};
 use quorate_client::{Client, Durability};

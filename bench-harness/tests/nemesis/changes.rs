@@ -8,9 +8,8 @@
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use quorate_client::{Configuration, ConfigurationChange};
+use quorate_client::{Configuration, ConfigurationChange, NodeId};
 
-use super::doors::{Doors, node_id};
 use super::scene::Scene;
 use super::support::DEADLINE;
 
@@ -35,12 +34,6 @@ pub(crate) struct Changing {
 }
 
 impl Scene {
-    /// Lets the members change. For this, each node gets one address that all other nodes can use.
-    pub(crate) fn open_doors(&mut self) {
-        self.doors = Some(Doors::open(&self.cluster));
-        self.restore_members();
-    }
-
     /// Begins a change, with a pause before each of its steps. [`Scene::end_change`] has to follow.
     pub(crate) fn begin_change(&mut self, change: Change, pause: Duration) {
         let (client, steps) = (self.probe.with_deadline(STEP), self.steps(change));
@@ -68,8 +61,7 @@ impl Scene {
                 vec![ConfigurationChange::SetQuorum(quorum), self.original_quorum()]
             }
             Change::Remove(node) => {
-                let node = node_id(node);
-                let address = self.doors().addresses[&node].clone();
+                let (node, address) = self.member(node);
                 vec![
                     ConfigurationChange::Remove { node },
                     ConfigurationChange::SetAddress { node, address },
@@ -80,12 +72,13 @@ impl Scene {
         }
     }
 
-    fn original_quorum(&self) -> ConfigurationChange {
-        ConfigurationChange::SetQuorum(self.quorums.quorum())
+    /// A node with the address at which the others reach it through the proxy.
+    fn member(&self, node: u8) -> (NodeId, String) {
+        (NodeId::try_from(node).unwrap(), self.cluster.dialled_address(node, node).to_string())
     }
 
-    fn doors(&self) -> &Doors {
-        self.doors.as_ref().expect("the members change only after `open_doors`")
+    fn original_quorum(&self) -> ConfigurationChange {
+        ConfigurationChange::SetQuorum(self.quorums.quorum())
     }
 
     /// Changes the members and the quorum until they are those of the start.
@@ -118,12 +111,11 @@ impl Scene {
     /// The next step to restore the members of the start. None if every node has its vote and its address
     /// again.
     fn missing(&self, configuration: &Configuration) -> Option<ConfigurationChange> {
-        self.doors().addresses.iter().find_map(|(node, address)| {
-            let (node, member) = (*node, configuration.member(*node));
-            match member.filter(|member| member.address == *address) {
+        (1..=self.quorums.replicas()).map(|node| self.member(node)).find_map(|(node, address)| {
+            match configuration.member(node).filter(|member| member.address == address) {
                 Some(member) if member.is_voter() => None,
                 Some(_) => Some(ConfigurationChange::Promote { node }),
-                None => Some(ConfigurationChange::SetAddress { node, address: address.clone() }),
+                None => Some(ConfigurationChange::SetAddress { node, address }),
             }
         })
     }

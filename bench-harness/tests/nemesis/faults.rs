@@ -12,7 +12,7 @@ use std::mem;
 use std::thread;
 use std::time::Duration;
 
-use bench_harness::proxy::LinkSettings;
+use bench_harness::model::plan::LinkSettings;
 
 use super::changes::Change;
 use super::scene::{Broken, Scene};

@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bench_harness::proxy::LinkSettings;
+use bench_harness::model::plan::LinkSettings;
 use quorate_client::NodeStatus;
 
 use super::clients::{CALL, Load};

@@ -24,7 +24,6 @@ mod checker;
 mod checker_tests;
 mod clients;
 mod counters;
-mod doors;
 mod failovers;
 mod faults;
 mod gray;
@@ -86,7 +85,6 @@ fn torment((replicas, quorum): (u8, u8), seed: u64, time: Duration, calls: u64) 
     println!("{replicas} replicas, n = {quorum}, seed {seed}:");
     let mut scene =
         Scene::start(Setup { quorums: Quorums::new(replicas, quorum).unwrap(), load, checkpoint_mib });
-    scene.open_doors();
     let began = Instant::now();
     let mut nemesis = Nemesis::new(seed);
     while began.elapsed() < time || scene.recorder.acknowledged() < calls {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
-use bench_harness::proxy::LinkSettings;
+use bench_harness::model::plan::LinkSettings;
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use quorate_client::{Client, Durability, KeyValue, NodeStatus, Role, prefix};
 use quorate_protocol::{Index, Quorums};
 use tempfile::TempDir;
@@ -16,7 +16,6 @@ use tempfile::TempDir;
 use super::changes::{Change, Changing};
 use super::checker::{self, Summary};
 use super::clients::{self, CALL, Clients, Counts, Load};
-use super::doors::Doors;
 use super::history::{Action, Call, Key, Outcome, Recorder};
 use super::liveness::LivenessCheck;
 use super::support::{DEADLINE, wait_for};
@@ -105,8 +104,6 @@ pub(crate) struct Scene {
     /// Number of replicas and quorum at the start, and whenever no change is being made.
     pub(crate) quorums: Quorums,
     pub(crate) cluster: Cluster,
-    /// None if the members never change.
-    pub(crate) doors: Option<Doors>,
     /// The current change of the members or the quorum.
     pub(crate) changing: Option<Changing>,
     pub(crate) broken: Broken,
@@ -154,13 +151,12 @@ impl Scene {
         let keys = load.keys;
         let clients = Some(Clients::start(servers, load, Arc::clone(&recorder)));
         let (broken, disk_delays) = (Broken::default(), BTreeMap::new());
-        let (doors, changing) = (None, None);
+        let changing = None;
         let nodes = 1..=quorums.replicas();
         let liveness = LivenessCheck::start(nodes.map(|node| cluster.http_address(node)).collect());
         Self {
             quorums,
             cluster,
-            doors,
             changing,
             broken,
             recorder,

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::support::{DEADLINE, wait_for};
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
-use bench_harness::proxy::LinkSettings;
+use bench_harness::model::plan::LinkSettings;
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use quorate_client::{Client, Consistency, Durability, NodeStatus};
 use quorate_protocol::Quorums;
 use quorate_protocol::response::CheckpointTransfer;

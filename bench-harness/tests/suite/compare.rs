@@ -7,12 +7,13 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use crate::support::{PROGRAM, text};
-use bench_harness::environment::Environment;
-use bench_harness::plan::{
+use bench_harness::cli::output::Output as Saved;
+use bench_harness::model::plan::{
     Arrivals, Case, Distribution as Keys, LeaderSettings, Load, Plan, ReadFrom, System, ValueBytes,
 };
-use bench_harness::report::{Calls, Distribution, Generator, Output as Saved, Report, Run};
-use bench_harness::verify::Verified;
+use bench_harness::model::report::Environment;
+use bench_harness::model::report::Verified;
+use bench_harness::model::report::{Calls, Distribution, Generator, Report, Run};
 use hdrhistogram::Histogram;
 use quorate_protocol::Durability;
 
@@ -42,6 +43,8 @@ fn case(quorum: u8) -> Case {
             warmup: Duration::from_secs(2),
         },
         links: Vec::new(),
+        slow_disks: Vec::new(),
+        place: String::new(),
         faults: Vec::new(),
         probes_per_second: 0,
     }
@@ -92,6 +95,7 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         leaders: Vec::new(),
         receipts: None,
         effects: Vec::new(),
+        turns: Vec::new(),
     }
 }
 

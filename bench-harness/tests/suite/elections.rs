@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use quorate_client::{Client, Durability, Error, NodeStatus, Refusal, Role};
 use quorate_command_line::hangup;
 use quorate_protocol::{NodeId, Quorums};

@@ -12,9 +12,9 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::support::{DEADLINE, wait_for};
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
-use bench_harness::lag;
-use bench_harness::verify::verify;
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
+use bench_harness::systems::quorate::lag;
+use bench_harness::systems::quorate::verify::verify;
 use quorate_client::load::{self, Control, QuorateTarget, Reads, Report, Workload};
 use quorate_client::{Client, Consistency, Durability, Error, ErrorKind, NodeStatus, Receipt, Refusal};
 use quorate_protocol::{NodeId, Quorums};

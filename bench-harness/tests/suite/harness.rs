@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use crate::support::{PROGRAM, harness, nodes_of, saved, signal, text, wait_for_progress, wait_until_gone};
-use bench_harness::report::{Report, State};
+use bench_harness::model::report::{Report, State};
 use quorate_command_line::hangup;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -132,9 +132,7 @@ fn every_quorum_is_a_row_of_the_table() {
     let quorums: Vec<_> = saved(directory.path()).runs.iter().map(|run| run.case.quorum).collect();
     assert_eq!(quorums, [1, 2, 3]);
     let table = text(&output.stdout);
-    let (details, answer) = table.split_once("\nn of m ").unwrap();
-    assert!(["1 of 3", "2 of 3", "3 of 3"].iter().all(|words| answer.contains(words)), "{table}");
-    assert!(details.contains("verified"), "{table}");
+    assert_eq!(table.lines().filter(|line| line.starts_with("n = ")).count(), 3, "{table}");
     assert!(table.lines().all(|line| line.trim_end().chars().count() <= 80), "{table}");
 }
 

@@ -5,12 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{DEADLINE, harness, saved, text, wait_for};
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
-use bench_harness::lag;
-use bench_harness::predict::{self, Predict};
-use bench_harness::proxy::LinkSettings;
-use clap::{Args, FromArgMatches};
+use crate::support::{DEADLINE, PROGRAM, harness, saved, text, wait_for};
+use bench_harness::model::plan::LinkSettings;
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
+use bench_harness::systems::quorate::lag;
 use quorate_client::{Client, Consistency, Durability, Error, ErrorKind, NodeStatus, Receipt, Refusal};
 use quorate_protocol::Quorums;
 use tempfile::TempDir;
@@ -263,10 +261,9 @@ fn ranked(latencies: impl Iterator<Item = (u64, f64)>) -> Vec<u64> {
 
 /// The quorums in the order of their predicted median.
 fn predicted(arguments: &str) -> Vec<u64> {
-    let command = Predict::augment_args(clap::Command::new("predict").no_binary_name(true));
-    let matches = command.try_get_matches_from(arguments.split_whitespace()).unwrap();
-    let json = predict::run(&Predict::from_arg_matches(&matches).unwrap()).unwrap();
-    let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let output =
+        std::process::Command::new(PROGRAM).arg("predict").args(arguments.split_whitespace()).output();
+    let json: serde_json::Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
     let quorums = json["clusters"][0]["quorums"].as_array().unwrap();
     let latency = |row: &serde_json::Value| row["latencies"][0]["p50_us"].as_f64().unwrap();
     ranked(quorums.iter().map(|row| (row["quorum"].as_u64().unwrap(), latency(row))))

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use quorate_client::{Client, Durability, NodeStatus, Role};
 use quorate_protocol::Quorums;
 use quorate_server::disk::RealDisk;

@@ -10,8 +10,11 @@ mod hung_disk;
 mod links;
 mod lost_log;
 mod peers;
+mod rooms;
 mod runs;
+mod stored;
 #[path = "../support/mod.rs"]
 mod support;
 #[cfg(feature = "tls")]
 mod tls;
+mod turns;

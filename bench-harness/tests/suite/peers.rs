@@ -8,7 +8,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::support::{DEADLINE, PROGRAM, wait_for};
-use bench_harness::peers::{PeerCluster, PeerKind, Settings, Unavailable};
+use bench_harness::model::plan::PeerKind;
+use bench_harness::systems::RunningSystem;
+use bench_harness::systems::peers::{PeerCluster, Settings, Unavailable};
 use quorate_client::load::{self, Connection, Control, Failed, Target, Workload};
 use quorate_protocol::{Durability, Quorums};
 use rustix::io::Errno;
@@ -119,7 +121,7 @@ fn a_peer_takes_the_load_and_leaves_no_process() {
             description.settings.iter().any(|setting| setting.starts_with("data_checksums = "));
         assert_eq!(has_checksums, kind == PeerKind::Postgres, "{description:?}");
         cluster.check_running().unwrap();
-        let processes = cluster.processes();
+        let processes = processes_of(&cluster);
         assert!(cluster.process_ids().iter().all(|server| processes.contains(server) && exists(*server)));
         cluster.shut_down().unwrap();
         assert!(!processes.into_iter().any(exists), "{kind} left a process");
@@ -143,7 +145,7 @@ fn without_its_quorum_a_peer_acknowledges_nothing() {
             assert_eq!(error.outcome, Failed::Unknown, "{kind}: {error}");
         }));
         drop(executor);
-        let processes = cluster.processes();
+        let processes = processes_of(&cluster);
         drop(cluster);
         assert!(!processes.into_iter().any(exists), "{kind} left a process that was paused");
     }
@@ -154,7 +156,7 @@ fn without_its_quorum_a_peer_acknowledges_nothing() {
 /// time.
 fn pause_all_but_the_first(cluster: &PeerCluster, directory: &Path) {
     let first = directory.canonicalize().unwrap().join("node-1");
-    let mut paused = cluster.processes();
+    let mut paused = processes_of(cluster);
     paused.retain(|process| fs::read_link(format!("/proc/{process}/cwd")).is_ok_and(|data| data != first));
     for process in &paused {
         match kill_process(Pid::from_raw(*process as i32).unwrap(), Signal::STOP) {
@@ -227,7 +229,7 @@ fn holds_peers_until_it_is_killed() {
     };
     write(&directory.join("servers"), clusters.iter().flat_map(PeerCluster::process_ids).collect());
     let unfinished = directory.join("unfinished");
-    write(&unfinished, clusters.iter().flat_map(PeerCluster::processes).collect());
+    write(&unfinished, clusters.iter().flat_map(processes_of).collect());
     fs::rename(unfinished, directory.join("processes")).unwrap();
     loop {
         std::thread::park();
@@ -246,4 +248,8 @@ fn a_peers_program_that_no_harness_started_does_not_start() {
         let output = Command::new(PROGRAM).args(arguments).stdin(Stdio::null()).output().unwrap();
         assert!(!output.status.success() && !output.stderr.is_empty(), "{arguments:?}");
     }
+}
+
+fn processes_of(cluster: &PeerCluster) -> Vec<u32> {
+    cluster.processes().into_iter().map(|(_, id)| id).collect()
 }

@@ -9,10 +9,9 @@ use std::time::{Duration, Instant};
 use crate::support::{
     DEADLINE, PROGRAM, harness, listen_address, nodes_of, saved, signal, text, wait_for, wait_for_progress,
 };
-use bench_harness::cluster::{Cluster, Links, Program, Settings};
-use bench_harness::copies;
-use bench_harness::plan::Plan;
-use bench_harness::report::{Report, Run, State};
+use bench_harness::model::plan::Plan;
+use bench_harness::model::report::{Report, Run, State};
+use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use quorate_client::{Client, Mutation};
 use quorate_command_line::hangup;
 use quorate_protocol::user::{Right, User, key_of};
@@ -82,7 +81,7 @@ fn a_delayed_link_to_one_follower_costs_nothing_until_its_acknowledgement_is_nee
 
 /// How many writes reached each number of copies.
 fn copies_of(run: &Run) -> BTreeMap<u8, u64> {
-    copies::table(run).into_iter().map(|(copies, latency_us)| (copies, latency_us.count)).collect()
+    run.receipts.iter().flatten().map(|copies| (copies.copies, copies.latency_us.count)).collect()
 }
 
 #[test]
@@ -90,7 +89,8 @@ fn one_run_shows_how_long_a_write_takes_to_each_number_of_copies() {
     let run = run_of(
         "--leader 1 --quorum 1 --link 3=60ms --probes 50 --clients 4 --duration 2s --warmup 200ms --keys 1000",
     );
-    let [(1, one), (2, two), (3, three)] = copies::table(&run)[..] else { panic!("{:?}", copies_of(&run)) };
+    let times: Vec<_> = run.receipts.iter().flatten().map(|its| (its.copies, &its.latency_us)).collect();
+    let [(1, one), (2, two), (3, three)] = times[..] else { panic!("{:?}", copies_of(&run)) };
     // A write with three copies had one and two before. The histogram may show 120 ms as slightly less.
     assert!(one.count >= two.count && two.count >= three.count, "{:?}", copies_of(&run));
     assert!(one.min <= two.min && two.min < 119_000.0 && three.min >= 119_000.0, "{one:?} {two:?} {three:?}");
@@ -260,7 +260,7 @@ fn a_printed_plan_is_run_as_it_is_and_nothing_is_done_before() {
     let report = saved(directory.path());
     assert_eq!(report.plan, plan);
     let made: Vec<_> = report.runs.iter().map(|run| (run.case_number, run.repeat)).collect();
-    let planned: Vec<_> = plan.steps().iter().map(|step| (step.case, step.repeat)).collect();
+    let planned: Vec<_> = plan.steps().concat().iter().map(|step| (step.case, step.repeat)).collect();
     assert_eq!(made, planned);
     assert_eq!(std::fs::read(directory.path().join("out/plan.json")).unwrap(), std::fs::read(&file).unwrap());
 }
@@ -268,7 +268,7 @@ fn a_printed_plan_is_run_as_it_is_and_nothing_is_done_before() {
 #[test]
 fn an_interrupted_plan_goes_on_with_what_it_lacks() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = "--leader 1 --quorum 1,2 --duration 1500ms --warmup 0s --clients 2 --keys 100";
+    let arguments = "--leader 1 --quorum 1,2 --in-order --duration 1500ms --warmup 0s --clients 2 --keys 100";
     // On a machine that stalls, the harness may end before it is interrupted.
     wait_for("an interrupted second run", || {
         let mut child = harness(directory.path(), arguments).spawn().unwrap();

@@ -40,6 +40,8 @@ pub(super) struct ContentRules {
     seed: u64,
     /// The sequence number of each client's first call in this load test.
     pub(super) first: u64,
+    /// The sequence number with which sequential keys begin. It is at most `first`.
+    pub(super) origin: u64,
     read_share: f64,
     pub(super) chooser: Chooser,
     value_bytes: RangeInclusive<usize>,
@@ -52,6 +54,7 @@ impl ContentRules {
         Self {
             seed: workload.seed,
             first,
+            origin: first,
             read_share: workload.read_share,
             chooser: Chooser::new(workload),
             value_bytes: workload.value_bytes.clone(),
@@ -69,7 +72,7 @@ impl ContentRules {
         let who = (u64::from(id.client) << 40).wrapping_add(id.sequence);
         let mut random = fastrand::Rng::with_seed(self.seed ^ who.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let is_read = self.read_share > 0.0 && random.f64() < self.read_share;
-        let number = self.chooser.choose(id.client, id.sequence - self.first, &mut random);
+        let number = self.chooser.choose(id.client, id.sequence - self.origin, &mut random);
         let kind = if is_read { Kind::Read } else { Kind::Write(self.fill(id, value, &mut random)) };
         Content { number, kind }
     }

@@ -38,7 +38,7 @@ pub trait Target {
     type Connection: Connection + 'static;
 
     /// Opens the connection of client `number`, counted from 0. The connection can run background tasks on
-    /// `executor`, which ends with the load test.
+    /// `executor`, which ends with the [`Clients`].
     fn connect(
         &self,
         number: u32,
@@ -84,12 +84,58 @@ pub fn run<T: Target>(
     control: &Control,
     record: Option<Record>,
 ) -> Result<Report, WorkloadError> {
-    workload.check()?;
-    let mut record = record.unwrap_or_else(|| Record::new(workload.key_prefix));
-    let rules = record.begin(workload)?;
-    let executor = Rc::new(LocalExecutor::new());
-    let callers = smol::block_on(executor.run(connect(workload, target, &executor, rules.first)))?;
-    Ok(T::Connection::make_calls(LoadTest { workload, control, record, rules, executor, callers }))
+    Clients::new(target).run(workload, control, record)
+}
+
+/// Clients whose connections stay open from one load test to the next. So a short test measures no
+/// connecting.
+pub struct Clients<'a, T: Target> {
+    target: &'a T,
+    callers: Vec<Rc<Caller<T::Connection>>>,
+    executor: Rc<LocalExecutor<'static>>,
+    /// The sequence number with which the first load test began.
+    origin: Option<u64>,
+}
+
+impl<'a, T: Target> Clients<'a, T> {
+    /// Clients of this target. They connect when a load test needs them.
+    pub fn new(target: &'a T) -> Self {
+        Self { target, callers: Vec::new(), executor: Rc::new(LocalExecutor::new()), origin: None }
+    }
+
+    /// Runs a load test like [`run`]. Sequential keys go on where the previous test has ended.
+    pub fn run(
+        &mut self,
+        workload: &Workload,
+        control: &Control,
+        record: Option<Record>,
+    ) -> Result<Report, WorkloadError> {
+        workload.check()?;
+        let mut record = record.unwrap_or_else(|| Record::new(workload.key_prefix));
+        let rules = record.begin(workload, self.origin)?;
+        self.origin = Some(rules.origin);
+        let executor = self.executor.clone();
+        smol::block_on(executor.run(self.connect(workload.clients)))?;
+        let callers = self.callers[..workload.clients as usize].to_vec();
+        callers.iter().for_each(|caller| caller.sequence.set(rules.first));
+        Ok(T::Connection::make_calls(LoadTest { workload, control, record, rules, executor, callers }))
+    }
+
+    /// Opens connections until there are `clients` of them.
+    async fn connect(&mut self, clients: u32) -> Result<(), WorkloadError> {
+        for number in self.callers.len() as u32..clients {
+            let connection = self.target.connect(number, &self.executor).await;
+            let connection = connection.map_err(|error| WorkloadError::Connect { client: number, error })?;
+            self.callers.push(Rc::new(Caller { number, connection, sequence: Cell::default() }));
+        }
+        Ok(())
+    }
+}
+
+impl<T: Target> fmt::Debug for Clients<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Clients").field("connected", &self.callers.len()).finish_non_exhaustive()
+    }
 }
 
 /// A load test whose connections are open.
@@ -134,29 +180,10 @@ impl<C: Connection + 'static> LoadTest<'_, C> {
         };
         smol::block_on(executor.run(spawn(&executor, Box::pin(over))));
         let next = callers.iter().map(|caller| caller.sequence.get()).max().unwrap_or_default();
-        drop((callers, executor));
         let run = Rc::into_inner(run).expect("every task has ended");
         let pacer = pacer.map(|pacer| Rc::into_inner(pacer).expect("every task has ended"));
         run.report(pacer, next, workload.clients * workload.in_flight)
     }
-}
-
-/// Opens the connections of all clients. `first` is the sequence number of the first call of each client.
-async fn connect<T: Target>(
-    workload: &Workload,
-    target: &T,
-    executor: &Rc<LocalExecutor<'static>>,
-    first: u64,
-) -> Result<Vec<Rc<Caller<T::Connection>>>, WorkloadError> {
-    let mut callers = Vec::new();
-    for number in 0..workload.clients {
-        let connection = target
-            .connect(number, executor)
-            .await
-            .map_err(|error| WorkloadError::Connect { client: number, error })?;
-        callers.push(Rc::new(Caller { number, connection, sequence: Cell::new(first) }));
-    }
-    Ok(callers)
 }
 
 /// Starts the tasks that make calls. Consecutive tasks belong to different clients, so that scheduled calls

@@ -55,7 +55,7 @@ mod workload;
 
 pub use call_error::{CallError, Failed};
 pub use control::{Control, Live};
-pub use generator::{Connection, Target, run};
+pub use generator::{Clients, Connection, Target, run};
 pub use keys::{InvalidPrefix, KEY_PREFIX_BYTES_MAX, Key, KeyPrefix, key, key_number};
 pub use quorate::{QuorateConnection, QuorateTarget, Reads, TlsTarget};
 pub use record::{Record, Violation};

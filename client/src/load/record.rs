@@ -89,12 +89,17 @@ impl Record {
     }
 
     /// Adds a load test with this workload to the record. Returns the rules that say which key and value each
-    /// of its calls uses.
-    pub(super) fn begin(&mut self, workload: &Workload) -> Result<ContentRules, WorkloadError> {
+    /// of its calls uses. `origin` is that of an earlier load test whose sequential keys it continues.
+    pub(super) fn begin(
+        &mut self,
+        workload: &Workload,
+        origin: Option<u64>,
+    ) -> Result<ContentRules, WorkloadError> {
         if self.prefix != workload.key_prefix {
             return Err(WorkloadError::OtherKeys { record: self.prefix, workload: workload.key_prefix });
         }
-        let rules = ContentRules::new(workload, self.next);
+        let mut rules = ContentRules::new(workload, self.next);
+        rules.origin = origin.unwrap_or(self.next).min(self.next);
         let keys = self.acknowledged.len().max(workload.keys as usize);
         self.acknowledged.resize(keys, Acknowledged::default());
         self.rules.push(rules.clone());
@@ -181,7 +186,7 @@ impl Record {
         let (client, rest) = value.split_first_chunk::<4>()?;
         let sequence = rest.first_chunk::<8>()?;
         let write = CallId { client: u32::from_le_bytes(*client), sequence: u64::from_le_bytes(*sequence) };
-        let rules = self.rules.iter().rfind(|rules| rules.first <= write.sequence)?;
+        let rules = self.rules[..self.rules.partition_point(|rules| rules.first <= write.sequence)].last()?;
         let mut expected = vec![0; rules.value_bytes_max()];
         let Content { number, kind } = rules.content(write, &mut expected);
         let Kind::Write(length) = kind else { return None };
@@ -226,7 +231,7 @@ mod tests {
 
     fn record() -> Record {
         let mut record = Record::new(KeyPrefix::default());
-        record.begin(&workload()).unwrap();
+        record.begin(&workload(), None).unwrap();
         record
     }
 
@@ -274,7 +279,7 @@ mod tests {
         record.acknowledge(0, Some(9), CallId { client: 1, sequence: 99 });
         record.end(100);
         let later = Workload { keys: 2, value_bytes: 20..=30, seed: 8, ..workload() };
-        let rules = record.begin(&later).unwrap();
+        let rules = record.begin(&later, None).unwrap();
         assert_eq!((rules.first, record.keys()), (100, 2));
         let second = CallId { client: 1, sequence: 100 };
         let mut other = vec![0; 30];
@@ -293,7 +298,7 @@ mod tests {
     #[test]
     fn keys_with_another_prefix_cannot_be_continued() {
         let other = Workload { key_prefix: KeyPrefix::new("other").unwrap(), ..workload() };
-        let error = record().begin(&other).unwrap_err().to_string();
+        let error = record().begin(&other, None).unwrap_err().to_string();
         assert_eq!(
             error,
             "the record of the earlier load test is for keys that begin with \"key\", but the keys of this \

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use hdrhistogram::Histogram;
 use quorate_client::load::{
-    Arrivals, CallError, Connection, Control, Distribution, Failed, Gap, KeyPrefix, QuorateTarget, Reads,
-    Report, Spacing, Target, Workload, WorkloadError, key, run,
+    Arrivals, CallError, Clients, Connection, Control, Distribution, Failed, Gap, KeyPrefix, QuorateTarget,
+    Reads, Report, Spacing, Target, Workload, WorkloadError, key, run,
 };
 use quorate_client::{Client, Obstacle, Refusal};
 use smol::LocalExecutor;
@@ -173,6 +173,42 @@ fn runs_on_one_store_continue_one_record_with_other_workloads() {
     let record = record.unwrap();
     assert_eq!((record.keys(), record.is_kept()), (150, true));
     assert_eq!(smol::block_on(record.verify(&client)), Ok(vec![]));
+}
+
+#[test]
+fn clients_keep_their_connections_their_record_and_their_place_among_sequential_keys() {
+    struct Counted(QuorateTarget, std::cell::Cell<u32>);
+
+    impl Target for Counted {
+        type Connection = <QuorateTarget as Target>::Connection;
+
+        async fn connect(
+            &self,
+            number: u32,
+            executor: &Rc<LocalExecutor<'static>>,
+        ) -> Result<Self::Connection, CallError> {
+            self.1.set(self.1.get() + 1);
+            self.0.connect(number, executor).await
+        }
+    }
+
+    let server = crate::fake::store();
+    let target = Counted(quorate(server.clone()), 0.into());
+    let workload = Workload {
+        clients: 1,
+        keys: 1_000_000,
+        distribution: Distribution::Sequential,
+        warmup: Duration::ZERO,
+        ..open(200.0, Spacing::Constant)
+    };
+    let (mut clients, mut record, mut written) = (Clients::new(&target), None, 0);
+    for _ in 0..3 {
+        let report = clients.run(&workload, &Control::default(), record).unwrap();
+        (written, record) = (written + report.writes.acknowledged, Some(report.record));
+    }
+    let client = Client::connect([server]).unwrap();
+    assert_eq!((target.1.get(), smol::block_on(record.unwrap().verify(&client))), (1, Ok(vec![])));
+    assert!(smol::block_on(client.get(&*key(&KeyPrefix::DEFAULT, written - 1))).unwrap().value.is_some());
 }
 
 #[test]

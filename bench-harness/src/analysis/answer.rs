@@ -1,0 +1,419 @@
+//! The answer of a report: what each quorum costs, and which failures it survives.
+//!
+//! One row merges all cases of a quorum that differ only in their load and in their faults:
+//!
+//! - Throughput, latency and lag are measured under one load, which is the same for all quorums. [`usual`]
+//!   selects it.
+//! - The highest rate is the highest throughput under any load.
+//! - The time for which writes stop comes from all runs in which the leader was killed or paused.
+//!
+//! The [`rows`] are for programs, and have only this build of Quorate. The [`groups`] are for people.
+
+use quorate_protocol::Durability;
+use serde::Serialize;
+
+use super::names::settings_of;
+use super::rows::{Row, rows as cases};
+use crate::model::figures::{LAG_P99, WRITE_P50, WRITE_P99, WRITES_PER_S};
+use crate::model::plan::{Arrivals, Case, System, durability_text};
+use crate::model::report::{FaultEffect, Report, Run};
+use crate::model::statistics::median;
+use crate::model::units::rounded;
+
+/// The report compares all quorums under one load. If several numbers of clients were measured, the report
+/// picks the load whose number of calls in flight is nearest to this number.
+const USUAL_CALLS: u64 = 64;
+
+/// A cluster keeps up with a given rate of calls if it acknowledges at least this fraction of them.
+const KEPT_UP: f64 = 0.98;
+
+/// What one quorum costs and survives: a row of the report's summary table.
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub(crate) struct AnswerRow {
+    /// Number of replicas (m).
+    pub(crate) replicas: u8,
+    /// Number of replicas that must hold a write durably before it is acknowledged (n).
+    pub(crate) quorum: u8,
+    /// What a replica must do with a write before it counts as durable.
+    #[serde(with = "durability_text")]
+    pub(crate) durability: Durability,
+    /// The settings, apart from the quorum, in which this row differs from others. Rows with the same
+    /// settings form a section of the table. Empty if there are no such settings.
+    pub(crate) section: String,
+    /// Acknowledged writes per second, under the load at which the report compares all quorums.
+    pub(crate) writes_per_second: Option<f64>,
+    /// Median latency of writes in microseconds, under the load at which the report compares all quorums.
+    pub(crate) p50_us: Option<f64>,
+    /// 99th percentile of the latency of writes in microseconds, under the load at which the report compares
+    /// all quorums.
+    pub(crate) p99_us: Option<f64>,
+    /// The highest rate of acknowledged writes. None if no load was high enough to show the limit of the
+    /// cluster.
+    pub(crate) highest_per_second: Option<f64>,
+    /// 99th percentile of the lag of the slowest follower, in microseconds.
+    pub(crate) lag_p99_us: Option<f64>,
+    /// Seconds without an acknowledged write after the leader failed. If a run ended before writes went on, the
+    /// time until its end counts. None if the leader never failed.
+    pub(crate) writes_stopped_s: Option<f64>,
+    /// Whether writes went on before the end of each run in which the leader failed. None if it never failed.
+    pub(crate) writes_went_on: Option<bool>,
+    /// Number of nodes whose failure does not stop writes, whichever nodes they are.
+    pub(crate) node_losses: u8,
+    /// Number of disks that can be lost, whichever they are, without losing an acknowledged write.
+    pub(crate) disk_losses: u8,
+    /// Whether writes resumed only after the failed leader had come back. None if the leader never failed.
+    pub(crate) until_back: Option<bool>,
+    /// What this quorum adds to the median latency of its baseline, in microseconds. None if it has none, or if
+    /// there are too few pairs of measurements.
+    pub(crate) adds_us: Option<f64>,
+    /// The lower end of the interval of `adds_us`.
+    pub(crate) adds_low_us: Option<f64>,
+    /// The upper end of that interval.
+    pub(crate) adds_high_us: Option<f64>,
+}
+
+/// Cases that are compared with each other: a section of the summary table.
+pub(crate) struct Group<'a> {
+    /// What tells this group from the others. Empty if there are no others.
+    pub(crate) title: String,
+    pub(crate) lines: Vec<Line<'a>>,
+}
+
+/// A case in the summary table.
+pub(crate) struct Line<'a> {
+    /// What tells this case from the others of its group.
+    pub(crate) name: String,
+    pub(crate) row: Row<'a>,
+    /// The answer for its quorum. None for other systems.
+    pub(crate) answer: Option<AnswerRow>,
+}
+
+/// Returns the summary table. Cases that only measure the highest rate or a failover of another case have no
+/// line of their own.
+pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
+    let quorums = quorums(report);
+    let usual = usual(report, &quorums);
+    let mut groups: Vec<Vec<Line<'_>>> = Vec::new();
+    let mut rows = cases(report);
+    rows.sort_by_key(|row| row.case_number);
+    for row in rows {
+        let found = quorums.iter().find(|quorum| quorum.settings == without_load(row.case)).zip(usual);
+        let kind = |case: &Case| (saturates(case), case.faults.is_empty());
+        if found
+            .is_some_and(|(its, usual)| kind(row.case) != kind(usual) && its.with_usual_load(usual).is_some())
+        {
+            continue;
+        }
+        let line = Line { name: String::new(), answer: found.map(|(its, usual)| its.answer(usual)), row };
+        match groups.iter_mut().find(|group| group[0].row.case.is_compared_with(line.row.case)) {
+            Some(group) => group.push(line),
+            None => groups.push(vec![line]),
+        }
+    }
+    // A list of rates, for example, is easier to read as one group.
+    if groups.len() > 1 && groups.iter().all(|group| group.len() == 1) {
+        groups = vec![groups.into_iter().flatten().collect()];
+    }
+    let titles = settings_of(&groups.iter().map(|group| group[0].row.case).collect::<Vec<_>>());
+    groups.into_iter().zip(titles).map(|(lines, title)| Group::named(title, lines)).collect()
+}
+
+impl<'a> Group<'a> {
+    fn named(title: String, mut lines: Vec<Line<'a>>) -> Self {
+        let cases: Vec<_> = lines.iter().map(|line| line.row.case).collect();
+        let has_builds = cases.iter().any(|case| matches!(case.system, System::Build(_)));
+        let has_one_quorum = cases.iter().all(|case| case.quorum == cases[0].quorum);
+        for ((line, settings), case) in lines.iter_mut().zip(settings_of(&cases)).zip(&cases) {
+            line.name = match &case.system {
+                System::Build(_) => "other build".to_owned(),
+                _ if has_builds => "this build".to_owned(),
+                _ if settings.is_empty() => format!("n = {}", case.quorum),
+                _ if has_one_quorum => settings,
+                _ => format!("n = {}, {settings}", case.quorum),
+            };
+        }
+        Self { title: if title.is_empty() { cases[0].place.clone() } else { title }, lines }
+    }
+}
+
+/// Returns the rows of the summary table. Rows with the same settings follow each other, by rising quorum.
+/// Empty if no run has measured Quorate.
+pub(crate) fn rows(report: &Report) -> Vec<AnswerRow> {
+    let quorums = quorums(report);
+    let Some(usual) = usual(report, &quorums) else { return Vec::new() };
+    quorums.iter().map(|quorum| quorum.answer(usual)).collect()
+}
+
+/// A quorum with all cases in which it was measured.
+struct Quorum<'a> {
+    /// The settings that all cases of this quorum share.
+    settings: Case,
+    section: String,
+    rows: Vec<Row<'a>>,
+}
+
+/// Groups all cases of Quorate by their quorum and their settings.
+fn quorums(report: &Report) -> Vec<Quorum<'_>> {
+    let mut quorums: Vec<Quorum<'_>> = Vec::new();
+    let is_this_quorate = |row: &Row<'_>| matches!(row.case.system, System::Quorate | System::Connected(_));
+    for row in cases(report).into_iter().filter(is_this_quorate) {
+        let settings = without_load(row.case);
+        match quorums.iter_mut().find(|quorum| quorum.settings == settings) {
+            Some(quorum) => quorum.rows.push(row),
+            None => quorums.push(Quorum { settings, section: String::new(), rows: vec![row] }),
+        }
+    }
+    let sections = settings_of(&quorums.iter().map(|quorum| &quorum.settings).collect::<Vec<_>>());
+    for (quorum, section) in quorums.iter_mut().zip(&sections) {
+        quorum.section.clone_from(section);
+    }
+    quorums.sort_by_key(|quorum| {
+        let section = sections.iter().position(|section| *section == quorum.section);
+        (section, quorum.settings.replicas, quorum.settings.quorum)
+    });
+    quorums
+}
+
+/// Returns the case with its faults, durations, amount of load and rate of extra writes (probes) cleared.
+/// Cases that differ only in these fields then compare equal, and can be grouped.
+fn without_load(case: &Case) -> Case {
+    let mut settings = case.clone();
+    (settings.load.clients, settings.load.in_flight, settings.load.arrivals) = (0, 0, Arrivals::Closed);
+    (settings.load.duration, settings.load.warmup, settings.load.deadline) = Default::default();
+    (settings.faults, settings.probes_per_second) = Default::default();
+    settings
+}
+
+/// Selects the load under which the report compares all quorums, and returns a case with this load.
+///
+/// Cases without faults are preferred. Among them, clients that wait for each answer come first, then open loops
+/// (calls are sent at a given rate), and then closed loops with several calls per client. The best closed loop has the number of calls in flight that
+/// is nearest to [`USUAL_CALLS`]. The best open loop has the rate that a search for a latency goal has found,
+/// or else the lowest rate.
+fn usual<'a>(report: &Report, quorums: &[Quorum<'a>]) -> Option<&'a Case> {
+    let found = report.goal.as_ref().and_then(|goal| goal.per_second).unwrap_or(0.0);
+    let rank = |case: &&Case| {
+        let (is_open, distance) = match case.load.arrivals {
+            Arrivals::Closed => (false, unanswered(case).abs_diff(USUAL_CALLS)),
+            Arrivals::Open { per_second, .. } => (true, (per_second - found).abs() as u64),
+        };
+        (!case.faults.is_empty(), saturates(case), is_open, distance)
+    };
+    quorums.iter().flat_map(|quorum| &quorum.rows).map(|row| row.case).min_by_key(rank)
+}
+
+/// Whether the clients send several calls each as fast as they are answered, as for the highest rate.
+fn saturates(case: &Case) -> bool {
+    case.load.arrivals == Arrivals::Closed && case.load.in_flight > 1
+}
+
+/// Highest number of unanswered calls of all clients together.
+fn unanswered(case: &Case) -> u64 {
+    u64::from(case.load.clients) * u64::from(case.load.in_flight)
+}
+
+/// Whether two cases have the same amount of load and the same faults.
+fn is_same_load(one: &Case, other: &Case) -> bool {
+    let amount = |case: &Case| (case.load.clients, case.load.in_flight, case.load.arrivals);
+    amount(one) == amount(other) && one.faults == other.faults
+}
+
+impl<'a> Quorum<'a> {
+    /// The runs of this quorum that had the same load as the case `usual`. The report compares all quorums
+    /// under this load. None if this quorum was measured only with other loads.
+    fn with_usual_load(&self, usual: &Case) -> Option<&Row<'a>> {
+        self.rows.iter().find(|row| is_same_load(row.case, usual))
+    }
+
+    fn answer(&self, usual: &Case) -> AnswerRow {
+        let Case { replicas, quorum, durability, .. } = self.settings;
+        let row = self.with_usual_load(usual);
+        let stops: Vec<_> = self.rows.iter().flat_map(|row| &row.runs).flat_map(|run| stops(run)).collect();
+        let figure = |figure| row?.figure(figure).map(rounded);
+        let added = row.and_then(|row| row.cost).map(|cost| cost.p50_us.added);
+        AnswerRow {
+            replicas,
+            quorum,
+            durability,
+            section: self.section.clone(),
+            writes_per_second: figure(&WRITES_PER_S),
+            p50_us: figure(&WRITE_P50),
+            p99_us: figure(&WRITE_P99),
+            highest_per_second: self.highest(usual).and_then(|row| row.figure(&WRITES_PER_S)).map(rounded),
+            lag_p99_us: figure(&LAG_P99),
+            writes_stopped_s: median(&stops.iter().map(|stop| stop.seconds).collect::<Vec<_>>()).map(rounded),
+            writes_went_on: (!stops.is_empty()).then(|| stops.iter().all(|stop| stop.has_ended)),
+            node_losses: self.node_losses(),
+            disk_losses: quorum.saturating_sub(1),
+            until_back: (!stops.is_empty()).then(|| self.node_losses() == 0),
+            adds_us: added.map(|added| added.amount),
+            adds_low_us: added.map(|added| added.low),
+            adds_high_us: added.map(|added| added.high),
+        }
+    }
+
+    /// The case without faults that has the highest rate of acknowledged writes. None if no load was high
+    /// enough to show the limit of the cluster.
+    fn highest(&self, usual: &Case) -> Option<&Row<'a>> {
+        let rows = || self.rows.iter().filter(|row| row.case.faults.is_empty());
+        let asks_for_more = |row: &Row<'_>| match row.case.load.arrivals {
+            Arrivals::Closed => unanswered(row.case) > unanswered(usual),
+            Arrivals::Open { per_second, .. } => {
+                let offered = per_second * (1.0 - row.case.load.reads);
+                row.figure(&WRITES_PER_S).is_some_and(|rate| rate < offered * KEPT_UP)
+            }
+        };
+        let rate = |row: &Row<'_>| row.figure(&WRITES_PER_S).unwrap_or(0.0);
+        let highest = || rows().max_by(|one, other| rate(one).total_cmp(&rate(other)));
+        rows().any(asks_for_more).then(highest).flatten()
+    }
+
+    /// Number of nodes whose failure does not stop writes, whichever nodes they are. The remaining nodes must
+    /// be enough to hold a write and to elect a leader. If `--leader` fixes the leader, the number is 0, as
+    /// no other node can replace it.
+    fn node_losses(&self) -> u8 {
+        match (self.settings.quorums(), self.settings.leadership.leader) {
+            (Ok(quorums), None) => quorums.replicas() - quorums.quorum().max(quorums.election_quorum()),
+            _ => 0,
+        }
+    }
+}
+
+/// A time without acknowledged writes after the leader failed.
+struct Stop {
+    seconds: f64,
+    /// False if the run ended before writes went on.
+    has_ended: bool,
+}
+
+/// Returns how long writes stopped after each failure of the leader in a run.
+fn stops(run: &Run) -> Vec<Stop> {
+    let failures = run.effects.iter().filter(|effect| effect.hit_leader);
+    let stop = |effect: &FaultEffect| match effect.without_writes_s {
+        Some(seconds) => Stop { seconds, has_ended: true },
+        None => Stop { seconds: run.duration_s - effect.t_s, has_ended: false },
+    };
+    failures.map(stop).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::plan::PeerKind;
+    use crate::model::plan::System;
+    use crate::model::report::sample::{large, report, run, run_with_a_kill, whole};
+
+    /// A report with these runs, each of a case of its own.
+    pub(super) fn report_of(runs: Vec<Run>) -> Report {
+        let mut report = report();
+        report.runs = runs;
+        for (number, run) in report.runs.iter_mut().enumerate() {
+            run.case_number = number;
+        }
+        report
+    }
+
+    #[test]
+    fn a_row_merges_all_cases_of_a_quorum() {
+        let mut highest = run(2);
+        highest.case.load.in_flight = 64;
+        highest.writes.per_second = 119_000.0;
+        let mut killed = run_with_a_kill(2, 0.66);
+        killed.writes.per_second = 20_000.0;
+        let rows = rows(&report_of(vec![killed, highest, run(2)]));
+        assert_eq!(rows.len(), 1);
+        let row = &rows[0];
+        assert_eq!(
+            (row.writes_per_second, row.highest_per_second, row.writes_stopped_s),
+            (Some(39_000.0), Some(119_000.0), Some(0.66))
+        );
+        assert!(row.p99_us > row.p50_us && row.lag_p99_us > Some(0.0), "{row:?}");
+    }
+
+    #[test]
+    fn writes_that_did_not_go_on_stopped_for_longer_than_the_run_or_until_the_leader_is_back() {
+        let stopped = |quorum| {
+            let mut killed = run_with_a_kill(quorum, 0.5);
+            killed.effects.truncate(1);
+            killed.effects[0].without_writes_s = None;
+            let row = rows(&report_of(vec![killed])).remove(0);
+            (row.writes_stopped_s.unwrap(), row.writes_went_on.unwrap(), row.until_back.unwrap())
+        };
+        assert_eq!([1, 2, 3].map(stopped), [(7.5, false, true), (7.5, false, false), (7.5, false, true)]);
+        assert_eq!(rows(&whole())[1].writes_stopped_s, None);
+    }
+
+    #[test]
+    fn the_highest_rate_is_unknown_if_no_load_asked_for_more() {
+        let with = |change: fn(&mut Case)| {
+            let mut other = run(2);
+            change(&mut other.case);
+            rows(&report_of(vec![run(2), other]))[0].highest_per_second
+        };
+        let open = |per_second| Arrivals::Open { per_second, spacing: crate::model::plan::Spacing::Poisson };
+        assert_eq!(with(|case| case.load.clients = 8), None);
+        assert_eq!(with(|case| case.load.clients = 128), Some(39_000.0));
+        assert_eq!(rows(&whole())[0].highest_per_second, None);
+        let mut late = run(2);
+        late.case.load.arrivals = open(100_000.0);
+        assert_eq!(rows(&report_of(vec![run(2), late]))[0].highest_per_second, Some(39_000.0));
+    }
+
+    #[test]
+    fn rows_are_in_rising_order_and_a_quorum_without_the_usual_load_has_no_figures() {
+        let mut few = run(1);
+        few.case.load.clients = 2;
+        let rows = rows(&report_of(vec![run(3), run(2), few]));
+        let shown: Vec<_> = rows.iter().map(|row| (row.quorum, row.p50_us.is_some())).collect();
+        assert_eq!(shown, [(1, false), (2, true), (3, true)]);
+    }
+
+    #[test]
+    fn the_answer_says_how_many_nodes_and_disks_may_be_lost() {
+        let losses = |replicas, quorum| {
+            let mut run = run(1);
+            (run.case.replicas, run.case.quorum) = (replicas, quorum);
+            let row = rows(&report_of(vec![run])).remove(0);
+            (row.node_losses, row.disk_losses)
+        };
+        assert_eq!([1, 2, 3].map(|quorum| losses(3, quorum)), [(0, 0), (1, 1), (0, 2)]);
+        assert_eq!([1, 2, 3, 4, 5].map(|quorum| losses(5, quorum)), [(0, 0), (1, 1), (2, 2), (1, 3), (0, 4)]);
+        let mut fixed = run(2);
+        fixed.case.leadership.leader = Some(1);
+        assert_eq!(rows(&report_of(vec![fixed]))[0].node_losses, 0);
+    }
+
+    #[test]
+    fn other_systems_are_no_part_of_the_answer() {
+        let mut redis = run(2);
+        redis.case.system = System::Peer(PeerKind::Redis);
+        assert!(rows(&report_of(vec![redis])).is_empty());
+        assert_eq!(rows(&large()).iter().map(|row| row.quorum).collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn the_file_begins_with_the_answer_and_the_page_explains_it() {
+        let json = crate::views::report_json(&whole());
+        assert!(json.starts_with("{\n  \"answer\": {\n    \"sentence\": "), "{}", &json[..200]);
+        assert_eq!(serde_json::from_str::<Report>(&json).unwrap(), whole());
+        let read: serde_json::Value = serde_json::from_str(&json).unwrap();
+        let page = include_str!("../../../docs/report.md");
+        let row = read["answer"]["quorums"][1].as_object().unwrap();
+        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (17, &2.into(), &"fsync".into()));
+        for name in row.keys() {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_lag_is_that_of_the_slowest_follower() {
+        let lag = |lags_us: [f64; 2]| {
+            let mut run = run(2);
+            for (follower, p99) in run.followers.iter_mut().zip(lags_us) {
+                follower.lag_us.as_mut().unwrap().p99 = p99;
+            }
+            rows(&report_of(vec![run]))[0].lag_p99_us
+        };
+        assert_eq!([[900.0, 100.0], [100.0, 900.0]].map(lag), [Some(900.0); 2]);
+    }
+}

@@ -1,0 +1,157 @@
+//! What a case costs, compared with its baseline: the difference between measurements that were made side by
+//! side.
+//!
+//! A pair consists of the turns that the two cases had in one round. If they did not take turns, it consists
+//! of their runs in one repeat.
+
+use serde::Serialize;
+
+use super::rows::{Row, rows};
+use crate::model::failure::Failure;
+use crate::model::plan::Plan;
+use crate::model::report::{Percentile, Report, Run, Turn};
+use crate::model::statistics::{Estimate, median};
+use crate::model::units::{percent, rounded};
+
+/// Two clusters can differ by chance for as long as they run, for example in where their files lie. Turns
+/// cannot tell that from a real difference, but new clusters can. So from this many repeats on, each repeat
+/// counts as one pair, unless both cases ran on the same cluster.
+const REPEATS_MIN: usize = 5;
+
+/// The differences between a case and its baseline.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+pub(crate) struct Cost {
+    /// Position of the case in the plan.
+    pub(crate) case_number: usize,
+    /// Position of its baseline in the plan.
+    pub(crate) baseline: usize,
+    /// What the case adds to the median latency, in microseconds.
+    pub(crate) p50_us: Difference,
+    /// What it adds to the acknowledged calls per second.
+    pub(crate) per_second: Difference,
+}
+
+/// What a case adds to one figure.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+pub(crate) struct Difference {
+    #[serde(flatten)]
+    pub(crate) added: Estimate,
+    /// The figure of the baseline.
+    pub(crate) base: f64,
+    /// From how many pairs the difference is estimated.
+    pub(crate) pairs: usize,
+}
+
+impl Cost {
+    /// None if there are too few pairs.
+    pub(super) fn of(row: &Row<'_>, baseline: &Row<'_>, plan: &Plan) -> Option<Self> {
+        let of_repeat = |run: &&Run| {
+            Some((turns(run), turns(baseline.runs.iter().find(|its| its.repeat == run.repeat)?)))
+        };
+        let repeats: Vec<_> = row.runs.iter().filter_map(of_repeat).collect();
+        let by_repeat = repeats.len() >= REPEATS_MIN && !row.case.shares_cluster_with(baseline.case);
+        let alpha = plan.alpha(&plan.cases[row.case_number]);
+        let difference = |figure: fn(&Turn) -> Option<f64>| {
+            let (mut differences, mut bases) = (Vec::new(), Vec::new());
+            for (turns, others) in &repeats {
+                let pairs =
+                    turns.iter().zip(others).filter_map(|(its, other)| figure(its).zip(figure(other)));
+                let (more, their_bases): (Vec<_>, Vec<_>) =
+                    pairs.map(|(its, base)| (its - base, base)).unzip();
+                differences.extend(if by_repeat { Vec::from_iter(median(&more)) } else { more });
+                bases.extend(their_bases);
+            }
+            let (pairs, base) = (differences.len(), rounded(median(&bases).filter(|base| *base > 0.0)?));
+            Some(Difference { added: Estimate::of(differences, alpha)?.map(rounded), base, pairs })
+        };
+        Some(Self {
+            case_number: row.case_number,
+            baseline: baseline.case_number,
+            p50_us: difference(|turn| turn.p50_us)?,
+            per_second: difference(|turn| Some(turn.per_second))?,
+        })
+    }
+}
+
+impl Difference {
+    /// The difference as a fraction of the baseline's figure.
+    pub(crate) fn relative(self) -> Estimate {
+        self.added.map(|added| added / self.base)
+    }
+}
+
+/// Fails if any case is slower than its baseline, by more than chance explains and by more than `tolerance`.
+pub(crate) fn check(report: &Report, tolerance: f64) -> Result<(), Failure> {
+    for cost in rows(report).iter().filter_map(|row| row.cost) {
+        let (latency, rate) = (cost.p50_us.relative(), cost.per_second.relative());
+        let losses =
+            [("the median rose", latency.amount, latency.low), ("calls/s fell", -rate.amount, -rate.high)];
+        if let Some((what, loss, _)) =
+            losses.iter().find(|(_, loss, least)| *least > 0.0 && *loss > tolerance)
+        {
+            return Err(Failure::Worse(format!("this build is slower: {what} by {} %", percent(*loss))));
+        }
+    }
+    Ok(())
+}
+
+/// The turns of a run. One that was measured in one piece is a single turn.
+fn turns(run: &Run) -> Vec<Turn> {
+    let calls = run.calls();
+    match run.turns.is_empty() {
+        true => vec![Turn { per_second: calls.per_second, p50_us: calls.latency_us.known(Percentile::P50) }],
+        false => run.turns.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::report::sample::{in_turns, whole};
+
+    fn added(report: &Report) -> Vec<Option<Difference>> {
+        rows(report).iter().map(|row| Some(row.cost?.p50_us)).collect()
+    }
+
+    #[test]
+    fn a_few_percent_are_found_although_the_machine_drifts_by_far_more() {
+        let [None, Some(two), Some(three)] = added(&in_turns("", [400.0, 412.0, 412.0]))[..] else {
+            panic!()
+        };
+        assert!(two.added.low > 0.0 && (two.added.low..two.added.high).contains(&12.0), "{two:?}");
+        assert!(!three.added.is_shown() && three.relative().high < 0.02, "{three:?}");
+    }
+
+    #[test]
+    fn only_a_loss_that_is_shown_and_exceeds_the_tolerance_fails() {
+        let fails = |later, tolerance| check(&in_turns("", [400.0, later]), tolerance).is_err();
+        assert_eq!([412.0, 400.0, 388.0].map(|later| fails(later, 0.0)), [true, false, false]);
+        assert!(!fails(412.0, 0.05));
+    }
+
+    #[test]
+    fn runs_without_turns_are_paired_by_their_repeats() {
+        let mut report = whole();
+        assert_eq!(added(&report), [None; 3]);
+        let once = report.runs.clone();
+        report
+            .runs
+            .extend((2..=3).flat_map(|repeat| once.iter().map(move |run| Run { repeat, ..run.clone() })));
+        let two = added(&report)[1].unwrap();
+        let medians = [0, 1].map(|run| once[run].writes.latency_us.p50);
+        assert_eq!((two.pairs, two.added.amount), (3, rounded(medians[1] - medians[0])));
+    }
+
+    #[test]
+    fn clusters_that_differ_by_chance_in_each_repeat_are_not_called_different() {
+        let mut report = in_turns("", [400.0, 400.0]);
+        report.plan.cases[1].tls = true;
+        report.runs.clear();
+        for (repeat, luck) in (1..).zip([440.0, 390.0, 430.0, 380.0, 420.0]) {
+            let runs = in_turns("", [400.0, luck]).runs.into_iter().zip(report.plan.cases.clone());
+            report.runs.extend(runs.map(|(run, case)| Run { repeat, case, ..run }));
+        }
+        let found = added(&report)[1].unwrap();
+        assert!(found.pairs == 5 && !found.added.is_shown(), "{found:?}");
+    }
+}

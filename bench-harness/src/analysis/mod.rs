@@ -1,0 +1,11 @@
+//! What follows from reports: what each case costs, what changed between two reports, and what a cluster
+//! would do.
+
+pub(crate) mod answer;
+pub mod compare;
+pub(crate) mod costs;
+pub mod fail_if;
+pub mod merge;
+pub(crate) mod names;
+pub(crate) mod predict;
+pub(crate) mod rows;

@@ -1,0 +1,276 @@
+//! The rows of a report: one for each case, with its repeated runs.
+//!
+//! A row is named after its quorum and the settings in which it differs from other rows. Interrupted runs
+//! count only if a case has no complete run.
+
+use super::costs::Cost;
+use super::names::settings_and_loads;
+use crate::model::figures::Figure;
+use crate::model::plan::{Arrivals, Case};
+use crate::model::report::{Percentile, Report, Run};
+use crate::model::statistics::median;
+use crate::model::units::{NOT_MEASURED, show_count};
+
+/// A row: a case with the runs that measured it. There is at least one run.
+#[derive(Clone)]
+pub(crate) struct Row<'a> {
+    /// The case that was measured.
+    pub(crate) case: &'a Case,
+    /// The runs, in the order in which they were made.
+    pub(crate) runs: Vec<&'a Run>,
+    /// The settings, apart from the quorum, in which this row differs from other rows. Rows with the same
+    /// settings form a section of the table. Empty if there are no such settings.
+    pub(crate) section: String,
+    /// Name of the row: its quorum, and the settings in which it differs from other rows.
+    pub(crate) name: String,
+    /// Name of the row's curve in the chart of latency against throughput. Rows that differ only in the
+    /// amount of load share a curve.
+    pub(crate) curve: String,
+    /// Position of the case in the plan.
+    pub(crate) case_number: usize,
+    /// What the case costs. None if it has no baseline, or too few pairs of measurements.
+    pub(crate) cost: Option<Cost>,
+}
+
+/// Returns all rows in the order of the plan, but keeps rows together that differ only in their quorum.
+pub(crate) fn rows(report: &Report) -> Vec<Row<'_>> {
+    let mut rows: Vec<Row<'_>> = Vec::new();
+    for run in &report.runs {
+        // Runs with the same case number can have different settings, because a cluster that was already
+        // running may have been changed between two runs.
+        match rows.iter_mut().find(|row| row.case_number == run.case_number && *row.case == run.case) {
+            Some(row) => row.runs.push(run),
+            None => rows.push(Row::of(run)),
+        }
+    }
+    rows.sort_by_key(|row| row.case_number);
+    for row in &mut rows {
+        if row.runs.iter().any(|run| !run.interrupted) {
+            row.runs.retain(|run| !run.interrupted);
+        }
+    }
+    for position in 0..rows.len() {
+        let row = &rows[position];
+        let baseline = report.plan.baseline(row.case_number);
+        let baseline = rows.iter().find(|other| Some(other.case_number) == baseline);
+        rows[position].cost = baseline.and_then(|baseline| Cost::of(row, baseline, &report.plan));
+    }
+    name(&mut rows);
+    by_section(rows)
+}
+
+/// Divides the rows into sections. The rows of a section differ only in their quorum.
+pub(crate) fn sections<'r, 'a>(rows: &'r [Row<'a>]) -> impl Iterator<Item = &'r [Row<'a>]> {
+    rows.chunk_by(|one, next| one.section == next.section)
+}
+
+/// Sets the `section` and a unique `name` of each row.
+fn name(rows: &mut [Row<'_>]) {
+    let [settings, loads, all] = settings_and_loads(&rows.iter().map(|row| row.case).collect::<Vec<_>>());
+    for (number, row) in rows.iter_mut().enumerate() {
+        let named = |section: &str| match section {
+            "" => format!("quorum {}", row.case.quorum),
+            section => format!("quorum {}, {section}", row.case.quorum),
+        };
+        // The load need not be named if all rows with the same settings have the same load.
+        let mut alike = settings.iter().zip(&loads).filter(|(other, _)| **other == settings[number]);
+        let is_named = alike.any(|(_, load)| *load != loads[number]);
+        row.curve = named(&settings[number]);
+        row.section = if is_named { all[number].clone() } else { settings[number].clone() };
+        row.name = named(&row.section);
+    }
+    let names: Vec<_> = rows.iter().map(|row| row.name.clone()).collect();
+    for row in rows {
+        if names.iter().filter(|name| **name == row.name).count() > 1 {
+            row.name = format!("{} (case {})", row.name, row.case_number + 1);
+        }
+    }
+}
+
+/// Moves rows with the same `section` next to each other. The sections keep the order of their first rows.
+fn by_section(rows: Vec<Row<'_>>) -> Vec<Row<'_>> {
+    let mut order: Vec<String> = Vec::new();
+    for row in &rows {
+        if !order.contains(&row.section) {
+            order.push(row.section.clone());
+        }
+    }
+    let mut rows = rows;
+    rows.sort_by_key(|row| order.iter().position(|section| *section == row.section));
+    rows
+}
+
+impl<'a> Row<'a> {
+    fn of(run: &'a Run) -> Self {
+        Self {
+            case: &run.case,
+            runs: vec![run],
+            section: String::new(),
+            name: String::new(),
+            curve: String::new(),
+            case_number: run.case_number,
+            cost: None,
+        }
+    }
+
+    /// Returns the median of a value over the runs that have it.
+    pub(crate) fn median(&self, figure: impl Fn(&Run) -> Option<f64>) -> Option<f64> {
+        median(&self.runs.iter().filter_map(|run| figure(run)).collect::<Vec<_>>())
+    }
+
+    /// Returns a figure over all runs in which it is known. A maximum is the greatest of any run.
+    pub(crate) fn figure(&self, figure: &Figure) -> Option<f64> {
+        let values: Vec<_> = self.runs.iter().filter_map(|run| figure.known(run)).collect();
+        match figure.percentile() {
+            Some(Percentile::Max) => values.into_iter().reduce(f64::max),
+            _ => figure.of_repeats(&values),
+        }
+    }
+
+    /// Returns a figure with its unit.
+    pub(crate) fn shown(&self, figure: &Figure) -> String {
+        figure.show(self.figure(figure))
+    }
+
+    /// Returns the run with the median throughput. Charts show this run.
+    pub(crate) fn typical(&self) -> &'a Run {
+        let mut by_rate = self.runs.clone();
+        by_rate.sort_by(|one, other| one.writes.per_second.total_cmp(&other.writes.per_second));
+        by_rate[(by_rate.len() - 1) / 2]
+    }
+
+    /// Median latency of writes, as a multiple of the lowest latency that is possible on this machine (the
+    /// floor).
+    pub(crate) fn times_floor(&self) -> Option<f64> {
+        self.median(|run| run.floor.as_ref()?.multiple(run.writes.latency_us.p50 as u64))
+    }
+
+    /// Whether the load was a closed loop: clients waited for answers instead of calling at a given rate.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.case.load.arrivals == Arrivals::Closed
+    }
+
+    /// Returns the result of the search for lost writes: the number of checked keys, or what is wrong.
+    pub(crate) fn verified(&self) -> String {
+        let found: Vec<_> = self.runs.iter().filter_map(|run| run.verified.as_ref()).collect();
+        let lost: u64 = found.iter().map(|verified| verified.lost).sum();
+        if lost > 0 {
+            return format!("{} LOST", show_count(lost));
+        }
+        if found.iter().any(|verified| !verified.is_clean()) {
+            return "DIFFER".to_owned();
+        }
+        match found.first() {
+            Some(_) if found.len() < self.runs.len() => "in part".to_owned(),
+            Some(verified) => show_count(verified.keys),
+            None if self.runs[0].is_quorate() => "no".to_owned(),
+            None => NOT_MEASURED.to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::figures::{LAG_MAX, READ_MAX, WRITE_MAX, WRITE_P50, WRITES_PER_S};
+    use crate::model::plan::NodeLink;
+    use crate::model::plan::System;
+    use crate::model::report::Distribution;
+    use crate::model::report::sample::{report, run, run_with_a_kill, whole};
+    use crate::model::units::{count, without_writes};
+
+    fn names(report: &Report) -> Vec<String> {
+        rows(report).into_iter().map(|row| row.name).collect()
+    }
+
+    #[test]
+    fn rows_are_named_after_what_tells_them_apart() {
+        let mut report = whole();
+        assert_eq!(names(&report), ["quorum 1", "quorum 2", "quorum 3"]);
+        report.runs[1].case.links.push(NodeLink { node: 2, link: "5ms".parse().unwrap() });
+        assert_eq!(
+            names(&report),
+            ["quorum 1, no slow links", "quorum 3, no slow links", "quorum 2, link 2 = 5ms"],
+            "rows of one section stand together"
+        );
+        report.runs[1].case.system = System::Peer(crate::model::plan::PeerKind::Redis);
+        assert_eq!(
+            names(&report),
+            ["quorum 1, quorate", "quorum 3, quorate", "quorum 2, redis"],
+            "what goes with the system needs no word"
+        );
+        report.runs[1] = report.runs[0].clone();
+        report.runs[1].case_number = 1;
+        assert_eq!(names(&report), ["quorum 1 (case 1)", "quorum 1 (case 2)", "quorum 3"]);
+    }
+
+    #[test]
+    fn repeats_are_one_row_of_medians() {
+        let mut report = report();
+        report.runs = [30_000.0, 50_000.0, 40_000.0]
+            .map(|rate| {
+                let mut run = run(2);
+                run.writes.per_second = rate;
+                run
+            })
+            .into();
+        let rows = rows(&report);
+        assert_eq!(rows.len(), 1);
+        assert_eq!(rows[0].shown(&WRITES_PER_S), "40,000");
+        assert_eq!(rows[0].typical().writes.per_second, 40_000.0);
+    }
+
+    #[test]
+    fn the_load_is_named_only_where_it_differs_and_a_fault_without_its_end() {
+        let names = |restart: &str| {
+            let mut report = report();
+            let (mut highest, killed, mut other) = (run(2), run_with_a_kill(2, 0.5), run_with_a_kill(2, 0.5));
+            highest.case.load.in_flight = 64;
+            other.case.faults[1] = restart.parse().unwrap();
+            report.runs = vec![run(2), highest, killed, other];
+            report.runs.iter_mut().zip(0..).for_each(|(run, number)| run.case_number = number);
+            rows(&report).into_iter().map(|row| row.section).collect::<Vec<_>>()
+        };
+        let loads = ["64 clients × 1 in flight", "64 clients × 64 in flight"];
+        let killed = "leader killed after 2.5 s";
+        assert_eq!(names("5s restart leader"), [loads[0], loads[1], killed, killed]);
+        let ends = [5, 6].map(|end| format!("{killed}, leader restarted after {end} s"));
+        assert_eq!(names("6s restart leader")[2..], ends);
+    }
+
+    #[test]
+    fn a_run_that_was_cut_short_counts_only_if_there_is_no_other() {
+        let mut report = report();
+        report.runs = vec![run(2), run(2)];
+        (report.runs[1].interrupted, report.runs[1].writes.per_second) = (true, 1.0);
+        assert_eq!(rows(&report)[0].runs.len(), 1);
+        assert_eq!(rows(&report)[0].figure(&WRITES_PER_S), Some(39_000.0));
+        report.runs.remove(0);
+        assert_eq!(rows(&report)[0].figure(&WRITES_PER_S), Some(1.0));
+    }
+
+    #[test]
+    fn what_is_missing_is_a_dash() {
+        let mut report = report();
+        report.runs = vec![run(2)];
+        report.runs[0].writes.latency_us = Distribution::default();
+        let rows = rows(&report);
+        assert_eq!(rows[0].shown(&WRITE_P50), NOT_MEASURED);
+        assert_eq!([0.0, 1.25, 12.3].map(|n| count(Some(n))), ["0", "1.2", "12"]);
+        assert_eq!([0.0, 0.66].map(without_writes), ["under 10.0 ms", "660 ms"]);
+    }
+
+    #[test]
+    fn a_maximum_is_the_greatest_of_all_repeats() {
+        let mut report = report();
+        report.runs = vec![run(2); 3];
+        let worst = &mut report.runs[0];
+        worst.writes.latency_us.max = 9e6;
+        worst.reads = Some(worst.writes.clone());
+        for follower in &mut worst.followers {
+            follower.lag_us.as_mut().unwrap().max = 8e6;
+        }
+        let row = &rows(&report)[0];
+        assert_eq!([WRITE_MAX, READ_MAX, LAG_MAX].map(|max| row.figure(&max).unwrap()), [9e6, 9e6, 8e6]);
+    }
+}

@@ -1,0 +1,307 @@
+//! The program `bench-harness`: it reads the command line, makes a plan, has it measured, and reports the
+//! results.
+
+pub mod options;
+pub mod output;
+mod session;
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow};
+use quorate_command_line::message;
+use rustix::process::{Resource, getrlimit};
+
+use crate::analysis::compare::{Comparison, EqualRuns};
+use crate::analysis::{costs, fail_if, merge};
+use crate::model::failure::Failure;
+use crate::model::goal::LatencyGoal;
+use crate::model::plan::{Plan, System, check_open_files};
+use crate::model::report::{Environment, Report};
+use crate::run::interrupt::Interrupt;
+use crate::systems::access::Access;
+use crate::systems::directories::{CreatedDirectories, check_space};
+use crate::systems::quorate::cluster::Program;
+use crate::systems::quorate::members::ClusterInfo;
+use crate::systems::quorate::node;
+use crate::systems::{self, launcher};
+use crate::views::{self, Document, comparison, csv, markdown, prediction, terminal};
+use options::{
+    Command, Compare, CompareFormat, Format, Measure, Merge, Options, OutputOptions, ParsedCommandLine,
+    Predict, PredictFormat, QuorumSweep, Versus,
+};
+use output::Output;
+use session::{Session, unfinished_search};
+
+const PROGRAM: &str = "bench-harness";
+
+/// Runs the program.
+pub fn main() -> ExitCode {
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    if let Some(arguments) = node::arguments(&arguments) {
+        return node::run(arguments);
+    }
+    if let Some(arguments) = launcher::arguments(&arguments) {
+        return launcher::run(arguments);
+    }
+    // A panic in any thread ends the whole harness, and the kernel then ends the nodes. Otherwise the other
+    // threads and the nodes could go on running.
+    message::exit_on_panic(PROGRAM);
+    match harness(arguments) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            message::say(PROGRAM, &failure);
+            failure.exit_code()
+        }
+    }
+}
+
+fn harness(arguments: Vec<OsString>) -> Result<(), Failure> {
+    let options = match Options::read(arguments)? {
+        ParsedCommandLine::Work(options) => options,
+        ParsedCommandLine::Help(text) => return print(text),
+    };
+    match &options.command {
+        None => measure(&options.measure),
+        Some(Command::Quorums(options)) => quorums(options),
+        Some(Command::Predict(options)) => predict(options),
+        Some(Command::Versus(options)) => versus(options),
+        Some(Command::Compare(options)) => compare(options),
+        Some(Command::Report(options)) => rewrite(options),
+        Some(Command::Reference(reference)) => {
+            print(reference.render::<Options>().map_err(Failure::WrongUse)?)
+        }
+    }
+}
+
+/// Measures what the command line asks for, or continues an earlier report.
+fn measure(options: &Measure) -> Result<(), Failure> {
+    warn(options.without_effect());
+    if let Some(directory) = &options.resume {
+        return resume(directory, options);
+    }
+    // Only a running cluster can say which quorums it has.
+    let mut replicas = 0;
+    if options.quorum.is_some() && !options.connect.is_empty() {
+        replicas =
+            smol::block_on(ClusterInfo::ask(&options.connect, &options.access(true)?))?.quorums.replicas();
+    }
+    let plan = options.plan(replicas)?;
+    if options.dry_run {
+        return print(plan.json());
+    }
+    let access = options.access(connects(&plan))?;
+    run(plan, &options.output_options, options.slo, &access).map(drop)
+}
+
+/// Measures what each quorum of a cluster costs in each place, and what it survives.
+fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
+    let plan = options.plan()?;
+    if options.dry_run {
+        return print(plan.json());
+    }
+    run(plan, &options.output_options, None, &Access::default()).map(drop)
+}
+
+/// Measures Quorate and other stores in turns.
+fn versus(options: &Versus) -> Result<(), Failure> {
+    warn(options.load.without_effect(true));
+    let (plan, left_out) = options.plan()?;
+    if options.dry_run {
+        return print(plan.json());
+    }
+    left_out.iter().for_each(|reason| message::say("left out", reason));
+    run(plan, &options.output_options, None, &Access::default()).map(drop)
+}
+
+fn predict(options: &Predict) -> Result<(), Failure> {
+    let prediction = options.prediction()?;
+    print(match options.format {
+        PredictFormat::Table => terminal::render(&prediction::document(&prediction), terminal::width()),
+        PredictFormat::Json => views::json(&prediction),
+    })
+}
+
+/// Compares two builds, two reports, or the runs of one report.
+fn compare(options: &Compare) -> Result<(), Failure> {
+    let Some(first) = &options.before else { return compare_builds(options) };
+    let before = Report::load(first)?;
+    let (name, figures) = (first.display().to_string(), options.figures());
+    let show_as = |json: String, document: Document| {
+        show(match options.format {
+            CompareFormat::Table => terminal::render(&document, terminal::width()),
+            CompareFormat::Markdown => markdown::render(&document),
+            CompareFormat::Json => json,
+        });
+    };
+    let Some(after) = &options.after else {
+        let equal = EqualRuns::check(name, &before, &figures, options.alpha)?;
+        show_as(views::json(&equal), comparison::of_equal_runs(&equal));
+        let is_pointless = options.all || options.tolerance > 0.0;
+        warn(is_pointless.then_some("--all and --tolerance have no effect without a second report"));
+        return Ok(());
+    };
+    let (names, reports) = ([name, after.display().to_string()], [&before, &Report::load(after)?]);
+    let found = Comparison::of(names, reports, &figures, options.alpha, options.tolerance)?;
+    show_as(views::json(&found), comparison::of_reports(&found, options.all));
+    warn(found.warning());
+    found.end()
+}
+
+/// Measures this build and another one in turns.
+fn compare_builds(options: &Compare) -> Result<(), Failure> {
+    let path = options.builds.against.as_deref().expect("it is required if there is no report");
+    warn(options.builds.load.without_effect(false));
+    let plan = options.builds.plan(path)?;
+    let build = Program::other_build(path).with_context(|| format!("--against {}", path.display()));
+    let build = Some(build.map_err(|error| Failure::WrongUse(format!("{error:#}")))?);
+    let report = run(plan, &options.output_options(), None, &Access { build, ..Access::default() })?;
+    costs::check(&report, options.tolerance)
+}
+
+/// Writes the files of a report again, or merges several reports into one.
+fn rewrite(options: &Merge) -> Result<(), Failure> {
+    let reports: Result<Vec<_>, _> = options.reports.iter().map(|path| Report::load(path)).collect();
+    let report = merge::merge(reports?)?;
+    let output = Output::prepare(options.directory())?;
+    output.keep_earlier(&report)?.iter().for_each(|directory| say_kept(directory));
+    output.save(&report)?;
+    show(render(options.format, options.verbose, &report));
+    message::say("Report", output.page().display());
+    Ok(())
+}
+
+fn say_kept(directory: &Path) {
+    message::say("Report", format!("the earlier report is now in {}", directory.display()));
+}
+
+fn run(
+    mut plan: Plan,
+    output_options: &OutputOptions,
+    goal: Option<LatencyGoal>,
+    access: &Access,
+) -> Result<Report, Failure> {
+    check_open_files(&plan, getrlimit(Resource::Nofile).current).map_err(Failure::WrongUse)?;
+    systems::check(&plan, access)?;
+    for case in &mut plan.cases {
+        if let System::Connected(servers) = &case.system {
+            smol::block_on(ClusterInfo::ask(servers, access))?.describe(case, access);
+            case.quorums().map_err(|error| Failure::WrongUse(format!("{error}; change --quorum")))?;
+        }
+    }
+    let interrupt = Interrupt::listen()?;
+    let (environment, _data) = look_around(output_options, &plan)?;
+    let output = Output::prepare(output_options.output.as_deref())?;
+    let mut report = Report::new(environment, plan);
+    carry_on(&mut report, &output, output_options, goal, access, &interrupt)?;
+    Ok(report)
+}
+
+/// Whether a plan measures a cluster that is already running.
+fn connects(plan: &Plan) -> bool {
+    plan.cases.iter().any(|case| matches!(case.system, System::Connected(_)))
+}
+
+/// Continues an unfinished report: makes the runs that it still lacks, or continues its search for the
+/// highest rate (--slo).
+fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
+    let output_options = &options.output_options;
+    let mut report = Report::load(directory)?;
+    report.plan.check().map_err(Failure::WrongUse)?;
+    let access = options.access(connects(&report.plan))?;
+    systems::check(&report.plan, &access)?;
+    let interrupt = Interrupt::listen()?;
+    let output = Output::prepare(Some(directory))?;
+    let (now, _data) = look_around(output_options, &report.plan)?;
+    if (&now.commit, &now.profile, &now.cpu)
+        != (&report.environment.commit, &report.environment.profile, &report.environment.cpu)
+    {
+        warn([
+            "the report was begun with another build or machine: its old and new runs may not be comparable",
+        ]);
+    }
+    let goal = unfinished_search(&report);
+    report.reopen();
+    carry_on(&mut report, &output, output_options, goal, &access, &interrupt)
+}
+
+fn carry_on(
+    report: &mut Report,
+    output: &Output,
+    output_options: &OutputOptions,
+    goal: Option<LatencyGoal>,
+    access: &Access,
+    interrupt: &Interrupt,
+) -> Result<(), Failure> {
+    let data_dir = output_options.data_dir();
+    let session =
+        Session { data_dir: &data_dir, output, report, interrupt, live: output_options.live, access };
+    let end = match goal {
+        Some(goal) => smol::block_on(session.search(goal)),
+        None => smol::block_on(session.measure()),
+    };
+    show(render(output_options.format, output_options.verbose, report));
+    if output.page().is_file() {
+        message::say("Report", output.page().display());
+    }
+    end?;
+    fail_if::check(&output_options.fail_if, report)
+}
+
+/// Gathers facts about the machine, and warns if the nodes' data directory is on a file system in memory.
+/// Also returns the directories that it created for the data. Dropping that value removes the empty ones.
+fn look_around(
+    output_options: &OutputOptions,
+    plan: &Plan,
+) -> Result<(Environment, CreatedDirectories), Failure> {
+    let data_dir = output_options.data_dir();
+    let made = CreatedDirectories::up_to(&data_dir).map_err(|error| {
+        let directory = data_dir.display();
+        Failure::WrongUse(format!("--data-dir {directory} cannot be created ({error}): choose another"))
+    })?;
+    check_space(&data_dir, plan.nodes_max()).map_err(Failure::WrongUse)?;
+    let environment = Environment::gather(&data_dir)?;
+    let starts_nodes = plan.nodes_max() > 0;
+    if starts_nodes && environment.data_is_in_memory() {
+        let (directory, kind) = (&environment.data_dir, &environment.file_system);
+        warn([format!(
+            "{directory} is in memory ({kind}), where a sync costs nothing: choose a --data-dir on a disk"
+        )]);
+    }
+    Ok((environment, made))
+}
+
+fn render(format: Format, verbose: bool, report: &Report) -> String {
+    match format {
+        Format::Table => terminal::render(&views::brief(report, verbose), terminal::width()),
+        Format::Json => views::report_json(report),
+        Format::Markdown if verbose => markdown::render(&views::article(report)),
+        Format::Markdown => markdown::render(&views::brief(report, false)),
+        Format::Csv => csv::runs(report),
+    }
+}
+
+/// Prints a result. A failure to print it causes only a warning, as the report or the exit code also has the
+/// result.
+fn show(text: impl AsRef<[u8]>) {
+    warn(print(text).err());
+}
+
+/// Prints a result to standard output. It is no error if the program that reads this output ends early, as
+/// `head` does.
+fn print(text: impl AsRef<[u8]>) -> Result<(), Failure> {
+    let mut output = io::stdout().lock();
+    match output.write_all(text.as_ref()).and_then(|()| output.flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(anyhow!("the result cannot be printed: {error}").into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn warn(warnings: impl IntoIterator<Item = impl Display>) {
+    warnings.into_iter().for_each(|warning| message::say("warning", warning));
+}

@@ -1,0 +1,166 @@
+//! Finds command-line options that have no effect because of other options. The harness refuses options that
+//! --plan or --resume would ignore, and warns about others.
+
+use super::load::LoadOptions;
+use super::measure::{Measure, Tls};
+use crate::model::plan::Scenario;
+use crate::model::units::listed;
+
+/// An option that determines everything that is measured, such as --plan. The harness refuses most other
+/// options together with it, as they would have no effect.
+struct OverridingOption {
+    option: &'static str,
+    /// What the option does, in words for error messages.
+    says: &'static str,
+    /// Options that can be combined with this option.
+    compatible: &'static [&'static str],
+}
+
+const PLAN: OverridingOption = OverridingOption {
+    option: "--plan",
+    says: "decides everything that is measured",
+    compatible: &[
+        "--plan",
+        "--dry-run",
+        "--output",
+        "--data-dir",
+        "--format",
+        "--live",
+        "--fail-if",
+        "--verbose",
+        "--token-file",
+        "--tls",
+        "--change-quorum",
+    ],
+};
+
+const RESUME: OverridingOption = OverridingOption {
+    option: "--resume",
+    says: "continues a report with the plan stored in it",
+    compatible: &[
+        "--resume",
+        "--data-dir",
+        "--format",
+        "--live",
+        "--fail-if",
+        "--verbose",
+        "--token-file",
+        "--tls",
+        "--change-quorum",
+    ],
+};
+
+impl Measure {
+    /// Returns --resume or --plan if one of them was given. Each of them determines all that is measured.
+    fn overriding_option(&self) -> Option<&'static OverridingOption> {
+        match (&self.resume, &self.plan) {
+            (Some(_), _) => Some(&RESUME),
+            (None, Some(_)) => Some(&PLAN),
+            (None, None) => None,
+        }
+    }
+
+    /// Fails if an option was given that --plan or --resume would ignore.
+    pub(super) fn check_given(&self) -> Result<(), String> {
+        let Some(OverridingOption { option, says, compatible }) = self.overriding_option() else {
+            return self.check_connect();
+        };
+        let switches_tls = |given: &str| given == "--tls" && matches!(self.tls, Tls::Switches(_));
+        let others = self.load.given(|given| !compatible.contains(&given) || switches_tls(given));
+        if others.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{option} {says}: leave out {}", listed(&others)))
+        }
+    }
+
+    /// Fails if an option means something else, or nothing, with or without --connect.
+    fn check_connect(&self) -> Result<(), String> {
+        let wrong = match (self.connect.is_empty(), &self.tls) {
+            (true, Tls::Certificates(_)) => {
+                "--tls takes on, off, or off,on for both; a directory needs --connect"
+            }
+            (false, Tls::Switches(_)) if self.load.has("--tls") => {
+                "with --connect, --tls takes the directory with the certificates"
+            }
+            (false, _) if self.quorum.is_some() && !self.change_quorum => {
+                "--quorum would change the running cluster: leave it out, or allow that with --change-quorum"
+            }
+            _ => return Ok(()),
+        };
+        Err(wrong.to_owned())
+    }
+
+    /// Returns warnings about options that were given but have no effect.
+    pub fn without_effect(&self) -> Vec<String> {
+        let mut sentences = self.load.without_effect(self.target.is_some());
+        let has_backlog = self.scenario == Some(Scenario::CatchUp);
+        sentences.extend(self.load.pointless("--backlog", "--scenario catch-up", has_backlog));
+        let may_connect = !self.connect.is_empty() || self.overriding_option().is_some();
+        sentences.extend(self.load.pointless("--token-file", "--connect", may_connect));
+        sentences.extend(self.load.pointless("--change-quorum", "--connect", may_connect));
+        sentences
+    }
+}
+
+impl LoadOptions {
+    /// Whether this option is on the command line.
+    pub(super) fn has(&self, option: &str) -> bool {
+        self.given.iter().any(|given| given == option)
+    }
+
+    /// Returns those options on the command line for which `is_so` is true.
+    pub(super) fn given(&self, is_so: impl Fn(&str) -> bool) -> Vec<&str> {
+        self.given.iter().map(String::as_str).filter(|given| is_so(given)).collect()
+    }
+
+    /// Returns warnings about load options that were given but have no effect. `has_others` is true if a
+    /// system other than Quorate is measured.
+    pub fn without_effect(&self, has_others: bool) -> Vec<String> {
+        [
+            self.pointless("--arrivals", "--rate", self.rate.is_some()),
+            self.pointless("--read-from", "--reads", self.reads > 0.0),
+            self.pointless("--probes", "Quorate", !has_others),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
+    }
+
+    fn pointless(&self, option: &str, needs: &str, has_it: bool) -> Option<String> {
+        (self.has(option) && !has_it).then(|| format!("{option} has no effect: it works only with {needs}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::options_of;
+
+    fn told(line: &str) -> Vec<String> {
+        options_of(line).unwrap().measure.without_effect()
+    }
+
+    #[test]
+    fn options_without_effect_are_told() {
+        assert_eq!(told("--arrivals constant --backlog 1MiB --read-from followers").len(), 3);
+        assert_eq!(told("--arrivals constant --rate 5 --read-from followers --reads 5%"), [""; 0]);
+        assert_eq!(told("--backlog 1MiB --scenario catch-up"), [""; 0]);
+        assert_eq!(told("--probes 0 --target redis").len(), 1);
+    }
+
+    #[test]
+    fn options_that_a_plan_or_a_report_decides_about_are_refused() {
+        let refused = |line: &str| options_of(line).expect_err(line);
+        assert_eq!(
+            refused("--plan p --quorum 3"),
+            "--plan decides everything that is measured: leave out --quorum"
+        );
+        assert_eq!(
+            refused("--resume r --quorum 2 --duration 20s --arrivals constant"),
+            "--resume continues a report with the plan stored in it: leave out --quorum, --arrivals and \
+             --duration"
+        );
+        assert_eq!(told("--plan p --dry-run --output o --data-dir d --format json --live"), [""; 0]);
+        assert_eq!(told("--resume r --data-dir d --format json --live --fail-if p99>5ms"), [""; 0]);
+    }
+}

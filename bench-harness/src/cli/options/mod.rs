@@ -1,0 +1,346 @@
+//! Reads the command line of the harness: its options, their defaults, and advice if an option is wrong.
+//!
+//! All options are checked here, before any server is started or any file is written. Every
+//! [`Plan`](crate::model::plan::Plan) that is made here can be run.
+
+mod compare;
+mod given;
+mod load;
+mod measure;
+mod plan_file;
+pub(crate) mod predict;
+mod quorums;
+mod versus;
+mod words;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use quorate_command_line::arguments;
+use quorate_command_line::reference::Reference;
+use quorate_protocol::user::has_token;
+
+use crate::model::failure::Failure;
+
+pub use compare::{Compare, CompareFormat};
+pub use measure::{Measure, OutputOptions};
+pub use predict::{Predict, PredictFormat};
+pub use quorums::QuorumSweep;
+pub use versus::Versus;
+pub use words::{List, Quorum};
+
+const ABOUT: &str = "Starts a real Quorate cluster, loads it, and shows what the quorum costs.";
+
+const LONG_ABOUT: &str = "\
+Starts a real cluster of Quorate server processes on this machine, loads it through the real protocol, and shows for \
+each quorum the latency of writes and how far the followers lag behind the leader.
+
+A write is acknowledged when N of the M replicas hold it durably, the leader included. N=1 waits for the leader's disk \
+alone; N=M waits for every replica. After each run the harness checks that every key has its last acknowledged write, \
+or a later one, on every replica.";
+
+const EXAMPLES: &str = "\
+Examples:
+  bench-harness quorums
+      what each quorum costs on one machine, across zones and across regions
+  bench-harness
+      3 replicas, quorum 2, 64 clients, 10 s
+  bench-harness --quorum all
+      what n = 2 and 3 add under this load; the quorums take turns
+  bench-harness --replicas 3,5 --quorum all --duration 10s --repeats 5
+      every quorum of both, five longer runs each
+  bench-harness --rate 2000 --clients 16
+      open loop: 2,000 calls a second, whatever the delay
+  bench-harness --leader 1 --quorum all --link 3=5ms±1ms
+      one follower is far away
+  bench-harness --fault '3s pause follower' --fault '6s resume follower'
+      one follower is paused for three seconds
+  bench-harness --scenario catch-up --backlog 64MiB
+      how long a follower takes to drain a backlog
+  bench-harness --quorum all --scenario leader-kill
+      how long writes stop when the leader is killed
+  bench-harness --slo p99=5ms
+      the highest rate at which p99 stays below 5 ms
+  bench-harness --rate 2000 --fail-if 'p99>5ms'
+      exit code 3 if p99 is above 5 ms
+  bench-harness --connect 10.0.0.1:7401,10.0.0.2:7401
+      a cluster that runs already
+  bench-harness versus
+      against every other system that is installed
+  bench-harness compare --against ../old/target/release/bench-harness
+      whether this build is slower than that one, measured in turns
+  bench-harness compare results/A results/B
+      what got slower, and whether it may be chance
+  bench-harness --quorum all --dry-run > plan.json
+      save the plan without running it; --plan plan.json runs it
+
+Faults are 'WHEN ACTION':
+  WHEN    a time since measuring began (3s), or 'behind NODE BYTES': as soon
+          as the node lacks this much of the leader's log
+  ACTION  pause N, resume N, kill N, restart N, slow-sync N TIME, link N LINK,
+          cut A>B, isolate N, heal
+  N       a node's number, leader, or follower (the one with the highest
+          number)
+  LINK    a delay each way, jitter, bytes per second: 5ms, 5ms±1ms (or
+          5ms+-1ms), 10MB/s, 5ms±1ms,10MB/s
+
+Exit codes:
+  0    done
+  1    a run failed, or acknowledged writes were lost
+  2    wrong use
+  3    a condition of --fail-if is true
+  101  a fault of the harness itself
+  130  interrupted, by Ctrl-C, SIGTERM or SIGHUP
+
+Results are saved after each run, in the directory of --output: report.json,
+.csv, .md and .html, and the plan. Nodes end when the harness does, however it
+ends.";
+
+/// The parsed command line.
+#[derive(Parser, Clone, Debug)]
+#[command(name = "bench-harness", version, about = ABOUT, long_about = LONG_ABOUT, after_help = EXAMPLES,
+    args_conflicts_with_subcommands = true)]
+pub struct Options {
+    /// The subcommand. Without one, the harness measures a cluster.
+    #[command(subcommand)]
+    pub command: Option<Command>,
+    /// What to measure.
+    #[command(flatten)]
+    pub measure: Measure,
+}
+
+/// The subcommands.
+#[derive(Subcommand, Clone, Debug)]
+pub enum Command {
+    /// Measure what each quorum costs on one machine, across zones and across regions, in 90 s
+    Quorums(QuorumSweep),
+    /// Say which failures a cluster would survive, and how long its writes would take, without measuring it
+    Predict(Predict),
+    /// Show what changed between two builds or two reports, and whether it may be chance
+    Compare(Compare),
+    /// Measure Quorate and every other installed system in turns, with the same load
+    Versus(Versus),
+    /// Write the files of a report again, or merge the reports of several load generators into one
+    Report(Merge),
+    /// Print the completions for a shell, or the manual page
+    #[command(flatten)]
+    Reference(Reference),
+}
+
+/// The reports to write again or to merge.
+#[derive(clap::Args, Clone, Debug)]
+pub struct Merge {
+    /// Reports of generators that loaded one cluster at the same time, or a single one: files or directories
+    #[arg(value_name = "REPORT", required = true)]
+    pub reports: Vec<PathBuf>,
+    /// Directory for the result [default: the report's own directory, or a new one in ./results if there are
+    /// several reports]
+    #[arg(long, value_name = "DIR")]
+    pub output: Option<PathBuf>,
+    /// What is printed
+    #[arg(long, value_enum, default_value_t = Format::Table)]
+    pub format: Format,
+    /// Also print all figures, single runs, events and what the words mean
+    #[arg(long)]
+    pub verbose: bool,
+}
+
+impl Merge {
+    /// The directory for the result. None for a new one.
+    pub fn directory(&self) -> Option<&Path> {
+        match (&self.output, &self.reports[..]) {
+            (Some(directory), _) => Some(directory),
+            (None, [only]) if only.is_dir() => Some(only),
+            (None, [file]) => file.parent().filter(|path| *path != "").or(Some(Path::new("."))),
+            (None, _) => None,
+        }
+    }
+}
+
+/// What goes to standard output.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Format {
+    /// A table for people
+    Table,
+    /// The report as it is saved
+    Json,
+    /// A table for a pull request or a wiki
+    Markdown,
+    /// One line for each run
+    Csv,
+}
+
+/// The result of parsing a valid command line.
+#[derive(Clone, Debug)]
+pub enum ParsedCommandLine {
+    /// A command to carry out.
+    Work(Box<Options>),
+    /// Text to print: the help or the version.
+    Help(String),
+}
+
+impl Options {
+    /// Parses a command line. Its first element is the name of the program.
+    pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<ParsedCommandLine, Failure> {
+        let arguments: Vec<_> = arguments.into_iter().collect();
+        // Errors and reports repeat arguments.
+        if arguments.iter().any(|argument| has_token(&argument.to_string_lossy())) {
+            let why = "an argument has the token of a user, and others may see it there: put it into a file, and \
+                       add --token-file FILE";
+            return Err(Failure::WrongUse(why.to_owned()));
+        }
+        match arguments::parse::<GivenOptions>(arguments) {
+            Ok(GivenOptions { mut options, given }) => {
+                match &mut options.command {
+                    None => options.measure.load.given = given,
+                    Some(Command::Versus(versus)) => versus.load.given = given,
+                    Some(Command::Compare(compare)) => {
+                        compare.check_given(given).map_err(Failure::WrongUse)?
+                    }
+                    Some(_) => {}
+                }
+                options.measure.check_given().map_err(Failure::WrongUse)?;
+                Ok(ParsedCommandLine::Work(Box::new(options)))
+            }
+            Err(help) if matches!(help.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
+                Ok(ParsedCommandLine::Help(help.to_string()))
+            }
+            Err(error) => Err(Failure::WrongUse(one_line(&error.to_string()))),
+        }
+    }
+}
+
+/// The parsed options, and the names of those that the user typed. [`Options`] alone does not show whether a
+/// value is the default or was typed.
+struct GivenOptions {
+    options: Options,
+    given: Vec<String>,
+}
+
+impl FromArgMatches for GivenOptions {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let program = Options::command();
+        let asked = matches.subcommand().and_then(|(name, own)| Some((program.find_subcommand(name)?, own)));
+        let (command, own) = asked.unwrap_or((&program, matches));
+        let long = |argument: &clap::Arg| {
+            let is_given = own.value_source(argument.get_id().as_str()) == Some(ValueSource::CommandLine);
+            argument.get_long().filter(|_| is_given).map(|name| format!("--{name}"))
+        };
+        let given = command.get_arguments().filter_map(long).collect();
+        Ok(Self { options: Options::from_arg_matches(matches)?, given })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl CommandFactory for GivenOptions {
+    fn command() -> clap::Command {
+        Options::command()
+    }
+
+    fn command_for_update() -> clap::Command {
+        Options::command_for_update()
+    }
+}
+
+impl Parser for GivenOptions {}
+
+/// Shortens an error message of clap to one line. The lines on usage are dropped, as `--help` says more.
+fn one_line(error: &str) -> String {
+    let sentences: Vec<_> = error
+        .lines()
+        .take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more"))
+        .map(|line| line.trim().trim_start_matches("error: "))
+        .filter(|line| !line.is_empty())
+        .collect();
+    format!("{}; bench-harness --help explains the options", sentences.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::plan::Plan;
+
+    pub(super) fn options_of(line: &str) -> Result<Options, String> {
+        let arguments = std::iter::once("bench-harness").chain(line.split_whitespace()).map(OsString::from);
+        match Options::read(arguments).map_err(|failure| failure.to_string())? {
+            ParsedCommandLine::Work(options) => Ok(*options),
+            ParsedCommandLine::Help(help) => panic!("no help was asked for: {help}"),
+        }
+    }
+
+    pub(super) fn plan_of(line: &str) -> Result<Plan, String> {
+        options_of(line)?.measure.plan(0).map_err(|failure| failure.to_string())
+    }
+
+    /// The output of --help for the program and for each of its commands.
+    fn helps() -> Vec<String> {
+        let mut program = arguments::command::<Options>();
+        program.build();
+        let commands: Vec<_> = program.get_subcommands().cloned().collect();
+        let all = std::iter::once(program).chain(commands);
+        all.map(|mut command| command.render_long_help().to_string()).collect()
+    }
+
+    #[test]
+    fn help_fits_a_terminal_of_80_columns() {
+        for help in helps() {
+            let wide: Vec<_> = help.lines().filter(|line| line.chars().count() > 80).collect();
+            assert!(wide.is_empty(), "{wide:#?}");
+        }
+    }
+
+    #[test]
+    fn a_single_report_is_written_where_it_is() {
+        for (reports, directory) in
+            [("src", Some("src")), ("a/report.json", Some("a")), ("report.json", Some(".")), ("a b", None)]
+        {
+            let Some(Command::Report(merge)) = options_of(&format!("report {reports}")).unwrap().command
+            else {
+                panic!()
+            };
+            assert_eq!(merge.directory(), directory.map(Path::new));
+        }
+    }
+
+    #[test]
+    fn options_of_the_other_kind_of_comparison_or_cluster_are_refused() {
+        for (line, advice) in [
+            ("compare a b --clients 4", "without --against nothing is measured: leave out --clients"),
+            ("compare --against x --alpha 0.1", "--against compares no reports: leave out --alpha"),
+            ("compare a --against x", "cannot be used with"),
+            ("--connect h:1 --quorum all", "allow that with --change-quorum"),
+            ("--connect h:1 --tls on", "takes the directory with the certificates"),
+            ("--tls yes", "--tls takes on, off"),
+            ("--plan p --tls on", "leave out --tls"),
+        ] {
+            let refused = options_of(line).unwrap_err();
+            assert!(refused.contains(advice), "{line}: {refused}");
+        }
+    }
+
+    #[test]
+    fn options_stand_under_headings() {
+        for (name, headings) in [
+            ("", &["Cluster:", "Load:", "Faults:", "Plan:", "Output:"][..]),
+            ("versus", &["Cluster:", "Load:", "Plan:", "Output:"]),
+            ("quorums", &["Cluster:", "Load:", "Plan:", "Output:"]),
+        ] {
+            let arguments = ["bench-harness", name, "--help"].into_iter().filter(|word| !word.is_empty());
+            let Ok(ParsedCommandLine::Help(help)) = Options::read(arguments.map(OsString::from)) else {
+                panic!("no help")
+            };
+            for heading in headings {
+                assert!(help.lines().any(|line| line == *heading), "{heading} {help}");
+            }
+            let rest = help.split("\nOptions:\n").nth(1).and_then(|rest| rest.split("\n\nCluster:").next());
+            assert_eq!(rest.map(|rest| rest.matches("\n  -").count() < 3), Some(true), "{help}");
+        }
+    }
+}

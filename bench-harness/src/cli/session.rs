@@ -1,0 +1,311 @@
+//! Has all cases of a plan measured, and saves the report whenever some are done.
+
+use std::path::Path;
+
+use super::output::Output;
+use crate::model::failure::Failure;
+use crate::model::goal::LatencyGoal;
+use crate::model::plan::{Arrivals, Case, Spacing, Step};
+use crate::model::report::{Calls, Goal, Report, Run, State, Trial, Verified};
+use crate::model::units::{counted, named_nodes};
+use crate::run::interrupt::Interrupt;
+use crate::run::progress::Progress;
+use crate::run::slo::{RunLength, Search};
+use crate::run::{self, RunContext};
+use crate::systems::access::Access;
+use crate::systems::directories::{WorkDir, is_full};
+
+/// A latency goal counts as met only if at least this fraction of the scheduled calls was answered.
+const REACHED_MIN: f64 = 0.98;
+
+/// A report in progress, with everything that is needed to continue it.
+pub(super) struct Session<'a> {
+    /// The directory in which every run gets a directory of its own.
+    pub(super) data_dir: &'a Path,
+    /// The directory of the report.
+    pub(super) output: &'a Output,
+    /// The results so far.
+    pub(super) report: &'a mut Report,
+    /// Tells whether the harness was asked to stop.
+    pub(super) interrupt: &'a Interrupt,
+    /// Whether to show runs on the whole screen.
+    pub(super) live: bool,
+    /// What the harness needs and may do to reach the systems.
+    pub(super) access: &'a Access,
+}
+
+impl Session<'_> {
+    /// Makes all planned measurements that the report lacks. If one fails, the results until then are still
+    /// saved.
+    pub(super) async fn measure(mut self) -> Result<(), Failure> {
+        self.keep_earlier()?;
+        let end = self.measure_steps().await;
+        self.close(end)
+    }
+
+    /// Searches for the highest rate at which the plan's only case meets a latency goal. Each rate that is
+    /// tried is added to the plan as a case. Trying a rate again counts as a repeat of its case. An
+    /// interrupted search goes on with its earlier results.
+    pub(super) async fn search(mut self, goal: LatencyGoal) -> Result<(), Failure> {
+        self.keep_earlier()?;
+        let end = self.search_rates(goal).await;
+        self.close(end)
+    }
+
+    /// If the output directory holds a different report, moves that report away before anything is saved
+    /// there, and prints its new place.
+    fn keep_earlier(&self) -> Result<(), Failure> {
+        self.output.keep_earlier(self.report)?.iter().for_each(|directory| super::say_kept(directory));
+        Ok(())
+    }
+
+    fn close(self, end: Result<(), Failure>) -> Result<(), Failure> {
+        self.report.close(end.as_ref().copied());
+        self.output.save(self.report)?;
+        end
+    }
+
+    async fn measure_steps(&mut self) -> Result<(), Failure> {
+        self.output.save(self.report)?;
+        let all = self.report.plan.steps();
+        for (position, steps) in all.iter().enumerate() {
+            if steps.iter().all(|step| self.report.has(*step)) {
+                continue;
+            }
+            // Cases that take turns can only be measured together.
+            self.report
+                .runs
+                .retain(|run| !steps.contains(&Step { case: run.case_number, repeat: run.repeat }));
+            let case = &self.report.plan.cases[steps[0].case];
+            let name = match steps.len() {
+                1 if !case.place.is_empty() && !case.faults.is_empty() => {
+                    format!("failover at n = {}", case.quorum)
+                }
+                1 => case.to_string(),
+                cases if case.place.is_empty() => format!("{} in turns", counted(cases as u64, "case")),
+                _ => case.place.clone(),
+            };
+            let name = if all.len() == 1 { name } else { format!("[{}/{}] {name}", position + 1, all.len()) };
+            self.measure_together(steps, name).await?;
+        }
+        Ok(())
+    }
+
+    async fn search_rates(&mut self, goal: LatencyGoal) -> Result<(), Failure> {
+        let asked = asked_case(self.report);
+        let length = RunLength::new(&goal, &asked.load);
+        let mut search = Search::new(length.lowest_rate());
+        let trials = self.report.goal.take().map(|earlier| earlier.trials).unwrap_or_default();
+        trials.iter().for_each(|trial| search.tried(trial.asked_per_second, trial.kept));
+        self.report.goal = Some(Goal { goal: goal.to_string(), per_second: None, trials });
+        while let Some(rate) = search.next() {
+            let mut case = asked.clone();
+            case.load.arrivals = Arrivals::Open { per_second: rate, spacing: Spacing::Poisson };
+            case.load.duration = length.at(rate);
+            let step = add_step(self.report, &case);
+            self.measure_together(&[step], format!("{case}, {rate} calls/s for {goal}")).await?;
+            let run = self.report.runs.last().expect("a run has just been made");
+            let trial = judge_trial(run, rate, &goal);
+            search.tried(rate, trial.kept);
+            let found = self.report.goal.as_mut().expect("set above");
+            found.trials.push(trial);
+            // Until the search ends, its best rate is not reported, as it may still turn out to be wrong.
+            found.per_second = search.best().filter(|_| search.next().is_none());
+            self.output.save(self.report)?;
+        }
+        Ok(())
+    }
+
+    /// Measures cases that take turns, in a new directory. If that fails or loses writes, the directory is kept
+    /// for analysis.
+    async fn measure_together(&mut self, steps: &[Step], name: String) -> Result<(), Failure> {
+        let (work_dir, plan) = (WorkDir::new(self.data_dir)?, &self.report.plan);
+        let case = &plan.cases[steps[0].case];
+        let progress = Progress::new(name, run::load_time(plan, steps), self.live);
+        let context = RunContext {
+            plan,
+            directory: work_dir.path(),
+            environment: &self.report.environment,
+            interrupt: self.interrupt,
+            progress: &progress,
+            access: self.access,
+        };
+        let runs = match run::run(steps, &context).await {
+            Ok(runs) => runs,
+            Err(failure @ (Failure::Interrupted | Failure::WrongUse(_))) => return Err(failure),
+            Err(_) if is_full(self.data_dir) => {
+                return Err(Failure::WrongUse(format!(
+                    "{case}: the disk of --data-dir {} is full: free some space, or choose another \
+                     --data-dir or a shorter --duration",
+                    self.data_dir.display()
+                )));
+            }
+            Err(failure) => {
+                let kept = work_dir.keep();
+                let what = anyhow::anyhow!(
+                    "{case}: {failure}\nthe nodes' data and logs are kept in {}",
+                    kept.display()
+                );
+                return Err(what.into());
+            }
+        };
+        drop(progress);
+        let judged = judge(&runs, work_dir);
+        self.report.runs.extend(runs);
+        self.output.save(self.report)?;
+        judged
+    }
+}
+
+/// The goal of a search that was interrupted. None if the report has no search, or a finished one.
+pub(super) fn unfinished_search(report: &Report) -> Option<LatencyGoal> {
+    let goal = report.goal.as_ref().filter(|_| report.state != State::Complete)?;
+    goal.goal.parse().ok()
+}
+
+/// Returns the case for which the search has to find the highest rate.
+///
+/// A new search removes this case from the plan, and later adds a case for each rate that it tries. So an
+/// interrupted search finds only the added cases when it continues. It takes the shortest of them, because
+/// those with low rates may have been made longer than the original case.
+fn asked_case(report: &mut Report) -> Case {
+    let cases = &mut report.plan.cases;
+    match report.goal {
+        None => cases.remove(0),
+        Some(_) => cases.iter().min_by_key(|case| case.load.duration).expect("a plan has a case").clone(),
+    }
+}
+
+/// Adds a run of this case to the report's plan. If the plan already has the case, the run is its next
+/// repeat.
+fn add_step(report: &mut Report, case: &Case) -> Step {
+    let cases = &mut report.plan.cases;
+    let position = cases.iter().position(|known| known == case).unwrap_or_else(|| {
+        cases.push(case.clone());
+        cases.len() - 1
+    });
+    Step { case: position, repeat: report.repeats_of(position).count() as u32 + 1 }
+}
+
+/// Whether a run met the latency goal: the latency was low enough, no call failed, and the rate was reached.
+fn judge_trial(run: &Run, rate: f64, goal: &LatencyGoal) -> Trial {
+    let calls = run.calls();
+    let reads = run.reads.as_ref();
+    let reached = run.writes.per_second + reads.map_or(0.0, |reads| reads.per_second);
+    let failed = |calls: &Calls| calls.refused + calls.unknown;
+    let none_failed = failed(&run.writes) + reads.map_or(0, failed) == 0;
+    // Calls are scheduled at random times, so their number varies by chance. The reached rate is compared
+    // with the number that was really scheduled.
+    let due = run.generator.scheduled as f64 / run.duration_s.max(f64::MIN_POSITIVE);
+    let kept = goal.is_kept(&calls.latency_us) && none_failed && reached >= due * REACHED_MIN;
+    Trial {
+        asked_per_second: rate,
+        per_second: reached,
+        latency_us: calls.latency_us.at(goal.percentile),
+        kept,
+    }
+}
+
+/// Fails if a run lost writes, or was interrupted.
+fn judge(runs: &[Run], work_dir: WorkDir) -> Result<(), Failure> {
+    let unclean =
+        runs.iter().find_map(|run| Some((&run.case, run.verified.as_ref().filter(|its| !its.is_clean())?)));
+    let Some((case, verified)) = unclean else {
+        return if runs.iter().any(|run| run.interrupted) { Err(Failure::Interrupted) } else { Ok(()) };
+    };
+    let kept = work_dir.keep();
+    let Verified { keys, lost, differing, first } = verified;
+    let what = match first {
+        Some(first) => format!("{lost} of {keys} keys are lost or wrong, the first: {first}"),
+        None => format!("the data of {} differs from the leader's", named_nodes(differing)),
+    };
+    Err(Failure::Lost(format!(
+        "{case}: {what}; please report this bug\nthe nodes' data and logs are kept in {}",
+        kept.display()
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::plan::tests::case;
+    use crate::model::report::sample::{report, run};
+
+    #[test]
+    fn a_run_that_lost_a_key_fails_and_keeps_its_data() {
+        let parent = tempfile::tempdir().unwrap();
+        let mut lossy = run(2);
+        let first = Some("node 3, key 5: gone".to_owned());
+        lossy.verified = Some(Verified { keys: 99_512, lost: 1, first, ..Verified::default() });
+        let work_dir = WorkDir::new(parent.path()).unwrap();
+        let path = work_dir.path().to_owned();
+        let Err(Failure::Lost(what)) = judge(&[lossy], work_dir) else { panic!("it passed") };
+        assert!(what.contains("1 of 99512 keys") && what.contains("node 3, key 5: gone"), "{what}");
+        assert!(path.is_dir() && what.ends_with(&path.display().to_string()), "{what}");
+    }
+
+    #[test]
+    fn a_clean_run_leaves_nothing_and_a_difference_is_no_clean_run() {
+        let parent = tempfile::tempdir().unwrap();
+        judge(&[run(2)], WorkDir::new(parent.path()).unwrap()).unwrap();
+        assert_eq!(std::fs::read_dir(parent.path()).unwrap().count(), 0);
+        let mut differing = run(2);
+        differing.verified = Some(Verified { differing: vec![2], ..Verified::default() });
+        let work_dir = WorkDir::new(parent.path()).unwrap();
+        assert!(matches!(judge(&[differing], work_dir), Err(Failure::Lost(_))));
+    }
+
+    #[test]
+    fn a_rate_that_is_tried_again_is_a_repeat_of_its_case() {
+        let mut report = report();
+        let mut slow = case(2);
+        slow.load.arrivals = Arrivals::Open { per_second: 1_000.0, spacing: Spacing::Poisson };
+        for repeat in [1, 2] {
+            let step = add_step(&mut report, &slow);
+            assert_eq!(step, Step { case: 3, repeat });
+            report.runs.push(Run { case_number: step.case, repeat, ..run(2) });
+        }
+        assert_eq!(report.plan.cases.len(), 4);
+    }
+
+    #[test]
+    fn an_interrupted_search_goes_on_with_the_case_for_which_it_was_asked() {
+        let goal: LatencyGoal = "p99=5ms".parse().unwrap();
+        let mut report = report();
+        report.plan.cases.truncate(1);
+        assert_eq!(unfinished_search(&report), None, "it is no search");
+        let asked = asked_case(&mut report);
+        let at = |rate| {
+            let mut case = asked.clone();
+            case.load.arrivals = Arrivals::Open { per_second: rate, spacing: Spacing::Poisson };
+            case.load.duration = RunLength::new(&goal, &asked.load).at(rate);
+            case
+        };
+        report.plan.cases = [50.0, 1_000.0].map(at).into();
+        report.goal = Some(Goal { goal: goal.to_string(), per_second: None, trials: Vec::new() });
+        assert_eq!(unfinished_search(&report), Some(goal));
+        let found = asked_case(&mut report);
+        assert_eq!((found.load.duration, report.plan.cases.len()), (asked.load.duration, 2));
+        report.close(Ok(()));
+        assert_eq!(unfinished_search(&report), None, "it has ended");
+    }
+
+    #[test]
+    fn a_rate_keeps_the_goal_only_if_its_calls_were_carried_out() {
+        let goal: LatencyGoal = "max=10s".parse().unwrap();
+        let is_kept = |run: &Run| judge_trial(run, 39_000.0, &goal).kept;
+        let (mut failed, mut slow) = (run(2), run(2));
+        failed.writes.unknown = 1;
+        slow.writes.per_second /= 2.0;
+        assert_eq!([run(2), failed, slow].each_ref().map(is_kept), [true, false, false]);
+    }
+
+    #[test]
+    fn an_interrupted_run_ends_the_session() {
+        let parent = tempfile::tempdir().unwrap();
+        let mut cut = run(2);
+        (cut.interrupted, cut.verified) = (true, None);
+        let work_dir = WorkDir::new(parent.path()).unwrap();
+        assert!(matches!(judge(&[cut], work_dir), Err(Failure::Interrupted)));
+    }
+}

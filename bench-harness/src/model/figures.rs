@@ -1,0 +1,296 @@
+//! The figures of a run, such as writes per second. Tables, charts, `compare` and `--fail-if` all take them
+//! from here.
+//!
+//! A run has several nodes, but only one value of each figure. Processor time and disk use are those of the
+//! leader. Memory is that of the node that used most. Lag is that of the slowest follower. If any follower
+//! acknowledged nothing, the run has no lag, as leaving that follower out would make the run look too good.
+
+#![allow(missing_docs, reason = "the definition of a figure says what it is")]
+
+use serde::Serialize;
+
+use super::report::Percentile::{self, Max, P50, P90, P99, P99_9};
+use super::report::{Calls, Distribution, Node, Run};
+use super::statistics::median;
+use super::units::{NOT_MEASURED, show_bytes, show_count, show_us};
+
+pub const WRITES_PER_S: Figure =
+    Figure::new("writes_per_s", "writes/s", Unit::PerSecond, |run| Some(run.writes.per_second));
+pub const WRITE_P50: Figure = Figure::time("write_p50_us", "write p50", writes, P50);
+pub const WRITE_P90: Figure = Figure::time("write_p90_us", "write p90", writes, P90);
+pub const WRITE_P99: Figure = Figure::time("write_p99_us", "write p99", writes, P99);
+pub const WRITE_P99_9: Figure = Figure::time("write_p99_9_us", "write p99.9", writes, P99_9);
+pub const WRITE_MAX: Figure = Figure::time("write_max_us", "write max", writes, Max);
+pub const READS_PER_S: Figure =
+    Figure::new("reads_per_s", "reads/s", Unit::PerSecond, |run| Some(run.reads.as_ref()?.per_second));
+pub const READ_P50: Figure = Figure::time("read_p50_us", "read p50", reads, P50);
+pub const READ_P99: Figure = Figure::time("read_p99_us", "read p99", reads, P99);
+pub const READ_MAX: Figure = Figure::time("read_max_us", "read max", reads, Max);
+pub const LAG_P50: Figure = Figure::time("lag_p50_us", "lag p50", lags, P50);
+pub const LAG_P99: Figure = Figure::time("lag_p99_us", "lag p99", lags, P99);
+pub const LAG_MAX: Figure = Figure::time("lag_max_us", "lag max", lags, Max);
+pub const CATCH_UP: Figure = Figure::new("catch_up_s", "catch-up", Unit::Seconds, |run| {
+    greatest(run.catch_ups.iter().map(|catch_up| catch_up.drained_s))
+});
+pub const STOPPED: Figure = Figure::new("stopped_s", "longest stop", Unit::Seconds, |run| {
+    greatest(run.effects.iter().map(|effect| effect.without_writes_s.or(Some(ENDLESS))))
+});
+pub const REFUSED: Figure =
+    Figure::new("refused", "refused", Unit::FailedCalls, |run| failed(run, |calls| calls.refused));
+pub const UNKNOWN: Figure =
+    Figure::new("unknown", "outcome unknown", Unit::FailedCalls, |run| failed(run, |calls| calls.unknown));
+
+/// The figures that `compare` judges, in the order in which they are shown.
+pub const COMPARED: [&Figure; 19] = [
+    &WRITES_PER_S,
+    &WRITE_P50,
+    &WRITE_P90,
+    &WRITE_P99,
+    &WRITE_P99_9,
+    &WRITE_MAX,
+    &READS_PER_S,
+    &READ_P50,
+    &Figure::time("read_p90_us", "read p90", reads, P90),
+    &READ_P99,
+    &Figure::time("read_p99_9_us", "read p99.9", reads, P99_9),
+    &READ_MAX,
+    &LAG_P50,
+    &LAG_P99,
+    &Figure::time("visible_p99_us", "seen on followers p99", visible, P99),
+    &CATCH_UP,
+    &Figure::new("leader_cpu_us_per_write", "CPU time per write", Unit::Microseconds, |run| {
+        leader(run)?.cpu_us_per_write
+    }),
+    &Figure::new("leader_disk_bytes_per_write", "disk bytes per write", Unit::Bytes, |run| {
+        leader(run)?.disk_bytes_per_write
+    }),
+    &Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
+        greatest(run.nodes.iter().map(|node| Some(node.usage.as_ref()?.rss_peak_bytes as f64)))
+    }),
+];
+
+/// The time without writes of a run that ended before writes went on. It exceeds every limit.
+const ENDLESS: f64 = f64::INFINITY;
+
+/// A value that is measured in each run.
+#[derive(Debug)]
+pub struct Figure {
+    /// Name in JSON and on the command line. It ends with the unit.
+    pub key: &'static str,
+    /// Name in a table.
+    pub name: &'static str,
+    pub unit: Unit,
+    source: Source,
+}
+
+type Times = fn(&Run) -> Vec<Option<&Distribution>>;
+
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    Value(fn(&Run) -> Option<f64>),
+    /// The highest value that any of these distributions has at the percentile.
+    Percentile(Times, Percentile),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unit {
+    PerSecond,
+    Microseconds,
+    Seconds,
+    Bytes,
+    FailedCalls,
+}
+
+/// Whether a higher or a lower value is better.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Better {
+    /// A higher value is better.
+    Higher,
+    /// A lower value is better.
+    Lower,
+}
+
+impl Figure {
+    const fn new(key: &'static str, name: &'static str, unit: Unit, of: fn(&Run) -> Option<f64>) -> Self {
+        Self { key, name, unit, source: Source::Value(of) }
+    }
+
+    const fn time(key: &'static str, name: &'static str, times: Times, percentile: Percentile) -> Self {
+        Self { key, name, unit: Unit::Microseconds, source: Source::Percentile(times, percentile) }
+    }
+
+    pub fn better(&self) -> Better {
+        if self.unit == Unit::PerSecond { Better::Higher } else { Better::Lower }
+    }
+
+    /// The percentile, if the figure is one.
+    pub fn percentile(&self) -> Option<Percentile> {
+        let Source::Percentile(_, percentile) = self.source else { return None };
+        Some(percentile)
+    }
+
+    /// The value in a run. None if it was not measured, or if it is a percentile of fewer than `values`.
+    pub fn of_at_least(&self, values: u64, run: &Run) -> Option<f64> {
+        match self.source {
+            Source::Value(of) => of(run),
+            Source::Percentile(times, percentile) => greatest(
+                times(run)
+                    .into_iter()
+                    .map(|times| Some(times.filter(|its| its.count >= values)?.at(percentile))),
+            ),
+        }
+    }
+
+    /// The value in a run. None if it was not measured, or if it is a percentile that depends on chance.
+    pub fn known(&self, run: &Run) -> Option<f64> {
+        self.of_at_least(self.percentile().map_or(1, Percentile::values_needed), run)
+    }
+
+    /// The value in each run that has measured it.
+    pub fn of_runs(&self, runs: &[&Run]) -> Vec<f64> {
+        runs.iter().filter_map(|run| self.of_at_least(1, run)).collect()
+    }
+
+    /// The value of a case, from those of its repeats: their median, unless that would hide one bad run.
+    pub fn of_repeats(&self, values: &[f64]) -> Option<f64> {
+        match self.unit {
+            Unit::FailedCalls if !values.is_empty() => Some(values.iter().sum()),
+            _ if values.contains(&ENDLESS) => Some(ENDLESS),
+            _ => median(values),
+        }
+    }
+
+    /// Formats a value with its unit. The text has enough digits to show a change of 1 %.
+    pub fn show(&self, number: impl Into<Option<f64>>) -> String {
+        let Some(number) = number.into() else { return NOT_MEASURED.to_owned() };
+        match self.unit {
+            _ if number == ENDLESS => "no writes until the run ended".to_owned(),
+            Unit::PerSecond if number < 100.0 => tenths(number),
+            Unit::PerSecond | Unit::FailedCalls => show_count(number.round() as u64),
+            Unit::Microseconds if number < 100.0 => format!("{number:.1} µs"),
+            Unit::Microseconds => show_us(number.round() as u64),
+            Unit::Seconds => super::units::without_writes(number),
+            Unit::Bytes if number < 100.0 => format!("{} B", tenths(number)),
+            Unit::Bytes if number < 10_240.0 => format!("{} B", show_count(number.round() as u64)),
+            Unit::Bytes => show_bytes(number.round() as u64),
+        }
+    }
+}
+
+/// Formats a number with at most one decimal place.
+fn tenths(number: f64) -> String {
+    ((number * 10.0).round() / 10.0).to_string()
+}
+
+/// Finds a figure by its key from the command line, such as `writes_per_s`. The error is a message for the
+/// user.
+pub fn parse(key: &str) -> Result<&'static Figure, String> {
+    COMPARED.into_iter().find(|figure| figure.key == key).ok_or_else(|| {
+        let keys: Vec<_> = COMPARED.iter().map(|figure| figure.key).collect();
+        format!("{key:?} is not measured: choose from {}", keys.join(", "))
+    })
+}
+
+/// Two figures are equal if their keys are.
+impl PartialEq for Figure {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+}
+
+fn writes(run: &Run) -> Vec<Option<&Distribution>> {
+    vec![Some(&run.writes.latency_us)]
+}
+
+fn reads(run: &Run) -> Vec<Option<&Distribution>> {
+    vec![run.reads.as_ref().map(|reads| &reads.latency_us)]
+}
+
+fn lags(run: &Run) -> Vec<Option<&Distribution>> {
+    run.followers.iter().map(|follower| follower.lag_us.as_ref()).collect()
+}
+
+fn visible(run: &Run) -> Vec<Option<&Distribution>> {
+    run.followers.iter().map(|follower| follower.visible_us.as_ref()).collect()
+}
+
+fn failed(run: &Run, number: fn(&Calls) -> u64) -> Option<f64> {
+    Some((number(&run.writes) + run.reads.as_ref().map_or(0, number)) as f64)
+}
+
+fn leader(run: &Run) -> Option<&Node> {
+    run.nodes.iter().find(|node| node.leader)
+}
+
+/// Returns the highest number. Returns None if any number is missing or if there are no numbers.
+fn greatest(numbers: impl Iterator<Item = Option<f64>>) -> Option<f64> {
+    let numbers: Option<Vec<f64>> = numbers.collect();
+    numbers?.into_iter().max_by(f64::total_cmp)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::report::CatchUp;
+    use crate::model::report::sample::run;
+
+    fn number(key: &str, run: &Run) -> Option<f64> {
+        parse(key).unwrap().of_at_least(1, run)
+    }
+
+    #[test]
+    fn every_figure_is_found_by_its_key_alone() {
+        for figure in &COMPARED {
+            assert_eq!(parse(figure.key).unwrap().name, figure.name);
+        }
+        assert!(parse("speed").unwrap_err().contains("choose from writes_per_s, write_p50_us"));
+    }
+
+    #[test]
+    fn what_was_not_measured_is_no_number() {
+        let mut run = run(2);
+        assert_eq!((number("reads_per_s", &run), number("read_p50_us", &run)), (None, None));
+        run.writes.latency_us = Distribution::default();
+        assert_eq!(number("write_p99_us", &run), None);
+        run.nodes.clear();
+        assert_eq!(
+            (number("leader_cpu_us_per_write", &run), number("memory_peak_bytes", &run)),
+            (None, None)
+        );
+    }
+
+    #[test]
+    fn lag_is_that_of_the_worst_follower_and_unknown_if_one_acknowledged_nothing() {
+        let mut run = run(2);
+        run.followers[1].lag_us.as_mut().unwrap().p99 = 1e6;
+        assert_eq!(number("lag_p99_us", &run), Some(1e6));
+        run.followers[0].lag_us = None;
+        assert_eq!(number("lag_p99_us", &run), None);
+        run.followers.clear();
+        assert_eq!(number("lag_p99_us", &run), None);
+    }
+
+    #[test]
+    fn a_follower_that_never_caught_up_is_no_quick_one() {
+        let mut run = run(2);
+        assert_eq!(number("catch_up_s", &run), None);
+        let catch_up = |drained_s| CatchUp { node: 3, t_s: 5.0, entries: 1, bytes: 160, drained_s };
+        run.catch_ups = vec![catch_up(Some(0.4)), catch_up(Some(0.9))];
+        assert_eq!(number("catch_up_s", &run), Some(0.9));
+        run.catch_ups[0].drained_s = None;
+        assert_eq!(number("catch_up_s", &run), None);
+    }
+
+    #[test]
+    fn numbers_are_shown_in_their_unit() {
+        let shown = |key, number| parse(key).unwrap().show(number);
+        assert_eq!(shown("writes_per_s", 39_000.4), "39,000");
+        assert_eq!(shown("leader_cpu_us_per_write", 12.5), "12.5 µs");
+        assert_eq!(shown("write_p50_us", 1_234.0), "1.23 ms");
+        assert_eq!(shown("catch_up_s", 0.4), "400 ms");
+        assert_eq!(shown("memory_peak_bytes", 131_072.0), "128 KiB");
+        assert_eq!(shown("leader_disk_bytes_per_write", 1_060.0), "1,060 B");
+        assert_eq!([0.0, 9.64, 10.0].map(|number| shown("writes_per_s", number)), ["0", "9.6", "10"]);
+    }
+}

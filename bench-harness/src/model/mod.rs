@@ -1,0 +1,10 @@
+//! What is to be measured, and what was found: plans, reports, their figures, and statistics.
+
+pub mod failure;
+pub mod figures;
+pub mod floor;
+pub mod goal;
+pub mod plan;
+pub mod report;
+pub mod statistics;
+pub mod units;

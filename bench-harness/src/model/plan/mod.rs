@@ -1,0 +1,399 @@
+//! The plan: everything that the harness will measure, fixed before anything starts.
+//!
+//! A plan is a list of [`Case`]s. Each repeat measures all of them on new clusters, and cases that are compared
+//! take [`Turns`]. The seed determines the order. A plan can be saved, edited and run again. Every report
+//! contains its plan, so that the measurement can be repeated.
+//!
+//! Invariants: a plan that [`Plan::check`] accepts can be run, and the order of its runs depends on the plan
+//! alone.
+
+mod check;
+mod fault;
+mod leadership;
+mod link;
+mod load;
+mod peer;
+mod place;
+mod scenario;
+mod turns;
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use quorate_protocol::{Durability, Quorums};
+use serde::{Deserialize, Serialize};
+
+pub use check::check_open_files;
+pub use fault::{Action, Fault, FaultTarget, Trigger};
+pub use leadership::LeaderSettings;
+pub use link::LinkSettings;
+pub use load::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
+pub use peer::PeerKind;
+pub use place::{Place, SlowDisk};
+pub use scenario::Scenario;
+pub use turns::Turns;
+
+use crate::model::units::{format_duration, optional_duration};
+
+/// Version of the format of plan files.
+pub const VERSION: u32 = 2;
+
+/// Everything that the harness will measure.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Plan {
+    /// Version of the plan's format: [`VERSION`].
+    pub version: u32,
+    /// Seed for all random choices: keys, values, times of calls, jitter of links, and the order of runs. Two
+    /// runs of one plan by the same release send the same writes.
+    pub seed: u64,
+    /// How often each case is measured. Only repeated runs show which differences are chance.
+    pub repeats: u32,
+    /// How often each case is measured, in the order of `cases`, if some need fewer repeats than others.
+    /// Cases without a number here are measured `repeats` times.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub case_repeats: Vec<u32>,
+    /// Whether the cases are shuffled in each round of repeats. A machine that gets slower over time, for
+    /// example because its disk fills up, then slows all cases alike, on average.
+    pub shuffle: bool,
+    /// How cases that are compared take turns. None if each case is measured in one piece.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turns: Option<Turns>,
+    /// The cases to measure.
+    pub cases: Vec<Case>,
+}
+
+/// A cluster configuration, with the load and the faults that it gets.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Case {
+    /// The system that is measured.
+    pub system: System,
+    /// Number of replicas (m).
+    pub replicas: u8,
+    /// Quorum (n): the number of replicas, including the leader, that must hold a write durably before it is
+    /// acknowledged.
+    pub quorum: u8,
+    /// What a replica must do with a write before it counts as durable: sync it to the disk, or only hand it
+    /// to the operating system.
+    #[serde(with = "durability_text")]
+    pub durability: Durability,
+    /// How the cluster finds its leader. Plans that were written before Quorate had elections lack this
+    /// field.
+    #[serde(default = "LeaderSettings::before_elections")]
+    pub leadership: LeaderSettings,
+    /// How long servers poll for events before their thread sleeps. None for the server's default.
+    #[serde(default, with = "optional_duration")]
+    pub busy_poll: Option<Duration>,
+    /// Whether all connections are encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tls: bool,
+    /// The load.
+    pub load: Load,
+    /// Delay and rate of the links of single nodes, from the start on. If this list is empty and no fault
+    /// affects a link, the nodes are connected directly, without a proxy.
+    #[serde(default)]
+    pub links: Vec<NodeLink>,
+    /// Disks whose syncs are slowed, from the start on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub slow_disks: Vec<SlowDisk>,
+    /// The name of the [`Place`] that `links` and `slow_disks` emulate. If there is one, node 1 is made the
+    /// leader.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub place: String,
+    /// The faults that the harness causes during the measurement.
+    #[serde(default)]
+    pub faults: Vec<Fault>,
+    /// Number of probes per second and follower. A probe measures when an acknowledged write can be read from
+    /// the follower. 0 for no probes.
+    pub probes_per_second: u32,
+}
+
+/// The system that is measured.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum System {
+    /// A Quorate cluster that the harness starts.
+    Quorate,
+    /// A Quorate cluster that already runs, given by the client addresses of its nodes. The number of
+    /// replicas, the quorum and the durability are those of the cluster. The harness does not start or stop
+    /// its nodes.
+    Connected(Vec<String>),
+    /// Another system, such as etcd, that the harness starts.
+    Peer(PeerKind),
+    /// A cluster of another build of Quorate, that the harness starts. The text is only its name: no plan can
+    /// make the harness run a program.
+    Build(String),
+}
+
+/// Delay and rate of the links between one node and all others, in both directions.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NodeLink {
+    /// The node.
+    pub node: u8,
+    /// Delay and rate of the node's links. The delay applies once in each direction.
+    pub link: LinkSettings,
+}
+
+/// One planned run of one case.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Step {
+    /// Position of the case in the plan, from 0.
+    pub case: usize,
+    /// Number of the repeat, from 1.
+    pub repeat: u32,
+}
+
+impl Plan {
+    /// Makes a plan that measures each of these cases once, in this order.
+    pub fn new(seed: u64, cases: Vec<Case>) -> Self {
+        Self {
+            version: VERSION,
+            seed,
+            repeats: 1,
+            case_repeats: Vec::new(),
+            shuffle: false,
+            turns: None,
+            cases,
+        }
+    }
+
+    /// Returns all planned runs in their order. The runs of each inner list take turns. Every case is measured
+    /// once before any case is repeated.
+    pub fn steps(&self) -> Vec<Vec<Step>> {
+        let mut random = fastrand::Rng::with_seed(self.seed);
+        let groups = self.groups();
+        let mut steps = Vec::new();
+        for repeat in 1..=self.repeats {
+            let of_group = |group: &Vec<usize>| {
+                let cases = group.iter().filter(|case| repeat <= self.repeats_of(**case));
+                Some(cases.map(|&case| Step { case, repeat }).collect())
+                    .filter(|its: &Vec<_>| !its.is_empty())
+            };
+            let mut of_repeat: Vec<_> = groups.iter().filter_map(of_group).collect();
+            if self.shuffle {
+                random.shuffle(&mut of_repeat);
+            }
+            steps.append(&mut of_repeat);
+        }
+        steps
+    }
+
+    /// How often a case is measured. `case` is its position in the plan, from 0.
+    fn repeats_of(&self, case: usize) -> u32 {
+        self.case_repeats.get(case).copied().unwrap_or(self.repeats)
+    }
+
+    /// Says how often the cases are measured: `once`, `5 times` or `2 to 5 times`.
+    pub fn times(&self) -> String {
+        let least = (0..self.cases.len()).map(|case| self.repeats_of(case)).min().unwrap_or(self.repeats);
+        match (least, self.repeats) {
+            (1, 1) => "once".to_owned(),
+            (least, most) if least == most => format!("{most} times"),
+            (least, most) => format!("{least} to {most} times"),
+        }
+    }
+
+    /// The plan as it is saved, with a newline at the end.
+    pub fn json(&self) -> String {
+        let mut json = serde_json::to_string_pretty(self).expect("a plan has text keys and finite numbers");
+        json.push('\n');
+        json
+    }
+}
+
+impl Case {
+    /// A case of Quorate with the server's defaults, and without probes, faults and slow links.
+    pub fn new(replicas: u8, quorum: u8, durability: Durability, load: Load) -> Self {
+        Self {
+            system: System::Quorate,
+            replicas,
+            quorum,
+            durability,
+            leadership: LeaderSettings::default(),
+            busy_poll: None,
+            tls: false,
+            load,
+            links: Vec::new(),
+            slow_disks: Vec::new(),
+            place: String::new(),
+            faults: Vec::new(),
+            probes_per_second: 0,
+        }
+    }
+
+    /// Converts replicas and quorum to the protocol's type. Fails if the quorum is impossible, which can
+    /// happen in an edited plan.
+    pub fn quorums(&self) -> anyhow::Result<Quorums> {
+        Ok(Quorums::new(self.replicas, self.quorum)?)
+    }
+
+    /// Returns the command-line options that this case needs for its servers.
+    pub fn server_options(&self) -> Vec<String> {
+        let busy_poll = self.busy_poll.map(|time| format!("--busy-poll-us={}", time.as_micros()));
+        self.leadership.server_options().into_iter().chain(busy_poll).collect()
+    }
+
+    /// Whether the nodes must be connected through the harness's proxy, which can delay and block messages.
+    pub fn needs_proxy(&self) -> bool {
+        !self.links.is_empty() || self.faults.iter().any(|fault| fault.action.is_of_a_link())
+    }
+}
+
+impl fmt::Display for System {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Quorate => f.write_str("quorate"),
+            Self::Connected(servers) => f.write_str(&servers.join(",")),
+            Self::Peer(peer) => write!(f, "{peer}"),
+            Self::Build(name) => write!(f, "the build {name}"),
+        }
+    }
+}
+
+/// Parses `NODE=LINK`, such as `2=5ms±1ms,10MB/s`.
+impl FromStr for NodeLink {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let advice = || format!("{text:?} is not a link of a node: write for example 2=5ms±1ms");
+        let (node, link) = text.split_once('=').ok_or_else(advice)?;
+        let node = node.trim().parse().map_err(|_| advice())?;
+        Ok(NodeLink { node, link: link.trim().parse()? })
+    }
+}
+
+impl fmt::Display for NodeLink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "link {} = {}", self.node, self.link)
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { system, replicas, quorum, durability, busy_poll, tls, links, place, .. } = self;
+        if *system != System::Quorate {
+            write!(f, "{system}, ")?;
+        }
+        write!(f, "quorum {quorum} of {replicas}, {durability}")?;
+        if let Some(time) = busy_poll {
+            write!(f, ", busy poll {}", format_duration(*time))?;
+        }
+        if *tls {
+            f.write_str(", TLS")?;
+        }
+        match place.as_str() {
+            "" => links.iter().try_for_each(|link| write!(f, ", {link}")),
+            place => write!(f, ", {place}"),
+        }
+    }
+}
+
+/// Durability as plans, reports and the command line write it: `fsync` or `os`.
+pub mod durability_text {
+    use quorate_protocol::Durability;
+    use serde::{Deserializer, Serializer};
+
+    use crate::model::units::deserialize_text;
+
+    /// Parses `fsync` or `os`. The error is a message for the user.
+    pub fn parse(text: &str) -> Result<Durability, String> {
+        match text {
+            "fsync" => Ok(Durability::Fsync),
+            "os" => Ok(Durability::Os),
+            _ => Err(format!(
+                "{text:?} is neither fsync nor os: write fsync to wait until each write is on the disk, or os to wait \
+                 only until the operating system has it"
+            )),
+        }
+    }
+
+    /// Writes a durability.
+    pub fn serialize<S: Serializer>(durability: &Durability, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(durability)
+    }
+
+    /// Reads a durability.
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Durability, D::Error> {
+        deserialize_text(deserializer, parse)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A case with three replicas, the given quorum, 64 clients and a measured time of 10 s.
+    pub(crate) fn case(quorum: u8) -> Case {
+        Case { probes_per_second: 10, ..Case::new(3, quorum, Durability::Fsync, load::tests::load()) }
+    }
+
+    #[test]
+    fn a_plan_reads_back_from_its_json() {
+        let mut slow = case(2);
+        slow.durability = Durability::Os;
+        slow.links.push(NodeLink { node: 2, link: "5ms±1ms".parse().unwrap() });
+        slow.faults.push("3s pause 2".parse().unwrap());
+        slow.tls = true;
+        let mut plan = Plan::new(7, vec![case(1), slow]);
+        plan.repeats = 3;
+        let json = plan.json();
+        for text in [r#""durability": "os""#, r#""warmup": "2s""#, r#""5ms±1ms""#, r#""3s pause 2""#] {
+            assert!(json.contains(text), "{text}: {json}");
+        }
+        assert_eq!(serde_json::from_str::<Plan>(&json).unwrap(), plan);
+        assert_eq!(json.matches(r#""tls": true"#).count(), 1);
+        assert_eq!(json.matches("tls").count(), 1, "a plan without TLS is read by earlier releases, too");
+        assert_eq!(plan.cases[1].to_string(), "quorum 2 of 3, os, TLS, link 2 = 5ms±1ms");
+    }
+
+    #[test]
+    fn a_field_that_nobody_knows_is_refused() {
+        let json = Plan::new(1, vec![case(2)]).json().replace("\"repeats\"", "\"repeat\"");
+        assert!(serde_json::from_str::<Plan>(&json).is_err());
+    }
+
+    #[test]
+    fn every_round_has_every_case_once_in_an_order_that_the_seed_decides() {
+        let mut plan = Plan::new(3, (1..=3).map(case).collect());
+        (plan.repeats, plan.shuffle) = (20, true);
+        let steps = plan.steps().concat();
+        for (round, steps) in steps.chunks(3).enumerate() {
+            let mut cases: Vec<_> = steps.iter().map(|step| step.case).collect();
+            cases.sort_unstable();
+            assert_eq!(cases, [0, 1, 2]);
+            assert!(steps.iter().all(|step| step.repeat == round as u32 + 1));
+        }
+        assert_eq!(steps, plan.steps().concat());
+        assert!(steps.chunks(3).any(|round| round[0].case != 0), "nothing was shuffled");
+        plan.shuffle = false;
+        assert!(plan.steps().concat().chunks(3).all(|round| round.is_sorted_by_key(|step| step.case)));
+    }
+
+    /// Fails if an update of `fastrand` changes the order. Then say in the changelog that saved plans are
+    /// measured in another order.
+    #[test]
+    fn a_seed_gives_the_same_order_as_in_earlier_builds() {
+        let mut plan = Plan::new(3, (1..=3).map(case).collect());
+        (plan.repeats, plan.shuffle) = (4, true);
+        let cases: Vec<_> = plan.steps().concat().iter().map(|step| step.case).collect();
+        assert_eq!(cases, [2, 1, 0, 1, 0, 2, 0, 1, 2, 2, 1, 0]);
+    }
+
+    #[test]
+    fn a_case_can_have_fewer_repeats_than_others() {
+        let mut plan = Plan::new(3, (1..=3).map(case).collect());
+        assert_eq!(plan.times(), "once");
+        (plan.repeats, plan.shuffle) = (5, true);
+        assert_eq!(plan.times(), "5 times");
+        plan.case_repeats = vec![5, 2];
+        assert_eq!(plan.times(), "2 to 5 times");
+        let made = |case| plan.steps().concat().iter().filter(|step| step.case == case).count();
+        assert_eq!([0, 1, 2].map(made), [5, 2, 5]);
+        assert_eq!(serde_json::from_str::<Plan>(&plan.json()).unwrap(), plan);
+        plan.case_repeats = vec![6];
+        assert!(plan.check().unwrap_err().contains("case_repeats"));
+    }
+}

@@ -1,0 +1,140 @@
+//! Measures how long a write takes until 1, 2 and more replicas hold it durably. So a single run shows the
+//! latency of every quorum, on the same writes.
+//!
+//! During the measured time, a separate thread makes a few extra writes per second. It gets a receipt
+//! whenever one more replica holds such a write. The thread sends the writes at random times, so that they do
+//! not fall into step with the load. It does not wait for one write before it sends the next. The calls of
+//! the load are still acknowledged at the run's own quorum.
+//!
+//! Each receipt passes through two threads: the client's own thread and the separate thread. The measured
+//! time includes the wake-ups of both, while the load generator uses only one thread. So compare the times
+//! from this module only with each other, and not with the latency of the load.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use hdrhistogram::Histogram;
+use quorate_client::Client;
+use quorate_client::load::KeyPrefix;
+use smol::{LocalExecutor, Task};
+
+use super::{Orders, ProbeThread, histogram_ns};
+use crate::model::report::{Copies, Distribution};
+use crate::systems::quorate::nodes::Nodes;
+use crate::systems::quorate::verify::probe_key;
+
+/// How long to wait until all replicas hold a write. If a replica is down, the wait ends after this time, and
+/// the results include only the copies on the other replicas.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The results by position of the case.
+pub(in crate::run) type Results = BTreeMap<usize, Vec<Copies>>;
+
+/// Starts a thread that makes `per_second` writes per second, and measures how soon replicas hold them.
+pub(in crate::run) fn start(
+    nodes: &Nodes,
+    per_second: u32,
+    orders: Orders,
+) -> anyhow::Result<ProbeThread<Results>> {
+    let (client, prefix) = (nodes.members.client_of_all()?.with_deadline(WRITE_TIME_MAX), nodes.prefix);
+    ProbeThread::start("copies", move || {
+        // The first write opens a connection and a session, so it takes longer than the others and is not
+        // measured. If it fails, the next write opens them.
+        let _ = smol::block_on(client.set(probe_key(&prefix, "copies"), b"").progress().next());
+        let writes = Writes { client, prefix, orders, times: RefCell::default() };
+        let executor = LocalExecutor::new();
+        smol::block_on(executor.run(writes.repeat(per_second, &executor)));
+        Ok(writes.times.take().into_iter().map(|(case, times)| (case, times.into_copies())).collect())
+    })
+}
+
+/// The extra writes that measure how soon replicas hold a write.
+struct Writes {
+    client: Client,
+    prefix: KeyPrefix,
+    orders: Orders,
+    times: RefCell<BTreeMap<usize, Times>>,
+}
+
+impl Writes {
+    /// Makes writes until the probes are stopped, and then waits for the writes that are still unfinished.
+    async fn repeat<'w>(&'w self, per_second: u32, executor: &LocalExecutor<'w>) {
+        let mut open: VecDeque<Task<()>> = VecDeque::new();
+        for number in 1_u64.. {
+            if !self.orders.wait_until(Instant::now() + random_pause(per_second)).await {
+                break;
+            }
+            while open.front().is_some_and(Task::is_finished) {
+                open.pop_front();
+            }
+            open.extend(self.orders.case().map(|case| executor.spawn(self.write(case, number))));
+        }
+        // Wait for the unfinished writes. They must not change the data while the harness verifies it.
+        for write in open {
+            write.await;
+        }
+    }
+
+    /// Makes one write, to a key of its own, and records after what time 1, 2 and more replicas held it.
+    async fn write(&self, case: usize, number: u64) {
+        let key = probe_key(&self.prefix, format!("copies-{number}"));
+        let mut receipts = self.client.set(key, b"").progress();
+        let sent = Instant::now();
+        let mut copies = 0;
+        // If the write fails, the copies that were reported before the error stay recorded.
+        while let Some(Ok(receipt)) = receipts.next().await {
+            let holders = receipt.holders.len() as u8;
+            // When the probes are stopped, the harness undoes the run's faults.
+            if !self.orders.is_stopped() {
+                self.times.borrow_mut().entry(case).or_default().record(copies, holders, sent.elapsed());
+            }
+            copies = copies.max(holders);
+        }
+    }
+}
+
+/// A random pause before the next write. It makes every moment equally likely for a write (a Poisson
+/// process).
+fn random_pause(per_second: u32) -> Duration {
+    Duration::from_secs_f64(-(1.0 - fastrand::f64()).ln() / f64::from(per_second.max(1)))
+}
+
+/// For each number of copies, the times in nanoseconds that writes took to get that many copies.
+#[derive(Default)]
+struct Times(BTreeMap<u8, Histogram<u64>>);
+
+impl Times {
+    /// Records that the number of replicas that hold a write rose from `before` to `copies`, `time` after the
+    /// write was sent. Each number from `before + 1` to `copies` gets this time.
+    fn record(&mut self, before: u8, copies: u8, time: Duration) {
+        for number in before + 1..=copies {
+            let times = self.0.entry(number).or_insert_with(|| histogram_ns(WRITE_TIME_MAX));
+            times.saturating_record(time.as_nanos() as u64);
+        }
+    }
+
+    fn into_copies(self) -> Vec<Copies> {
+        let times = self.0.into_iter();
+        times.map(|(copies, times)| Copies { copies, latency_us: Distribution::of_ns(&times) }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receipt_with_several_new_copies_counts_for_each_of_them() {
+        let mut times = Times::default();
+        times.record(0, 2, Duration::from_millis(3));
+        times.record(2, 3, Duration::from_millis(7));
+        times.record(0, 1, Duration::from_millis(1));
+        times.record(1, 1, Duration::from_millis(9)); // A write may end without another copy.
+        let copies = times.into_copies();
+        let counts: Vec<_> = copies.iter().map(|copies| (copies.copies, copies.latency_us.count)).collect();
+        assert_eq!(counts, [(1, 2), (2, 1), (3, 1)]);
+        let longest: Vec<_> = copies.iter().map(|copies| copies.latency_us.max.round()).collect();
+        assert_eq!(longest, [3_000.0, 3_000.0, 7_000.0]);
+    }
+}

@@ -1,0 +1,100 @@
+//! Runs the load generator in a thread of its own, as it keeps a processor busy. Its connections stay open
+//! from one turn to the next.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use quorate_client::load::{self, Clients, Control, KeyPrefix, Record, Target, Workload, WorkloadError};
+use smol::channel::{self, Receiver, Sender};
+
+use crate::model::plan::{Arrivals, Distribution, Load, Spacing};
+
+/// The clients of one system. Dropping this value stops their load.
+#[derive(Debug)]
+pub struct Generator {
+    prefix: KeyPrefix,
+    /// The handle of the running load. None between two turns.
+    control: Option<Control>,
+    orders: Sender<(Workload, Control, Option<Record>)>,
+    reports: Receiver<Result<load::Report, WorkloadError>>,
+}
+
+impl Generator {
+    /// Starts the thread. All keys that it writes begin with `prefix`.
+    pub fn start(target: impl Target + Send + 'static, prefix: KeyPrefix) -> anyhow::Result<Self> {
+        let ((orders, ordered), (report, reports)) = (channel::bounded(1), channel::bounded(1));
+        let serve = move || {
+            let mut clients = Clients::new(&target);
+            while let Ok((workload, control, record)) = ordered.recv_blocking() {
+                // If nobody waits for the report, no further order comes either.
+                let _ = report.send_blocking(clients.run(&workload, &control, record));
+            }
+        };
+        let thread = thread::Builder::new().name("load".to_owned()).spawn(serve);
+        thread.context("the harness cannot start the thread that sends the load")?;
+        Ok(Self { prefix, control: None, orders, reports })
+    }
+
+    /// Begins a load that lasts for `duration`. `record` has the writes of all earlier ones.
+    pub fn begin(&mut self, load: &Load, duration: Duration, seed: u64, record: Option<Record>) -> Control {
+        let control = self.control.insert(Control::default()).clone();
+        // If the thread has ended, `finish` says so.
+        let _ = self.orders.try_send((workload(load, duration, seed, self.prefix), control.clone(), record));
+        control
+    }
+
+    /// Whether no call is open, and none will be made.
+    pub fn is_idle(&self) -> bool {
+        self.control.is_none() || !self.reports.is_empty() || self.reports.is_closed()
+    }
+
+    /// Makes no further calls.
+    pub fn stop(&self) {
+        self.control.iter().for_each(Control::stop);
+    }
+
+    /// Stops the load, waits until its open calls have ended, and returns the results. Each call ends at its
+    /// deadline at the latest.
+    pub async fn finish(&mut self) -> anyhow::Result<load::Report> {
+        self.control.take().context("no load was begun: please report this bug")?.stop();
+        let report = self.reports.recv().await;
+        Ok(report.map_err(|_| anyhow!("the load generator panicked: please report this bug"))??)
+    }
+}
+
+impl Drop for Generator {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Converts the load of a case to the type that the load generator takes.
+fn workload(load: &Load, duration: Duration, seed: u64, key_prefix: KeyPrefix) -> Workload {
+    Workload {
+        clients: load.clients,
+        in_flight: load.in_flight,
+        arrivals: match load.arrivals {
+            Arrivals::Closed => load::Arrivals::Closed,
+            Arrivals::Open { per_second, spacing } => load::Arrivals::Open {
+                per_second,
+                spacing: match spacing {
+                    Spacing::Poisson => load::Spacing::Poisson,
+                    Spacing::Constant => load::Spacing::Constant,
+                },
+            },
+        },
+        read_share: load.reads,
+        keys: load.keys,
+        distribution: match load.distribution {
+            Distribution::Uniform => load::Distribution::Uniform,
+            Distribution::Zipfian { exponent } => load::Distribution::Zipfian { exponent },
+            Distribution::Sequential => load::Distribution::Sequential,
+        },
+        key_prefix,
+        value_bytes: load.value_bytes.min as usize..=load.value_bytes.max as usize,
+        seed,
+        warmup: Duration::ZERO,
+        duration,
+    }
+}

@@ -1,0 +1,105 @@
+//! What the harness measures: clusters of Quorate and other stores. It sees each of them as a
+//! [`RunningSystem`]. This module also reads what the machine and its processes do.
+
+pub mod access;
+mod address;
+pub mod directories;
+pub mod environment;
+pub mod generator;
+pub mod launcher;
+pub mod peers;
+mod process;
+pub mod quorate;
+pub mod resources;
+
+use std::path::Path;
+use std::pin::Pin;
+
+use futures_lite::future;
+use quorate_client::load::Record;
+
+use crate::model::failure::Failure;
+use crate::model::plan::{Case, Load, Plan, System};
+use crate::model::report::{Environment, Run, Verified};
+use access::Access;
+use generator::Generator;
+use peers::PeerCluster;
+use quorate::cluster::Cluster;
+use quorate::nodes::Nodes;
+use quorate::{Connected, Started};
+
+/// Work of a [`RunningSystem`] that takes time.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = anyhow::Result<T>> + 'a>>;
+
+/// A system that is up, and takes the turns of one or more cases.
+pub trait RunningSystem {
+    /// Starts the clients that put this load on the system.
+    fn generator(&self, load: &Load) -> anyhow::Result<Generator>;
+
+    /// The nodes, if they report their status as those of Quorate do.
+    fn nodes(&self) -> Option<&Nodes> {
+        None
+    }
+
+    /// The cluster, if faults can be injected into it.
+    fn cluster(&mut self) -> Option<&mut Cluster> {
+        None
+    }
+
+    /// The number and the process id of each node that the harness started.
+    fn processes(&self) -> Vec<(u8, u32)>;
+
+    /// Fails if a node has ended by itself.
+    fn check_running(&mut self) -> anyhow::Result<()>;
+
+    /// Gives the system the quorum of `case`, and waits until its followers have caught up.
+    fn settle<'a>(&'a mut self, _case: &'a Case) -> Pending<'a, ()> {
+        Box::pin(future::ready(Ok(())))
+    }
+
+    /// Looks for acknowledged writes that are lost. None if the system cannot be checked.
+    fn verify<'a>(&'a mut self, _record: &'a Record) -> Pending<'a, Option<Verified>> {
+        Box::pin(future::ready(Ok(None)))
+    }
+
+    /// Adds to a run what only this kind of system knows, and removes what is not true of it.
+    fn describe(&self, run: &mut Run, environment: &Environment);
+
+    /// Stops what the harness has started, and undoes what it has changed.
+    fn end(self: Box<Self>) -> Pending<'static, ()>;
+}
+
+/// Starts the system of a case, or connects to it. Its data and logs go to `directory`.
+pub async fn start(
+    case: &Case,
+    directory: &Path,
+    seed: u64,
+    access: &Access,
+) -> Result<Box<dyn RunningSystem>, Failure> {
+    Ok(match &case.system {
+        System::Quorate | System::Build(_) => Box::new(Started::start(case, directory, seed, access).await?),
+        System::Connected(servers) => Box::new(Connected::connect(servers, access).await?),
+        System::Peer(kind) => Box::new(PeerCluster::of_case(*kind, case, directory).await?),
+    })
+}
+
+/// Checks that all systems of a plan can be started here.
+pub fn check(plan: &Plan, access: &Access) -> Result<(), Failure> {
+    let check = |case: &Case| match &case.system {
+        System::Peer(kind) => {
+            kind.check(case.replicas, case.quorum, case.durability).map_err(|error| error.to_string())
+        }
+        System::Connected(_)
+            if !access.may_change_quorum
+                && plan.cases.iter().any(|its| its.system == case.system && its.quorum != case.quorum) =>
+        {
+            Err("this plan changes the quorum of a running cluster: allow that with --change-quorum"
+                .to_owned())
+        }
+        System::Build(name) if access.build.is_none() => {
+            Err(format!("a plan cannot start the build {name}: run bench-harness compare --against PATH"))
+        }
+        _ => Ok(()),
+    };
+    plan.cases.iter().try_for_each(check).map_err(Failure::WrongUse)
+}

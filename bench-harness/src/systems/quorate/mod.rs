@@ -1,0 +1,14 @@
+//! Clusters of Quorate: those that the harness starts, and those that are running already.
+
+pub mod cluster;
+mod connected;
+pub mod lag;
+pub mod members;
+pub mod node;
+pub mod nodes;
+pub mod proxy;
+mod started;
+pub mod verify;
+
+pub(super) use connected::Connected;
+pub(super) use started::Started;

@@ -1,0 +1,115 @@
+//! A cluster that the harness starts and stops.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use quorate_client::load::{KeyPrefix, Record};
+use quorate_protocol::NodeId;
+
+use super::cluster::{Cluster, Links, Program, Settings};
+use super::nodes::Nodes;
+use super::verify::verify;
+use crate::model::floor::{Floor, FloorInputs, follower_delays_us};
+use crate::model::plan::{Case, Load, System};
+use crate::model::report::{Environment, Run, Verified};
+use crate::systems::access::Access;
+use crate::systems::generator::Generator;
+use crate::systems::{Pending, RunningSystem, launcher};
+
+/// How long a new cluster may take from its start until it takes writes.
+const READY_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The node that leads in a place, and with emulated links.
+const LEADER: u8 = 1;
+
+pub(in crate::systems) struct Started {
+    nodes: Nodes,
+    cluster: Cluster,
+}
+
+impl Started {
+    pub(in crate::systems) async fn start(
+        case: &Case,
+        directory: &Path,
+        seed: u64,
+        access: &Access,
+    ) -> anyhow::Result<Self> {
+        let program = match (&case.system, &access.build) {
+            (System::Build(_), Some(program)) => program.clone(),
+            _ => Program::harness(launcher::harness()?),
+        };
+        let mut cluster = Cluster::start(Settings {
+            program: program.with_options(case.server_options()).with_tls(case.tls),
+            quorums: case.quorums()?,
+            durability: case.durability,
+            leader: case.leadership.leader,
+            name: "bench".to_owned(),
+            directory: directory.to_owned(),
+            links: if case.needs_proxy() { Links::Proxied { seed } } else { Links::Direct },
+        })?;
+        let leader = cluster.wait_ready(READY_TIME_MAX).await?;
+        let nodes = Nodes::new(cluster.members(), leader, case.quorum, KeyPrefix::DEFAULT)?;
+        let mut started = Self { nodes, cluster };
+        started.place_leader(case).await?;
+        Ok(started)
+    }
+
+    /// Makes the node lead from which distances count. It is still an elected leader, so that it can be
+    /// replaced.
+    async fn place_leader(&mut self, case: &Case) -> anyhow::Result<()> {
+        let has_distances = !(case.place.is_empty() && case.links.is_empty());
+        if has_distances && case.leadership.leader.is_none() && self.nodes.leader != LEADER {
+            let handed = self.nodes.client.hand_over(NodeId::try_from(LEADER).ok()).await;
+            handed.with_context(|| format!("node {LEADER} cannot be made the leader"))?;
+            self.nodes.leader = self.cluster.wait_ready(READY_TIME_MAX).await?;
+        }
+        Ok(())
+    }
+}
+
+impl RunningSystem for Started {
+    fn generator(&self, load: &Load) -> anyhow::Result<Generator> {
+        self.nodes.generator(load)
+    }
+
+    fn nodes(&self) -> Option<&Nodes> {
+        Some(&self.nodes)
+    }
+
+    fn cluster(&mut self) -> Option<&mut Cluster> {
+        Some(&mut self.cluster)
+    }
+
+    fn processes(&self) -> Vec<(u8, u32)> {
+        self.nodes.members.ids().filter_map(|node| Some((node, self.cluster.process_id(node)?))).collect()
+    }
+
+    fn check_running(&mut self) -> anyhow::Result<()> {
+        self.cluster.check_running()
+    }
+
+    fn settle<'a>(&'a mut self, case: &'a Case) -> Pending<'a, ()> {
+        Box::pin(async {
+            self.nodes.set_quorum(case.quorum).await?;
+            self.nodes.catch_up(|| self.cluster.check_running()).await?;
+            self.place_leader(case).await
+        })
+    }
+
+    fn verify<'a>(&'a mut self, record: &'a Record) -> Pending<'a, Option<Verified>> {
+        Box::pin(async {
+            verify(&self.nodes.members, record, true, &mut || self.cluster.check_running()).await.map(Some)
+        })
+    }
+
+    fn describe(&self, run: &mut Run, environment: &Environment) {
+        let case = &run.case;
+        let delays = follower_delays_us(&case.links, self.nodes.leader, case.replicas);
+        run.floor = Floor::of(case.quorum, case.durability, &FloorInputs::new(environment, delays));
+    }
+
+    fn end(self: Box<Self>) -> Pending<'static, ()> {
+        Box::pin(async { self.cluster.shut_down() })
+    }
+}

@@ -1,0 +1,257 @@
+//! Checks whether the cluster kept all writes that it acknowledged. This reads all data of every node, and
+//! compares it with what the load generator wrote and with the data of the other nodes.
+//!
+//! Each node is read after it has applied everything that the leader has committed. It returns its own data,
+//! not the leader's. Nothing may be written during the check.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use anyhow::Context;
+use quorate_client::load::{KeyPrefix, Record, key, key_number};
+use quorate_client::{Client, KeyValue, Range, RangeEnd, prefix};
+use quorate_protocol::{Index, limits};
+
+use crate::model::report::Verified;
+use crate::systems::quorate::members::Members;
+
+/// How long a follower may apply nothing new while it still lacks entries. After that, the check fails.
+const CATCH_UP_PATIENCE: Duration = Duration::from_secs(60);
+
+/// How long one page of a scan may take.
+const PAGE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Marks the keys that probes write, so that they differ from the keys of the load generator. A probe's key
+/// consists of the load generator's key prefix, this text and the name of the probe.
+const PROBE: &str = "-probe-";
+
+/// Whether this key was written by a probe. Such a key begins with `prefix`, the load generator's key prefix,
+/// followed by `-probe-`.
+fn is_probe(prefix: &KeyPrefix, key: &[u8]) -> bool {
+    key.strip_prefix(prefix.as_bytes()).is_some_and(|rest| rest.starts_with(PROBE.as_bytes()))
+}
+
+/// The key that the probe with this name writes.
+pub fn probe_key(prefix: &KeyPrefix, name: impl Display) -> Vec<u8> {
+    [prefix.as_bytes(), PROBE.as_bytes(), name.to_string().as_bytes()].concat()
+}
+
+/// Waits until all followers have caught up, then checks every node. During the wait, `check_running` is
+/// called to notice nodes that have ended. Its error ends the check.
+///
+/// If `everything` is true, any key that the harness did not write is an error. If it is false, such keys are
+/// ignored, as they belong to other applications.
+pub async fn verify(
+    members: &Members,
+    record: &Record,
+    everything: bool,
+    check_running: &mut dyn FnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<Verified> {
+    let leader = members.wait_caught_up(CATCH_UP_PATIENCE, check_running).await?;
+    let expected = |number: u64, stored: Option<(Index, &[u8])>| {
+        record.check(number, stored).map_err(|violation| violation.to_string())
+    };
+    let mut check = Check::new(record.prefix(), record.keys(), &expected);
+    let range = match everything {
+        true => Range { start: b"", end: RangeEnd::Open },
+        false => prefix(record.prefix().as_bytes()),
+    };
+    let leaders = check_node(members, leader, range, &mut check).await?;
+    let mut differing = Vec::new();
+    for follower in members.others(leader) {
+        if check_node(members, follower, range, &mut check).await? != leaders {
+            differing.push(follower);
+        }
+    }
+    Ok(check.result(leaders.keys, differing))
+}
+
+/// Reads all data of one node and checks it.
+async fn check_node(
+    members: &Members,
+    node: u8,
+    range: Range<'_>,
+    check: &mut Check<'_>,
+) -> anyhow::Result<Sum> {
+    let client: Client = members.client(node)?.with_deadline(PAGE_TIME_MAX);
+    let mut scan = client.scan(range).items_per_page(limits::SCAN_ITEMS_MAX);
+    let mut copy = Replica::new(node);
+    while let Some(page) = scan.next_page().await {
+        let page = page.with_context(|| format!("cannot check whether node {node} has lost writes"))?;
+        page.items.iter().for_each(|item| check.item(&mut copy, item));
+    }
+    Ok(check.end(copy))
+}
+
+/// A function that checks what a node has stored for one key. It takes the key's number, and the stored
+/// revision and value, or None if the key is absent. Its error says what is wrong.
+type Expected<'a> = dyn Fn(u64, Option<(Index, &[u8])>) -> Result<(), String> + 'a;
+
+/// The check of all nodes, with the keys that were found to be wrong so far.
+struct Check<'a> {
+    prefix: &'a KeyPrefix,
+    /// Number of keys that the load generator may write. They are numbered from 0.
+    keys: u64,
+    expected: &'a Expected<'a>,
+    wrong: BTreeSet<Vec<u8>>,
+    first: Option<String>,
+}
+
+/// How far the data of one node has been read.
+struct Replica {
+    node: u8,
+    hasher: DefaultHasher,
+    /// The lowest key number that has not been checked.
+    next: u64,
+    /// Number of keys that were read so far, plus those that this node should have but lacks.
+    keys: u64,
+}
+
+/// Summary of the data of one node. Nodes with the same data have the same summary.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Sum {
+    /// Hash of all keys, revisions and values.
+    hash: u64,
+    /// Number of keys that were read, plus those that this node should have but lacks.
+    keys: u64,
+}
+
+impl Replica {
+    fn new(node: u8) -> Self {
+        Self { node, hasher: DefaultHasher::new(), next: 0, keys: 0 }
+    }
+}
+
+impl<'a> Check<'a> {
+    fn new(prefix: &'a KeyPrefix, keys: u64, expected: &'a Expected<'a>) -> Self {
+        Self { prefix, keys, expected, wrong: BTreeSet::new(), first: None }
+    }
+
+    /// Checks the next key of a node. Keys must come in ascending order.
+    fn item(&mut self, copy: &mut Replica, item: &KeyValue) {
+        (&item.key, item.revision, &item.value).hash(&mut copy.hasher);
+        if is_probe(self.prefix, &item.key) {
+            return; // Probe keys only have to be equal on all nodes.
+        }
+        copy.keys += 1;
+        match key_number(self.prefix, &item.key) {
+            Some(number) => {
+                self.absent(copy, number);
+                copy.next = number + 1;
+                let stored = Some((item.revision, item.value.as_slice()));
+                let verdict = (self.expected)(number, stored);
+                self.judge(copy.node, &item.key, verdict);
+            }
+            None => {
+                let stray = format!("key {}: the load did not write it", item.key.escape_ascii());
+                self.judge(copy.node, &item.key, Err(stray));
+            }
+        }
+    }
+
+    /// Ends the check of a node's data and returns its summary.
+    fn end(&mut self, mut copy: Replica) -> Sum {
+        self.absent(&mut copy, self.keys);
+        Sum { hash: copy.hasher.finish(), keys: copy.keys }
+    }
+
+    /// The node lacks the keys with numbers in `copy.next..end`. Records as wrong each of these keys that the
+    /// node should have.
+    fn absent(&mut self, copy: &mut Replica, end: u64) {
+        for number in copy.next..end {
+            if let Err(violation) = (self.expected)(number, None) {
+                copy.keys += 1;
+                self.judge(copy.node, &key(self.prefix, number), Err(violation));
+            }
+        }
+        copy.next = end;
+    }
+
+    fn judge(&mut self, node: u8, key: &[u8], verdict: Result<(), String>) {
+        if let Err(violation) = verdict {
+            self.wrong.insert(key.to_vec());
+            self.first.get_or_insert_with(|| format!("node {node}, {violation}"));
+        }
+    }
+
+    fn result(self, keys: u64, differing: Vec<u8>) -> Verified {
+        Verified { keys, lost: self.wrong.len() as u64, differing, first: self.first }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Expects that the load wrote keys 1 and 2, both last at revision 10.
+    fn expected(number: u64, stored: Option<(Index, &[u8])>) -> Result<(), String> {
+        match (number, stored) {
+            (1 | 2, Some((10, b"v"))) | (0 | 3, None) => Ok(()),
+            _ => Err(format!("key {number} is wrong")),
+        }
+    }
+
+    fn item(number: u64, revision: Index, value: &str) -> KeyValue {
+        KeyValue {
+            key: key(&KeyPrefix::DEFAULT, number).to_vec(),
+            revision,
+            value: value.as_bytes().to_vec(),
+        }
+    }
+
+    fn read(check: &mut Check<'_>, node: u8, items: &[KeyValue]) -> Sum {
+        let mut copy = Replica::new(node);
+        items.iter().for_each(|item| check.item(&mut copy, item));
+        check.end(copy)
+    }
+
+    fn whole() -> [KeyValue; 2] {
+        [item(1, 10, "v"), item(2, 10, "v")]
+    }
+
+    #[test]
+    fn equal_whole_copies_are_clean() {
+        let mut check = Check::new(&KeyPrefix::DEFAULT, 4, &expected);
+        let leader = read(&mut check, 1, &whole());
+        assert!(read(&mut check, 2, &whole()) == leader);
+        let verified = check.result(leader.keys, Vec::new());
+        assert_eq!(verified, Verified { keys: 2, ..Verified::default() });
+        assert!(verified.is_clean());
+    }
+
+    #[test]
+    fn a_key_that_one_replica_lacks_is_lost_wherever_it_stands() {
+        for (missing, rest) in [(1, item(2, 10, "v")), (2, item(1, 10, "v"))] {
+            let mut check = Check::new(&KeyPrefix::DEFAULT, 4, &expected);
+            let leader = read(&mut check, 1, &whole());
+            assert!(read(&mut check, 3, &[rest]) != leader);
+            let verified = check.result(leader.keys, vec![3]);
+            assert_eq!((verified.keys, verified.lost), (2, 1));
+            assert_eq!(verified.first, Some(format!("node 3, key {missing} is wrong")));
+            assert!(!verified.is_clean());
+        }
+    }
+
+    #[test]
+    fn a_key_that_all_replicas_lack_is_lost_once() {
+        let mut check = Check::new(&KeyPrefix::DEFAULT, 4, &expected);
+        let copy = [item(2, 10, "v")];
+        let leader = read(&mut check, 1, &copy);
+        assert!(read(&mut check, 2, &copy) == leader, "they agree, and are wrong");
+        let verified = check.result(leader.keys, Vec::new());
+        assert_eq!((verified.keys, verified.lost, verified.is_clean()), (2, 1, false));
+    }
+
+    #[test]
+    fn another_revision_value_or_key_is_found() {
+        let stray = KeyValue { key: b"stray".to_vec(), revision: 1, value: Vec::new() };
+        for wrong in [item(2, 9, "v"), item(2, 10, "w"), stray] {
+            let mut check = Check::new(&KeyPrefix::DEFAULT, 4, &expected);
+            let leader = read(&mut check, 1, &whole());
+            assert!(read(&mut check, 2, &[item(1, 10, "v"), wrong]) != leader);
+            assert!(check.result(leader.keys, vec![2]).lost > 0);
+        }
+    }
+}

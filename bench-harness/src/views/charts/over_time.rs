@@ -1,0 +1,391 @@
+//! Charts over time: throughput, latency and lag, with the times of faults.
+//!
+//! If nothing was measured in a second, the lines have a gap there. Runs under three seconds are shown only
+//! if they had faults, as their lines would have only one or two points.
+
+use std::ops::Range;
+
+use super::axis::{Axis, Scale};
+use super::bands::{BandChart, Lane, Span};
+use super::chart::{Chart, Kind, Series, Stops};
+use super::faults::{Mark, marks};
+use super::{Figures, names, short_count, short_us, titled};
+use crate::analysis::rows::Row;
+use crate::model::report::{Run, Second};
+use crate::model::units::without_writes;
+
+/// Highest number of points on a line over time, and of spans in a band. In a longer run, neighbouring points
+/// or spans are merged.
+const POINTS_MAX: usize = 240;
+
+/// If a run ends at most this many seconds before or after a full second, it counts as ending there.
+/// Otherwise the few calls in the last fraction of a second would be a point of their own, which would look
+/// like a fault.
+const LATE_S: f64 = 0.25;
+
+/// Runs that take fewer seconds than this are shown only if they had faults.
+const SHORT_S: f64 = 3.0;
+
+/// The lag of the followers is sampled at intervals of `SAMPLED_S` seconds. If two samples are further apart
+/// than `GAP_S`, the leader did not answer in between, and the chart has a gap there.
+const SAMPLED_S: f64 = 0.1;
+const GAP_S: f64 = 0.3;
+
+/// A report says how long writes stopped after a fault, but not when the stop began. Charts assume that a
+/// stop of at least this many seconds began with the fault. A shorter stop may be an unrelated delay that
+/// happened later.
+const STOP_MIN_S: f64 = 0.1;
+
+impl Figures {
+    /// Adds the charts over time for rows that share a chart.
+    pub(super) fn over_time(&mut self, rows: &[Row<'_>]) {
+        self.throughput(rows);
+        self.latency(rows);
+        self.lag(rows);
+    }
+
+    fn throughput(&mut self, rows: &[Row<'_>]) {
+        let names = names(rows);
+        let series = shown(rows).map(|(style, row)| {
+            let run = row.typical();
+            let is_old = lacks_answered(run);
+            let writes = |second: &Second| if is_old { second.writes } else { second.answered };
+            let lines = drawn(rows, lines(run, |second| Some(writes(second) as f64)));
+            let lines = lines.into_iter().map(|line| stop_times(run).iter().fold(line, with_stop)).collect();
+            Series { name: Some(names[style].clone()), style, kind: Kind::Line, lines }
+        });
+        let when = match rows.iter().all(|row| lacks_answered(row.typical())) {
+            true => "was due (this report does not have when it was answered)",
+            false => "was answered",
+        };
+        self.add_over_time(
+            "Throughput over time",
+            "writes per second",
+            Scale::Linear,
+            rows,
+            series.collect(),
+            format!(
+                "Acknowledged writes, each in the second in which it {when}. The runs were made one after another, so a dip \
+                 in a single curve may come from another program on the machine. Each level counts a whole second, so it \
+                 is lower if writes stopped for a part of that second."
+            ),
+        );
+    }
+
+    fn latency(&mut self, rows: &[Row<'_>]) {
+        let names = names(rows);
+        let of = |figure: fn(&Second) -> u64, kind, named: bool| {
+            shown(rows).map(move |(style, row)| {
+                let latency = |second: &Second| (second.writes > 0).then(|| figure(second) as f64);
+                (style, kind, named, drawn(rows, lines(row.typical(), latency)))
+            })
+        };
+        let p99 = of(|second| second.p99_us, Kind::Line, true);
+        let p50 = of(|second| second.p50_us, Kind::Dashed, false);
+        let series = p99.chain(p50).map(|(style, kind, named, lines)| Series {
+            name: named.then(|| names[style].clone()),
+            style,
+            kind,
+            lines,
+        });
+        self.add_over_time(
+            "Latency over time",
+            "latency",
+            Scale::Log,
+            rows,
+            series.collect(),
+            "Of the calls that were due in each second, whenever they were answered: the 99th percentile as the thick line, \
+             the median thin and dotted in the same colour. A gap is a second in which no acknowledged write was due."
+                .to_owned(),
+        );
+    }
+
+    fn add_over_time(
+        &mut self,
+        title: &str,
+        label: &'static str,
+        scale: Scale,
+        rows: &[Row<'_>],
+        series: Vec<Series>,
+        mut explanation: String,
+    ) {
+        let written: fn(f64) -> String = if scale == Scale::Log { short_us } else { short_count };
+        let points = series.iter().flat_map(Series::points);
+        let y = Axis::fitted(label, scale, written, points.map(|(_, y)| *y));
+        let marks = marks(rows);
+        let (title, description) = (titled(title, rows), described(label, &marks));
+        let stops: Vec<_> = shown(rows).filter_map(|(style, row)| stops(style, row)).collect();
+        if !stops.is_empty() {
+            explanation += &format!(
+                " A bar is the longest time without an acknowledged write after a fault, if it was at least {}. It is \
+                 drawn from the fault on.",
+                short_us(STOP_MIN_S * 1e6)
+            );
+        }
+        self.add(Chart { title, description, x: time_axis(rows), y, series, marks, stops }, explanation);
+    }
+
+    fn lag(&mut self, rows: &[Row<'_>]) {
+        let names = names(rows);
+        let lanes = shown(rows).map(|(case, row)| (case, names[case].clone(), band(row.typical())));
+        let lanes = lanes.map(|(case, name, band)| Lane { name, case, band });
+        let lanes: Vec<_> = lanes.filter(|lane| !lane.band.is_empty()).collect();
+        if lanes.is_empty() {
+            return;
+        }
+        let numbers = lanes.iter().flat_map(|lane| &lane.band).flat_map(|span| [span.lowest, span.highest]);
+        let label = "age of the oldest missing write";
+        let y = Axis::fitted(label, Scale::Log, short_us, numbers);
+        let marks = marks(rows);
+        let (title, description) = (titled("Lag over time", rows), described(label, &marks));
+        let chart = BandChart { title, description, x: time_axis(rows), y, lanes, marks };
+        self.push(
+            &chart.title,
+            |id| chart.svg(id),
+            chart.legend(),
+            "From the lowest to the highest sample of all followers in each second. At the bottom of a lane a follower \
+             lacked nothing. There is a gap where nothing could be sampled. The table's greatest lag can be higher, as \
+             samples miss short peaks. It can also be far lower, as the table has only the writes that the last leader \
+             took. The chart also has earlier leaders, and the time in which a new leader's first entry, which is \
+             no write, waits for a node that is down."
+                .to_owned(),
+        );
+    }
+}
+
+/// Returns the rows that charts over time show. The position that comes with each row determines its line
+/// style.
+fn shown<'r, 'a>(rows: &'r [Row<'a>]) -> impl Iterator<Item = (usize, &'r Row<'a>)> {
+    rows.iter().enumerate().filter(|(_, row)| {
+        let run = row.typical();
+        run.duration_s + LATE_S >= SHORT_S || !run.events.is_empty()
+    })
+}
+
+/// Whether the report does not say how many writes were acknowledged in each second. Reports of version 0.1.0
+/// count an acknowledged write only in the second in which it was due.
+fn lacks_answered(run: &Run) -> bool {
+    run.seconds.iter().all(|second| second.answered == 0)
+}
+
+fn time_axis(rows: &[Row<'_>]) -> Axis {
+    let ends = shown(rows).map(|(_, row)| (row.typical().duration_s - LATE_S).ceil().max(1.0));
+    Axis::fitted("seconds since measuring began", Scale::Time, short_count, ends)
+}
+
+fn described(label: &str, marks: &[Mark]) -> String {
+    let faults: Vec<_> = marks.iter().map(|mark| &*mark.text).collect();
+    match faults.is_empty() {
+        true => format!("{label} over time"),
+        false => format!("{label} over time, with faults: {}", faults.join("; ")),
+    }
+}
+
+/// Returns lines with a point in the middle of each second of a run. A line ends where `figure` returns None.
+fn lines(run: &Run, figure: impl Fn(&Second) -> Option<f64>) -> Vec<Vec<(f64, f64)>> {
+    let is_complete = |number: &usize| *number as f64 + 1.0 - LATE_S <= run.duration_s;
+    let seconds = run.seconds.iter().enumerate().take_while(|(number, _)| is_complete(number));
+    let points: Vec<_> = seconds.map(|(number, second)| (number as f64 + 0.5, figure(second))).collect();
+    let together = points.len().div_ceil(POINTS_MAX).max(1);
+    let lines = points.split(|(_, y)| y.is_none()).filter(|line| !line.is_empty());
+    // If a run has too many points, each group of neighbouring points is replaced by its highest point.
+    let highest = |few: &[(f64, Option<f64>)]| {
+        few.iter().filter_map(|(x, y)| Some((*x, (*y)?))).max_by(|one, other| one.1.total_cmp(&other.1))
+    };
+    lines.map(|line| line.chunks(together).filter_map(highest).collect()).collect()
+}
+
+/// Turns lines into steps if any run of the chart had faults. A sloping line would look as if a figure had
+/// changed before the fault.
+fn drawn(rows: &[Row<'_>], lines: Vec<Vec<(f64, f64)>>) -> Vec<Vec<(f64, f64)>> {
+    let has_faults = rows.iter().any(|row| !row.typical().events.is_empty());
+    if has_faults { lines.into_iter().map(steps).collect() } else { lines }
+}
+
+/// Returns the periods in which faults stopped the writes of a run. If a fault happens while writes are
+/// already stopped, the two periods overlap and are merged.
+fn stop_times(run: &Run) -> Vec<Range<f64>> {
+    let mut times: Vec<Range<f64>> = Vec::new();
+    for effect in &run.effects {
+        let end = effect.without_writes_s.map_or(run.duration_s, |length_s| effect.t_s + length_s);
+        match times.last_mut().filter(|time| time.contains(&effect.t_s)) {
+            Some(time) => time.end = time.end.max(end),
+            None if end - effect.t_s >= STOP_MIN_S => times.push(effect.t_s..end),
+            None => {}
+        }
+    }
+    times
+}
+
+/// Returns the bars that show when the writes of a case stopped, with their label. None if the writes never
+/// stopped.
+fn stops(style: usize, row: &Row<'_>) -> Option<Stops> {
+    let (run, times_s) = (row.typical(), stop_times(row.typical()));
+    let longest = without_writes(times_s.iter().map(|time| time.end - time.start).reduce(f64::max)?);
+    let length = match times_s.len() {
+        _ if run.effects.iter().any(|effect| effect.without_writes_s.is_none()) => {
+            "until the run ended".to_owned()
+        }
+        1 => format!("for {longest}"),
+        _ => format!("for up to {longest}"),
+    };
+    Some(Stops { text: format!("n = {}: no write {length}", row.case.quorum), style, times_s })
+}
+
+/// Lowers a line of the throughput chart to 0 for the period `stop`, in which no write was acknowledged. The
+/// line has one value per second, so it would otherwise hide a stop that fills no whole second.
+fn with_stop(line: Vec<(f64, f64)>, stop: &Range<f64>) -> Vec<(f64, f64)> {
+    let (before, rest) = line.split_at(line.partition_point(|(x, _)| *x < stop.start));
+    let after = &rest[rest.partition_point(|(x, _)| *x <= stop.end)..];
+    let down = before.last().map(|(_, y)| (stop.start, *y));
+    let up = after.first().map(|(_, y)| (stop.end, *y));
+    [before, down.as_slice(), &[(stop.start, 0.0), (stop.end, 0.0)], up.as_slice(), after].concat()
+}
+
+/// Replaces the point in the middle of each second by a horizontal line that lasts for this second.
+fn steps(line: Vec<(f64, f64)>) -> Vec<(f64, f64)> {
+    line.into_iter().flat_map(|(x, y)| [(x - 0.5, y), (x + 0.5, y)]).collect()
+}
+
+/// Returns the lowest and the highest lag of all followers in each second, or in longer intervals if the run
+/// was long. Times without samples are left out.
+fn band(run: &Run) -> Vec<Span> {
+    let length_s = (run.duration_s / POINTS_MAX as f64).ceil().max(1.0);
+    let second = |t_s: f64| (t_s / length_s) as u64;
+    let samples = run.followers.iter().flat_map(|follower| &follower.samples);
+    let mut samples: Vec<_> = samples.filter(|sample| (0.0..run.duration_s).contains(&sample.t_s)).collect();
+    samples.sort_by(|one, other| one.t_s.total_cmp(&other.t_s));
+    let next = samples.iter().skip(1).map(|sample| sample.t_s).chain([run.duration_s]);
+    let mut band: Vec<Span> = Vec::new();
+    for (sample, next_s) in samples.iter().zip(next) {
+        let (from, lag) = (sample.t_s, sample.lag_us as f64);
+        let to = if next_s - from > GAP_S { from + SAMPLED_S } else { next_s };
+        match band.last_mut().filter(|span| span.to >= from && second(span.from) == second(from)) {
+            Some(span) => {
+                (span.to, span.lowest, span.highest) = (to, span.lowest.min(lag), span.highest.max(lag));
+            }
+            None => band.push(Span { from, to, lowest: lag, highest: lag }),
+        }
+    }
+    band
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::analysis::rows::rows;
+    use crate::model::report::sample::{report, run, run_with_a_kill};
+    use crate::model::report::{LagSample, Report};
+
+    fn run_with(seconds: &[Second]) -> Run {
+        Run { seconds: seconds.to_vec(), duration_s: seconds.len() as f64, ..run(2) }
+    }
+
+    fn second(writes: u64, answered: u64) -> Second {
+        Second { writes, answered, p50_us: writes * 10, ..Second::default() }
+    }
+
+    #[test]
+    fn a_second_without_an_acknowledged_write_is_a_gap_in_the_latency() {
+        let run = run_with(&[second(5, 5), second(0, 0), second(0, 0), second(7, 7), second(8, 8)]);
+        let latency = lines(&run, |second| (second.writes > 0).then_some(second.p50_us as f64));
+        assert_eq!(latency, [vec![(0.5, 50.0)], vec![(3.5, 70.0), (4.5, 80.0)]]);
+    }
+
+    #[test]
+    fn a_gap_in_a_long_run_stays_where_it_was() {
+        let mut seconds = vec![second(5, 5); 1_000];
+        seconds[500] = second(0, 0);
+        let latency = lines(&run_with(&seconds), |second| (second.writes > 0).then_some(1.0));
+        assert_eq!(latency.len(), 2);
+        assert!(latency[0].last().unwrap().0 < 500.0 && latency[1][0].0 > 501.0, "{latency:?}");
+        assert!(latency.iter().flatten().count() <= POINTS_MAX + 2);
+    }
+
+    #[test]
+    fn the_last_moment_of_a_run_is_no_dip() {
+        let mut run = run_with(&[second(5, 5), second(5, 5), second(0, 1)]);
+        run.duration_s = 2.02;
+        assert_eq!(lines(&run, |second| Some(second.answered as f64)), [[(0.5, 5.0), (1.5, 5.0)]]);
+    }
+
+    #[test]
+    fn with_faults_each_second_is_a_level() {
+        let levels = steps(vec![(0.5, 5.0), (1.5, 0.0)]);
+        assert_eq!(levels, [(0.0, 5.0), (1.0, 5.0), (1.0, 0.0), (2.0, 0.0)]);
+    }
+
+    #[test]
+    fn a_stop_lasts_from_its_fault_until_writes_go_on() {
+        let times = |kill_s, restart_s| {
+            let mut run = Run { duration_s: 8.0, ..run_with_a_kill(2, 0.0) };
+            (run.effects[0].without_writes_s, run.effects[1].without_writes_s) = (kill_s, restart_s);
+            stop_times(&run).into_iter().map(|time| (time.start, time.end)).collect::<Vec<_>>()
+        };
+        assert_eq!(times(Some(0.5), Some(0.016)), [(2.5, 3.0)]);
+        assert_eq!(times(Some(0.5), Some(0.25)), [(2.5, 3.0), (5.0, 5.25)]);
+        assert_eq!(times(Some(3.0), Some(0.5)), [(2.5, 5.5)]);
+        assert_eq!(times(None, None), [(2.5, 8.0)]);
+    }
+
+    #[test]
+    fn throughput_is_zero_during_a_stop_within_a_second() {
+        let line = with_stop(steps(vec![(0.5, 5.0)]), &(0.25..0.75));
+        assert_eq!(line, [(0.0, 5.0), (0.25, 5.0), (0.25, 0.0), (0.75, 0.0), (0.75, 5.0), (1.0, 5.0)]);
+    }
+
+    #[test]
+    fn throughput_and_latency_have_a_labelled_bar_for_each_stop() {
+        let mut report = report();
+        report.runs = vec![run(1), run_with_a_kill(2, 0.5)];
+        let mut figures = Figures::default();
+        figures.over_time(&rows(&report));
+        for svg in figures.0[..2].iter().map(|figure| &figure.svg) {
+            assert!(svg.contains(">n = 2: no write for 500 ms</text><rect class=\"d1\""), "{svg}");
+            assert_eq!(svg.matches("<rect").count(), 1, "{svg}");
+        }
+    }
+
+    #[test]
+    fn a_band_ends_where_samples_are_missing() {
+        let mut run = run(2);
+        let samples = |from: u32, to: u32, lag_us| {
+            let sample =
+                move |tenth| LagSample { t_s: f64::from(tenth) / 10.0, entries: 0, bytes: 0, lag_us };
+            (from..to).map(sample)
+        };
+        run.duration_s = 4.0;
+        run.followers[0].samples = samples(0, 11, 700).chain(samples(27, 40, 40)).collect();
+        run.followers[1].samples = samples(0, 10, 900).collect();
+        let rounded =
+            |span: Span| [span.from, span.to, span.lowest, span.highest].map(|n| (n * 10.0).round());
+        assert_eq!(
+            band(&run).into_iter().map(rounded).collect::<Vec<_>>(),
+            [
+                [0.0, 10.0, 7_000.0, 9_000.0],
+                [10.0, 11.0, 7_000.0, 7_000.0],
+                [27.0, 30.0, 400.0, 400.0],
+                [30.0, 40.0, 400.0, 400.0],
+            ]
+        );
+    }
+
+    #[test]
+    fn short_runs_are_left_out_unless_they_had_faults() {
+        let mut report = report();
+        report.runs = vec![run(1), run_with_a_kill(2, 0.5), run(3)];
+        report.runs.iter_mut().take(2).for_each(|run| run.duration_s = 2.0);
+        let of = |report: &Report| {
+            let mut figures = Figures::default();
+            figures.over_time(&rows(report));
+            figures.0.into_iter().map(|figure| figure.svg + &figure.legend).collect::<Vec<_>>()
+        };
+        let shown = of(&report);
+        assert_eq!(shown.len(), 3);
+        for text in &shown {
+            assert_eq!([1, 2, 3].map(|n| text.contains(&format!("n = {n}"))), [false, true, true], "{text}");
+        }
+        report.runs.truncate(1);
+        assert_eq!(of(&report), [""; 0]);
+    }
+}

@@ -1,0 +1,102 @@
+//! The figures of all cases in two tables, what happened in single runs, and what the words mean.
+
+use super::document::{Block, Document};
+use super::remarks;
+use crate::analysis::rows::{Row, sections};
+use crate::model::figures::{self, Figure};
+use crate::model::report::{Goal, Report, Run};
+use crate::model::units::count;
+use crate::run::slo;
+
+const WRITES: [&Figure; 6] = [
+    &figures::WRITES_PER_S,
+    &figures::WRITE_P50,
+    &figures::WRITE_P90,
+    &figures::WRITE_P99,
+    &figures::WRITE_P99_9,
+    &figures::WRITE_MAX,
+];
+
+const OTHERS: [&Figure; 7] = [
+    &figures::LAG_P50,
+    &figures::LAG_P99,
+    &figures::LAG_MAX,
+    &figures::READS_PER_S,
+    &figures::READ_P50,
+    &figures::READ_P99,
+    &figures::READ_MAX,
+];
+
+const TERMS: [(&str, &str); 12] = [
+    ("n", "how many replicas, the leader included, hold a write durably before it is acknowledged"),
+    (
+        "latency",
+        "the time from when a call was due to its answer, so that waiting for a stalled server counts",
+    ),
+    ("p50, p99", "the latency that 50 or 99 of 100 calls did not exceed; p50 is the median"),
+    (
+        "adds",
+        "to the median of the n before, or else of the first line. It is measured in pairs of short turns. All \
+         intervals hold together with 99 % confidence. If one includes zero, its upper end is shown as a bound",
+    ),
+    ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
+    ("highest", "the most writes per second under any load that was measured"),
+    ("longest stop", "the longest time without an acknowledged write after a fault"),
+    ("in flight", "calls that a client has sent and that are not answered yet"),
+    ("unknown", "a call that was not answered in time: it may have happened or not"),
+    (
+        "floor",
+        "the least that a write can take here: the round trips, link delays and the sync that it waits for, each \
+         with the 10th percentile that was measured before the runs",
+    ),
+    ("repeats", "figures are medians over the repeats, but a max is the greatest of any"),
+    (
+        "emulated",
+        "the harness adds the delay. Nodes that it starts share one machine and one disk with the load",
+    ),
+];
+
+pub(super) fn write(document: &mut Document, report: &Report, rows: &[Row<'_>]) {
+    if rows.is_empty() {
+        return;
+    }
+    document.add(Block::Heading("All cases".to_owned()));
+    let more = |row: &Row<'_>| [count(row.times_floor()), row.verified()];
+    table(document, "Writes", rows, &WRITES, ["times the floor", "keys verified"], more);
+    let behind = |run: &&Run| run.followers.iter().map(|follower| follower.entries_behind_max).max();
+    let more =
+        |row: &Row<'_>| [count(row.runs.iter().filter_map(behind).max().map(|entries| entries as f64))];
+    table(document, "Lag and reads", rows, &OTHERS, ["entries behind"], more);
+    document.list(report.goal.iter().map(tried).chain(remarks::of_rows(rows)));
+    document.add(Block::Terms(TERMS.into()));
+}
+
+/// Adds a table with these figures, and `more` columns after them.
+fn table<const N: usize>(
+    document: &mut Document,
+    caption: &str,
+    rows: &[Row<'_>],
+    figures: &[&Figure],
+    titles: [&str; N],
+    more: impl Fn(&Row<'_>) -> [String; N],
+) {
+    let header: Vec<_> =
+        [""].into_iter().chain(figures.iter().map(|figure| figure.name)).chain(titles).collect();
+    let cells = |row: &Row<'_>| {
+        let figures = figures.iter().map(|figure| row.shown(figure));
+        [format!("n = {}", row.case.quorum)].into_iter().chain(figures).chain(more(row)).collect()
+    };
+    let sections = sections(rows).map(|rows| (rows[0].section.clone(), rows.iter().map(cells).collect()));
+    document.sections(caption, &header, sections.collect());
+}
+
+/// Lists the rates that a search has tried, each with the latencies of its runs.
+fn tried(goal: &Goal) -> String {
+    let mut trials = goal.trials.clone();
+    trials.sort_by(|one, other| one.asked_per_second.total_cmp(&other.asked_per_second));
+    let rates = trials.chunk_by(|one, next| one.asked_per_second == next.asked_per_second).map(|runs| {
+        let latencies: Vec<_> = runs.iter().map(|run| slo::outcome(&goal.goal, run)).collect();
+        format!("{} ({})", count(Some(runs[0].asked_per_second)), latencies.join(", "))
+    });
+    format!("Tried for {}, in calls/s: {}.", goal.goal, rates.collect::<Vec<_>>().join(", "))
+}

@@ -1,0 +1,108 @@
+//! Writes results for people and for programs.
+//!
+//! What people read is first put into a [`Document`]. A small writer for each format then turns that into text
+//! for a [`terminal`], into [`markdown`], or into an HTML page.
+
+mod advice;
+mod case;
+mod charts;
+pub mod comparison;
+mod conditions;
+pub mod csv;
+mod details;
+mod document;
+mod html;
+pub mod markdown;
+pub(crate) mod prediction;
+mod remarks;
+mod summary;
+pub mod terminal;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+
+pub use document::Document;
+
+use crate::analysis::answer::{self, AnswerRow};
+use crate::analysis::costs::Cost;
+use crate::analysis::rows::rows;
+use crate::model::report::Report;
+use document::Block;
+
+const TITLE: &str = "What a quorum costs";
+
+/// One table and its conclusion. If `verbose`, all details come first, so that the summary can be read without
+/// scrolling.
+pub fn brief(report: &Report, verbose: bool) -> Document {
+    let mut document = Document::default();
+    if verbose {
+        let rows = rows(report);
+        details::write(&mut document, report, &rows);
+        case::write_all(&mut document, &rows);
+        conditions::write(&mut document, report);
+        document.add(Block::Heading(TITLE.to_owned()));
+    }
+    summary::write(&mut document, report);
+    document
+}
+
+/// The summary and the figures of all cases, for a pull request or a wiki.
+pub fn article(report: &Report) -> Document {
+    let mut document = Document::default();
+    document.add(Block::Heading(TITLE.to_owned()));
+    summary::write(&mut document, report);
+    details::write(&mut document, report, &rows(report));
+    document
+}
+
+/// Everything, as one HTML page. It opens with the picture.
+pub fn page(report: &Report) -> String {
+    let (mut document, rows) = (Document::default(), rows(report));
+    summary::write(&mut document, report);
+    details::write(&mut document, report, &rows);
+    if !rows.is_empty() {
+        document.add(Block::Heading("Charts".to_owned()));
+        document.note(
+            "Most charts show one run of each case: of several repeats, the one whose rate is in the middle.",
+        );
+        document.add(Block::Charts(charts::figures(&rows)));
+    }
+    case::write_all(&mut document, &rows);
+    conditions::write(&mut document, report);
+    let plan = Document(vec![Block::Verbatim(report.plan.json())]);
+    document.add(Block::Folded("plan.json".to_owned(), plan));
+    html::render(TITLE, &document)
+}
+
+/// The picture with which the page opens, as an SVG file.
+pub fn picture(report: &Report) -> String {
+    html::svg_file(&charts::costs::side_by_side(&answer::groups(report)))
+}
+
+/// The report as it is saved. It begins with the field `answer`, which a harness ignores when it reads a
+/// report, as it follows from the rest.
+pub fn report_json(report: &Report) -> String {
+    #[derive(Serialize)]
+    struct Answer {
+        sentence: String,
+        quorums: Vec<AnswerRow>,
+        costs: Vec<Cost>,
+    }
+    #[derive(Serialize)]
+    struct Saved<'a> {
+        answer: Answer,
+        #[serde(flatten)]
+        report: &'a Report,
+    }
+    let costs = rows(report).iter().filter_map(|row| row.cost).collect();
+    json(&Saved {
+        answer: Answer { sentence: advice::sentence(report), quorums: answer::rows(report), costs },
+        report,
+    })
+}
+
+/// A result as JSON, with a newline at the end.
+pub fn json(result: &impl Serialize) -> String {
+    serde_json::to_string_pretty(result).expect("results have text keys and finite numbers") + "\n"
+}

@@ -1,0 +1,145 @@
+//! Writes a document as text that fits the lines of a terminal.
+
+use std::fmt::Write as _;
+use std::iter;
+
+use console::Term;
+
+use super::document::{Block, Document, Table};
+
+/// Characters per line if the width of the terminal is unknown.
+pub const WIDTH: usize = 80;
+
+/// Highest number of characters per line, even if the terminal is wider.
+pub const WIDTH_MAX: usize = 120;
+
+/// Characters per line of standard output.
+pub fn width() -> usize {
+    Term::stdout().size_checked().map_or(WIDTH, |(_, columns)| usize::from(columns).min(WIDTH_MAX))
+}
+
+/// Writes a document in lines of at most `width` characters. Lines are longer only if a word or a single column
+/// is.
+pub fn render(document: &Document, width: usize) -> String {
+    let mut text = String::new();
+    let mut follows_prose = false;
+    for block in &document.0 {
+        let lines = |items: &[String]| items.iter().map(|item| wrapped(item, width, 2)).collect();
+        let written: String = match block {
+            Block::Heading(title) => {
+                wrapped(title, width, 0) + &"─".repeat(title.chars().count().min(width)) + "\n"
+            }
+            Block::Lead(prose) | Block::Text(prose) | Block::Note(prose) => wrapped(prose, width, 2),
+            Block::Warnings(items) | Block::List(items) => lines(items),
+            Block::Table(table) => fitted(table, width),
+            Block::Terms(terms) => glossary(terms.iter().copied(), width),
+            Block::Folded(title, inner) => wrapped(&format!("{title}:"), width, 2) + &render(inner, width),
+            Block::Verbatim(lines) => lines.clone(),
+            Block::Picture(..) | Block::Charts(_) => continue,
+        };
+        let is_prose = matches!(block, Block::Lead(_) | Block::Text(_) | Block::Note(_) | Block::Warnings(_));
+        if !(text.is_empty() || (is_prose && follows_prose)) {
+            text.push('\n');
+        }
+        text += &written;
+        follows_prose = is_prose;
+    }
+    text
+}
+
+/// Draws a table. If it is too wide, its columns are divided among several tables.
+fn fitted(table: &Table, width: usize) -> String {
+    let columns: Vec<_> = (1..table.header.len()).collect();
+    let widths = widths(table);
+    let total = widths.iter().sum::<usize>() + columns.len();
+    if total <= width || columns.len() < 2 {
+        return drawn(table, &widths, if total + columns.len() <= width { "  " } else { " " }, width);
+    }
+    let (left, right) = columns.split_at(columns.len().div_ceil(2));
+    let right = Table { caption: String::new(), ..table.with_columns(right) };
+    fitted(&table.with_columns(left), width) + "\n" + &fitted(&right, width)
+}
+
+/// The width of each column: enough for its cells, and for its title in two lines.
+fn widths(table: &Table) -> Vec<usize> {
+    let width = |(column, title): (usize, &String)| {
+        let cells = table.lines().map(|line| line[column].as_str()).chain(title.split(' '));
+        let least = cells.map(|cell| cell.chars().count()).max().unwrap_or(0);
+        (least..).find(|width| wrapped(title, *width, 0).lines().count() <= 2).expect("some width is enough")
+    };
+    table.header.iter().enumerate().map(width).collect()
+}
+
+fn drawn(table: &Table, widths: &[usize], space: &str, width: usize) -> String {
+    let line = |cells: Vec<&str>| {
+        let aligned = cells.iter().zip(widths).enumerate().map(|(column, (cell, &width))| match column {
+            0 => format!("{cell:<width$}"),
+            _ => format!("{cell:>width$}"),
+        });
+        aligned.collect::<Vec<_>>().join(space).trim_end().to_owned() + "\n"
+    };
+    let title = |title: &str| if title.is_empty() { String::new() } else { wrapped(title, width, 2) };
+    let titles: Vec<_> =
+        table.header.iter().zip(widths).map(|(title, width)| wrapped(title, *width, 0)).collect();
+    let mut text = title(&table.caption);
+    // All titles end in the line directly above the figures.
+    for above in (0..titles.iter().map(|title| title.lines().count()).max().unwrap_or(0)).rev() {
+        text += &line(titles.iter().map(|title| title.lines().nth_back(above).unwrap_or("")).collect());
+    }
+    for (section, lines) in &table.sections {
+        text.extend(
+            iter::once(title(section))
+                .chain(lines.iter().map(|cells| line(cells.iter().map(String::as_str).collect()))),
+        );
+    }
+    text
+}
+
+/// Wraps text into lines of at most `width` characters, and indents all lines but the first. A line is longer
+/// only if a single word is.
+fn wrapped(text: &str, width: usize, indent: usize) -> String {
+    let mut lines = String::new();
+    let mut letters = 0;
+    for word in text.split_whitespace() {
+        let more = word.chars().count();
+        if letters > 0 && letters + 1 + more > width {
+            let _ = write!(lines, "\n{:indent$}", ""); // writing to a String cannot fail
+            letters = indent;
+        } else if letters > 0 {
+            lines.push(' ');
+            letters += 1;
+        }
+        lines.push_str(word);
+        letters += more;
+    }
+    lines.push('\n');
+    lines
+}
+
+/// A list of terms with their explanations beside them.
+fn glossary<'a>(words: impl IntoIterator<Item = (&'a str, &'a str)>, width: usize) -> String {
+    let words: Vec<_> = words.into_iter().collect();
+    let indent = 2 + words.iter().map(|(word, _)| word.chars().count()).max().unwrap_or_default();
+    let explained = words.iter().map(|(word, meaning)| {
+        let meaning = wrapped(meaning, width.saturating_sub(indent), 0);
+        format!("{word:<indent$}{}", meaning.trim_end().replace('\n', &format!("\n{:indent$}", ""))) + "\n"
+    });
+    explained.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_wrapped_at_words() {
+        assert_eq!(wrapped("one two  three four", 9, 2), "one two\n  three\n  four\n");
+        assert_eq!(wrapped("unbreakable it is", 5, 0), "unbreakable\nit is\n");
+    }
+
+    #[test]
+    fn words_stand_beside_their_meaning() {
+        let text = glossary([("n", "replicas that hold it"), ("lag", "time")], 16);
+        assert_eq!(text, "n    replicas\n     that hold\n     it\nlag  time\n");
+    }
+}

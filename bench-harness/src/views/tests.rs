@@ -1,0 +1,394 @@
+//! Tests of reports as people read them: as text, and in a browser if one is installed.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use super::html::Escaped;
+use super::terminal::WIDTH;
+use super::*;
+use crate::model::plan::{Arrivals, PeerKind, Spacing, System};
+use crate::model::report::sample::{in_turns, large, report, run, run_with_a_kill, run_with_a_pause, whole};
+use crate::model::report::{CatchUp, Event, Run, State, Verified};
+
+/// A report as `quorums` makes it.
+fn places() -> Report {
+    let mut report = report();
+    for (place, medians_us) in [
+        ("machine", [400.0, 430.0, 430.0]),
+        ("zones", [400.0, 1_500.0, 1_560.0]),
+        ("regions", [400.0, 10_500.0, 70_500.0]),
+        ("slow-disk", [400.0, 430.0, 15_000.0]),
+    ] {
+        for mut run in in_turns(place, medians_us).runs {
+            let mut highest = run.clone();
+            (highest.case.load.in_flight, highest.writes.per_second) = (64, 250_000.0);
+            run.case.load.arrivals = Arrivals::Open { per_second: 1_000.0, spacing: Spacing::Poisson };
+            run.writes.per_second = 1_000.0;
+            report.runs.extend([run, highest]);
+        }
+    }
+    let mut killed = run_with_a_kill(2, 0.5);
+    killed.case.place = "one machine".to_owned();
+    report.runs.push(killed);
+    of_runs(report.runs)
+}
+
+fn of_runs(runs: Vec<Run>) -> Report {
+    let mut report = report();
+    report.plan.cases = runs.iter().map(|run| run.case.clone()).collect();
+    report.runs = runs.into_iter().enumerate().map(|(case_number, run)| Run { case_number, ..run }).collect();
+    report.close(Ok(()));
+    report
+}
+
+fn printed(report: &Report) -> String {
+    terminal::render(&brief(report, false), WIDTH)
+}
+
+/// What is printed, with single spaces between all words.
+fn words(report: &Report) -> String {
+    printed(report).split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn each_quorum_has_an_amount_or_a_bound_in_each_place_and_all_fits_a_screen() {
+    let text = printed(&places());
+    let of_quorum = |start: &str| text.lines().filter(|line| line.starts_with(start)).collect::<Vec<_>>();
+    let (two, three) = (of_quorum("n = 2 "), of_quorum("n = 3 "));
+    assert_eq!((two.len(), three.len()), (4, 4), "{text}");
+    assert!(
+        two[0].contains(" %, ") && three[0].contains("less than ") && three[2].contains(" ms (±"),
+        "{text}"
+    );
+    assert!(two.iter().all(|line| line.ends_with("250,000")), "{text}");
+    assert!(text.contains("three regions (emulated links of 5ms and 35ms each way)\n"), "{text}");
+    assert!(text.lines().count() <= 35, "{text}");
+}
+
+#[test]
+fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
+    let text = words(&places());
+    for sentence in [
+        "Take n = 2 of 3: writes go on when any node fails (after 500 ms if it led), and any 1 disk may be lost.",
+        "With three regions, n = 2 pays for the nearest follower, n = 3 for the farthest.",
+        "With one slow disk, only n = 3 waits for that disk.",
+        "At n = 3 of 3, writes stop while any node is down, and any 2 disks may be lost.",
+        "of acknowledged writes are on one disk only",
+    ] {
+        assert!(text.contains(sentence), "{sentence}: {text}");
+    }
+    let unshown = words(&in_turns("regions", [400.0, 400.0, 400.0]));
+    assert!(!unshown.contains("pays for"), "only what was measured is told: {unshown}");
+}
+
+#[test]
+fn a_single_case_has_its_figures_once_and_legends_only_on_request() {
+    let report = of_runs(vec![run(2)]);
+    let text = printed(&report);
+    assert!(text.lines().count() <= 15 && text.matches("39,000").count() == 1, "{text}");
+    let verbose = terminal::render(&brief(&report, true), WIDTH);
+    assert!(
+        verbose.contains("What each node used")
+            && verbose.contains("in flight  ")
+            && verbose.ends_with(&text)
+    );
+}
+
+#[test]
+fn no_line_is_too_long_for_a_terminal() {
+    for report in [places(), large(), whole(), report()] {
+        let text = terminal::render(&brief(&report, true), WIDTH);
+        assert!(text.lines().all(|line| line.chars().count() <= WIDTH), "{text}");
+    }
+}
+
+#[test]
+fn lost_writes_come_first_and_then_what_makes_figures_doubtful() {
+    let mut report = whole();
+    assert!(words(&report).contains("had every acknowledged write"));
+    report.runs[0].verified = Some(Verified { lost: 1, ..Verified::default() });
+    (report.runs[1].others_share, report.runs[2].generator.fell_behind) = (Some(0.4), true);
+    let text = words(&report);
+    assert!(text.starts_with("ACKNOWLEDGED WRITES WERE LOST") && !text.contains("had every"), "{text}");
+    assert!(
+        text.contains("other programs used up to 40 %") && text.contains("late in 1 of 3 runs"),
+        "{text}"
+    );
+}
+
+#[test]
+fn failed_calls_and_stops_are_columns_if_there_were_any() {
+    let mut killed = run_with_a_kill(2, 0.66);
+    killed.writes.unknown = 4_711;
+    let text = words(&of_runs(vec![killed]));
+    assert!(text.contains("660 ms") && text.contains("4,711") && !text.contains("refused"), "{text}");
+}
+
+#[test]
+fn single_runs_have_no_cost_and_a_faster_larger_quorum_has_another_cause() {
+    let text = words(&whole());
+    assert!(!text.contains("adds") && text.contains("--repeats 3"), "{text}");
+    let text = words(&in_turns("", [400.0, 380.0]));
+    assert!(text.contains(" µs (-") && text.contains("how the nodes share this machine"), "{text}");
+}
+
+#[test]
+fn another_build_or_store_is_a_line_of_the_table_and_no_quorum_of_the_answer() {
+    let against = |system: System, medians_us| {
+        let mut runs = in_turns("", medians_us).runs;
+        (runs[0].case.system, runs[0].case.quorum) = (system, 2);
+        of_runs(runs)
+    };
+    for (this, verdict) in
+        [(412.0, "This build is slower"), (388.0, "This build is faster"), (400.0, "The builds may")]
+    {
+        let report = against(System::Build("old".to_owned()), [400.0, this]);
+        assert!(
+            words(&report).starts_with(verdict) && answer::rows(&report).len() == 1,
+            "{}",
+            printed(&report)
+        );
+    }
+    let text = printed(&against(System::Peer(PeerKind::Redis), [400.0, 300.0]));
+    assert!(text.contains("\nredis ") && text.contains("\nquorate "), "{text}");
+}
+
+#[test]
+fn a_cluster_that_ran_already_is_not_described_by_this_machine() {
+    let mut report = whole();
+    assert!(page(&report).contains("µs per sync"));
+    let connected = System::Connected(vec!["10.0.0.1:7401".to_owned()]);
+    report.plan.cases.iter_mut().for_each(|case| case.system = connected.clone());
+    assert!(!page(&report).contains("µs per sync") && !page(&report).contains("disk at rest"));
+}
+
+#[test]
+fn every_line_of_a_markdown_table_has_a_cell_for_each_column() {
+    let text = markdown::render(&article(&places()));
+    for table in text.split("\n\n").filter(|block| block.starts_with('|')) {
+        let cells: BTreeSet<_> = table.lines().map(|line| line.matches('|').count()).collect();
+        assert_eq!(cells.len(), 1, "{table}");
+    }
+    assert!(text.contains("| **three zones "), "{text}");
+}
+
+#[test]
+fn the_page_opens_with_a_chart_for_each_place_which_is_also_a_file() {
+    let (page, file) = (page(&places()), picture(&places()));
+    let (before, _) = page.split_once("<table>").unwrap();
+    assert_eq!([before, &file].map(|text| count_of(text, "class=\"title\"")), [4, 4]);
+    assert_eq!(count_of(before, "class=\"frame\""), 8, "each step of n has its interval");
+    assert!(file.starts_with("<svg xmlns=") && file.contains("<style>"), "{file}");
+}
+
+/// Width and height of a phone and of a laptop, in pixels.
+const SCREENS: [(u32, u32); 2] = [(390, 844), (1280, 800)];
+
+/// Width and height of what a printed page has room for, in pixels.
+const PAPER: (u32, u32) = (700, 1_000);
+
+/// Smallest height of letters in charts on a phone, in pixels.
+const LETTERS_MIN: f64 = 10.0;
+
+fn count_of(page: &str, what: &str) -> usize {
+    page.matches(what).count()
+}
+
+#[test]
+fn every_picture_has_a_title_an_explanation_and_no_broken_number() {
+    for report in [whole(), large()] {
+        let page = super::page(&report);
+        let figures = count_of(&page, "role=\"img\"");
+        assert!(figures >= 7, "{figures}");
+        assert_eq!(count_of(&page, "<figcaption>"), count_of(&page, "<figure>"));
+        assert_eq!(count_of(&page, "<desc id="), figures);
+        assert!(!page.contains("NaN") && !page.contains("inf\"") && !page.contains(">inf"));
+    }
+}
+
+#[test]
+fn nothing_is_loaded_from_elsewhere() {
+    let page = super::page(&large());
+    for address in ["src=", "href=", "url(http", "url(/", "@import", "<script", "<link"] {
+        assert!(!page.contains(address), "{address}");
+    }
+}
+
+#[test]
+fn what_others_wrote_is_text_wherever_it_stands() {
+    let evil = "<script>alert('x\"&')</script>".to_owned();
+    let mut report = large();
+    report.environment.cpu = evil.clone();
+    report.environment.mount_options = evil.clone();
+    report.error = Some(evil.clone());
+    report.state = State::Failed;
+    for run in &mut report.runs {
+        run.events.push(Event { t_s: 7.0, what: evil.clone() });
+        run.writes.reasons.insert(evil.clone(), 3);
+        run.writes.refused = 3;
+    }
+    report.runs.last_mut().unwrap().peer.as_mut().unwrap().settings.push(evil);
+    let page = super::page(&report);
+    assert!(!page.contains("<script") && page.contains("&lt;script&gt;alert(&#39;x&quot;&amp;&#39;)"));
+    let article = markdown::render(&article(&report));
+    assert!(!article.contains("<script>") && article.contains("\\<script\\>"), "{article}");
+}
+
+#[test]
+fn a_case_in_detail_has_its_nodes_and_its_way_back() {
+    let mut report = report();
+    report.runs = vec![run(1), run_with_a_pause()];
+    report.runs[1].catch_ups.push(CatchUp { node: 2, t_s: 6.0, entries: 1, bytes: 1, drained_s: None });
+    let page = super::page(&report);
+    for phrase in [
+        "What each node used",
+        "1 leads",
+        "52 % of a core",
+        "Injected fault: node 3 paused at 2.5 s.",
+        "caught up within 0.4 s",
+        "had not caught up",
+        "the leader&#39;s sync 120",
+    ] {
+        assert!(page.contains(phrase), "{phrase}");
+    }
+    assert!(super::page(&large()).contains("appendfsync always"));
+}
+
+#[test]
+fn a_cluster_on_other_machines_has_no_figures_of_usage() {
+    let mut report = whole();
+    for run in &mut report.runs {
+        (run.machine, run.harness, run.others_share, run.floor) = (None, None, None, None);
+        for node in &mut run.nodes {
+            (node.usage, node.cpu_us_per_write, node.disk_bytes_per_write) = (None, None, None);
+        }
+    }
+    let page = super::page(&report);
+    assert!(!page.contains("of a core") && !page.contains("times the floor"));
+}
+
+/// The page in a frame of this width and height. A script writes the results of its checks into the title.
+fn framed(page: &str, (width, height): (u32, u32)) -> String {
+    format!(
+        "<!doctype html><title></title>
+<iframe width=\"{width}\" height=\"{height}\" style=\"border:0\" srcdoc=\"{}\"></iframe>
+<script>
+addEventListener('load', () => {{
+  const page = document.querySelector('iframe').contentDocument;
+  const pictures = [...page.querySelectorAll('svg[role=img]')];
+  const letters = pictures.flatMap(svg => [...svg.querySelectorAll('text')].map(text =>
+    parseFloat(getComputedStyle(text).fontSize) * svg.getBoundingClientRect().width / svg.viewBox.baseVal.width));
+  const outside = pictures.flatMap(svg => [...svg.querySelectorAll('text')].filter(text => {{
+    const [inner, outer] = [text.getBoundingClientRect(), svg.getBoundingClientRect()];
+    return inner.left < outer.left - 1 || inner.right > outer.right + 1;
+  }}));
+  document.title = JSON.stringify({{
+    width: page.documentElement.scrollWidth,
+    screen: page.documentElement.clientWidth,
+    first: page.querySelector('.lead').getBoundingClientRect().bottom,
+    clipped: [...page.querySelectorAll('.scroll:not(.wide)')]
+      .filter(table => table.scrollWidth > table.clientWidth).map(table => table.innerText).join(' '),
+    pictures: pictures.length,
+    letters: Math.min(...letters),
+    outside: outside.map(text => text.textContent).join(' '),
+    closed: [...page.querySelectorAll('details > :not(summary)')]
+      .filter(part => !part.checkVisibility()).length,
+  }});
+}});
+</script>",
+        Escaped(page)
+    )
+}
+
+/// Finds a browser that can render a page from the command line. Each browser is tried, as some executables
+/// only point to a package that is not installed.
+fn browser() -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    let names = ["chromium", "chromium-browser", "google-chrome"];
+    std::env::split_paths(&path)
+        .flat_map(|directory| names.map(|name| directory.join(name)))
+        .filter(|program| program.is_file())
+        .find(|program| dom(program, "<title>shown</title>").is_some_and(|dom| dom.contains("shown")))
+}
+
+/// Returns the HTML of the page after the browser has run its scripts. None if the browser fails.
+fn dom(browser: &PathBuf, page: &str) -> Option<String> {
+    // A browser from a sandboxed package cannot read the system's temporary directory.
+    let program = std::env::current_exe().unwrap();
+    let directory = tempfile::tempdir_in(program.parent().unwrap()).unwrap();
+    let file = directory.path().join("page.html");
+    fs::write(&file, page).unwrap();
+    let output = Command::new(browser)
+        .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run"])
+        .args([
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--disable-sync",
+            "--dump-dom",
+        ])
+        .arg(format!("--user-data-dir={}", directory.path().join("profile").display()))
+        .arg(format!("file://{}", file.display()))
+        .output()
+        .ok()?;
+    output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+}
+
+/// What the script of [`framed`] has found out about the page.
+fn seen(browser: &PathBuf, page: &str, size: (u32, u32)) -> serde_json::Value {
+    let dom = dom(browser, &framed(page, size)).unwrap();
+    let title = dom.split("<title>").nth(1).and_then(|rest| rest.split("</title>").next()).unwrap();
+    serde_json::from_str(&title.replace("&amp;", "&")).unwrap()
+}
+
+#[test]
+fn no_colour_of_the_dark_mode_is_printed() {
+    let variables = |begin: &str| -> BTreeSet<&'static str> {
+        const STYLE: &str = concat!(include_str!("charts/style.css"), include_str!("page.css"));
+        let block = STYLE.split(begin).nth(1).and_then(|rest| rest.split("\n}").next()).unwrap();
+        block.split_whitespace().filter(|word| word.starts_with("--") && word.ends_with(':')).collect()
+    };
+    let (dark, printed) = (variables("@media (prefers-color-scheme: dark)"), variables("@media print"));
+    assert!(dark.len() > 10 && dark.is_subset(&printed), "{dark:?} {printed:?}");
+}
+
+#[test]
+#[expect(clippy::print_stdout, reason = "tests print for people who look at what they did")]
+fn on_paper_no_table_is_cut_and_all_details_are_open() {
+    let Some(browser) = browser() else {
+        println!("skipped: no Chromium is installed that can show a page");
+        return;
+    };
+    for report in [whole(), large()] {
+        let page = super::page(&report);
+        assert_ne!(seen(&browser, &page, PAPER)["closed"], 0, "they are closed on a screen");
+        let seen = seen(&browser, &page.replace("@media print", "@media all"), PAPER);
+        assert_eq!((&seen["width"], &seen["closed"]), (&seen["screen"], &0.into()), "{seen}");
+    }
+}
+
+#[test]
+#[expect(clippy::print_stdout, reason = "tests print for people who look at what they did")]
+fn on_a_phone_and_a_laptop_nothing_is_too_wide_or_too_small() {
+    let Some(browser) = browser() else {
+        println!("skipped: no Chromium is installed that can show a page");
+        return;
+    };
+    for (report, is_small) in [(places(), true), (large(), false)] {
+        let page = super::page(&report);
+        for (width, height) in SCREENS {
+            let seen = seen(&browser, &page, (width, height));
+            assert_eq!(seen["width"], seen["screen"], "the page is as wide as the screen: {seen}");
+            assert_eq!(seen["clipped"], "", "only wide tables scroll: {seen}");
+            assert_eq!(seen["pictures"], count_of(&page, "role=\"img\""), "{seen}");
+            assert!(seen["letters"].as_f64().unwrap() >= LETTERS_MIN, "{seen}");
+            assert_eq!(seen["outside"], "", "letters outside of their picture: {seen}");
+            let first = seen["first"].as_f64().unwrap();
+            assert!(
+                !is_small || first <= f64::from(height),
+                "the first screen has the picture and the advice: {seen}"
+            );
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Tests of cases that take turns, with real processes: quorums in places, two builds, and a running cluster.
+
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use bench_harness::model::report::State;
+use quorate_client::Client;
+use quorate_server::testing::TestCluster;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::support::{DEADLINE, PROGRAM, harness, nodes_of, saved, signal, text, wait_for_progress};
+
+/// A subcommand, with its directories in `directory`.
+fn subcommand(directory: &Path, arguments: &str) -> Output {
+    let mut command = Command::new(PROGRAM);
+    command.current_dir(directory).args(arguments.split_whitespace()).args([
+        "--output",
+        "out",
+        "--data-dir",
+        "data",
+    ]);
+    command.output().unwrap()
+}
+
+fn answer(directory: &Path) -> Value {
+    serde_json::from_slice::<Value>(&std::fs::read(directory.join("out/report.json")).unwrap()).unwrap()["answer"].take()
+}
+
+#[test]
+fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let output = subcommand(
+        directory.path(),
+        "quorums --place far=10ms/40ms --duration 800ms --rate 200 --durability os",
+    );
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let report = saved(directory.path());
+    assert!(report.runs.iter().all(|run| run.verified.as_ref().unwrap().is_clean()));
+    let [one, two, three] = [0, 1, 2].map(|case| &report.runs[case]);
+    // No write is faster than the round trip that it waits for.
+    let least_us = [one, two, three].map(|run| run.writes.latency_us.min);
+    assert!(
+        least_us[0] < 20_000.0 && (20_000.0..80_000.0).contains(&least_us[1]) && least_us[2] >= 80_000.0,
+        "{least_us:?}"
+    );
+    for run in [one, two, three] {
+        assert_eq!((run.turns.len(), &run.verified), (5, &one.verified));
+        assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), run.writes.acknowledged);
+        let far = run.followers.iter().find(|follower| follower.node == 3).unwrap().lag_us.as_ref().unwrap();
+        assert!(far.count >= run.writes.acknowledged, "the lag has the last writes of each turn: {far:?}");
+    }
+    let rows = answer(directory.path())["quorums"].take();
+    assert!(
+        rows[0]["adds_us"].is_null() && rows[1]["adds_us"].is_f64() && rows[2]["adds_high_us"].is_f64(),
+        "{rows}"
+    );
+    assert!(rows[1]["writes_stopped_s"].is_f64() && rows[1]["highest_per_second"].is_f64(), "{rows}");
+    assert!(text(&output.stdout).contains("far (emulated links of 10ms and 40ms each way)"));
+}
+
+#[test]
+fn an_interrupt_between_turns_saves_all_cases_and_they_are_measured_again_together() {
+    let directory = tempfile::tempdir().unwrap();
+    let arguments = "--leader 1 --durability os,fsync --duration 3s --warmup 0s --clients 2 --keys 100";
+    let mut child = harness(directory.path(), arguments).spawn().unwrap();
+    wait_for_progress(&mut child, "2 cases in turns: measuring");
+    assert_eq!(nodes_of(directory.path()).len(), 6, "both clusters stay up");
+    signal(&child, Signal::INT);
+    assert_eq!(child.wait_with_output().unwrap().status.code(), Some(130));
+    let runs = saved(directory.path()).runs;
+    assert!(runs.len() == 2 && runs.iter().all(|run| run.interrupted && !run.turns.is_empty()));
+    assert!(nodes_of(directory.path()).is_empty());
+
+    let resumed = Command::new(PROGRAM).current_dir(&directory).args(["--resume", "out"]).output().unwrap();
+    assert!(resumed.status.success(), "{}", text(&resumed.stderr));
+    let report = saved(directory.path());
+    assert_eq!(
+        (report.state, report.runs.iter().map(|run| run.turns.len()).collect()),
+        (State::Complete, vec![60, 60])
+    );
+}
+
+#[test]
+fn another_build_is_measured_in_turns_but_no_plan_starts_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let short =
+        "--repeats 1 --duration 300ms --warmup 0s --clients 2 --keys 100 --durability os --tolerance 100%";
+    let output = subcommand(directory.path(), &format!("compare --against {PROGRAM} {short}"));
+    let table = text(&output.stdout);
+    assert!(
+        table.contains("\nother build ") && table.contains("\nthis build "),
+        "{table}{}",
+        text(&output.stderr)
+    );
+    assert_eq!(answer(directory.path())["costs"][0]["baseline"], 0);
+    for (arguments, advice) in [
+        ("--plan out/plan.json", "a plan cannot start the build"),
+        ("compare --against /bin/true", "this is no build of Quorate"),
+        ("compare --against nowhere", "name the program bench-harness or quorate-server"),
+    ] {
+        let output = subcommand(directory.path(), arguments);
+        assert!(output.status.code() == Some(2) && text(&output.stderr).contains(advice), "{output:?}");
+    }
+}
+
+#[test]
+fn the_quorum_of_a_running_cluster_is_changed_only_on_request_and_restored_after_an_interrupt() {
+    let cluster = TestCluster::builder(3, 2).patience(DEADLINE).start().unwrap();
+    let client = Client::builder().servers(cluster.addresses()).deadline(DEADLINE).connect().unwrap();
+    let quorum = || smol::block_on(client.status(false)).unwrap().view().quorums.quorum();
+    let directory = tempfile::tempdir().unwrap();
+    let start = |arguments: &str| {
+        let mut command = Command::new(PROGRAM);
+        command.current_dir(&directory).args(arguments.split_whitespace()).args(["--output", "out"]);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let connect = format!("--connect {} --clients 2 --keys 50 --warmup 0s", cluster.addresses().join(","));
+    let output = start(&format!("{connect} --quorum all --change-quorum --duration 300ms"))
+        .wait_with_output()
+        .unwrap();
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let quorums: Vec<_> = saved(directory.path()).runs.iter().map(|run| run.case.quorum).collect();
+    assert_eq!((quorums, quorum()), (vec![1, 2, 3], 2));
+
+    let refused = start("--plan out/plan.json").wait_with_output().unwrap();
+    assert!(
+        refused.status.code() == Some(2) && text(&refused.stderr).contains("--change-quorum"),
+        "{refused:?}"
+    );
+
+    let mut child = start(&format!("{connect} --quorum 3 --change-quorum --duration 60s"));
+    wait_for_progress(&mut child, "measuring");
+    assert_eq!(quorum(), 3);
+    signal(&child, Signal::INT);
+    assert_eq!((child.wait_with_output().unwrap().status.code(), quorum()), (Some(130), 2));
+}
