@@ -258,9 +258,9 @@ impl<'a> Quorum<'a> {
         let rows = || self.rows.iter().filter(|row| row.case.faults.is_empty());
         let asks_for_more = |row: &Row<'_>| match row.case.load.arrivals {
             Arrivals::Closed => unanswered(row.case) > unanswered(usual),
-            Arrivals::Open { per_second, .. } => {
-                let offered = per_second * (1.0 - row.case.load.reads);
-                row.figure(&WRITES_PER_S).is_some_and(|rate| rate < offered * KEPT_UP)
+            // Calls are due at random times, so their number differs from the given rate by chance.
+            Arrivals::Open { .. } => {
+                row.median(|run| Some(run.share_answered())).is_some_and(|share| share < KEPT_UP)
             }
         };
         let rate = |row: &Row<'_>| row.figure(&WRITES_PER_S).unwrap_or(0.0);
@@ -355,7 +355,10 @@ mod tests {
         assert_eq!(with(|case| case.load.clients = 128), Some(39_000.0));
         assert_eq!(rows(&whole())[0].highest_per_second, None);
         let mut late = run(2);
-        late.case.load.arrivals = open(100_000.0);
+        late.case.load.arrivals = open(41_000.0);
+        let by_chance = rows(&report_of(vec![run(2), late.clone()]))[0].highest_per_second;
+        assert_eq!(by_chance, None, "fewer calls were due than the rate says, and all were acknowledged");
+        late.generator.scheduled = 410_000;
         assert_eq!(rows(&report_of(vec![run(2), late]))[0].highest_per_second, Some(39_000.0));
     }
 

@@ -76,6 +76,11 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
             if *figure == figures::STOPPED && has_faults && case.faults.is_empty() {
                 continue;
             }
+            // In a place, the highest rate has a case of its own. It also has the calls for rare percentiles.
+            let is_slow = !case.place.is_empty() && case.load.arrivals != Arrivals::Closed;
+            if is_slow && (figure.unit == Unit::PerSecond || *figure == figures::WRITE_P99_9) {
+                continue;
+            }
             let needed = match figure.percentile() {
                 Some(percentile) if *figure != figures::LAG_P99 => {
                     percentile.values_needed().max(Percentile::BEYOND_MIN)
@@ -195,6 +200,17 @@ mod tests {
             new_leader: Some(2),
             caught_up_s: None,
         }
+    }
+
+    #[test]
+    fn in_a_place_a_condition_on_the_rate_is_about_the_highest_rate() {
+        let mut report = sample::whole();
+        report.plan.cases.iter_mut().for_each(|case| case.place = "one machine".to_owned());
+        report.plan.cases[1].load.arrivals = Arrivals::Open { per_second: 1e3, spacing: Spacing::Poisson };
+        report.runs[1].writes.per_second = 1e3;
+        let checked = |condition: &str| check(&[condition.parse().unwrap()], &report);
+        checked("writes/s<10000").unwrap();
+        assert!(matches!(checked("writes/s<1000000"), Err(Failure::Condition(_))));
     }
 
     #[test]

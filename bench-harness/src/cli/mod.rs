@@ -188,7 +188,11 @@ fn run(
     systems::check(&plan, access)?;
     for case in &mut plan.cases {
         if let System::Connected(servers) = &case.system {
+            let planned = (case.replicas > 0).then_some(case.quorum);
             smol::block_on(ClusterInfo::ask(servers, access))?.describe(case, access);
+            warn(planned.filter(|planned| *planned != case.quorum).map(|planned| {
+                format!("the plan has n = {planned}, but the cluster keeps its own without --change-quorum")
+            }));
             case.quorums().map_err(|error| Failure::WrongUse(format!("{error}; change --quorum")))?;
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::output::Output;
 use crate::model::failure::Failure;
 use crate::model::goal::LatencyGoal;
-use crate::model::plan::{Arrivals, Case, Spacing, Step};
+use crate::model::plan::{Arrivals, Case, Spacing, Step, System};
 use crate::model::report::{Calls, Goal, Report, Run, State, Trial, Verified};
 use crate::model::units::{counted, named_nodes};
 use crate::run::interrupt::Interrupt;
@@ -133,6 +133,9 @@ impl Session<'_> {
         let runs = match run::run(steps, &context).await {
             Ok(runs) => runs,
             Err(failure @ (Failure::Interrupted | Failure::WrongUse(_))) => return Err(failure),
+            Err(failure) if matches!(case.system, System::Connected(_)) => {
+                return Err(anyhow::anyhow!("{case}: {failure}").into());
+            }
             Err(_) if is_full(self.data_dir) => {
                 return Err(Failure::WrongUse(format!(
                     "{case}: the disk of --data-dir {} is full: free some space, or choose another \
@@ -196,8 +199,7 @@ fn judge_trial(run: &Run, rate: f64, goal: &LatencyGoal) -> Trial {
     let none_failed = failed(&run.writes) + reads.map_or(0, failed) == 0;
     // Calls are scheduled at random times, so their number varies by chance. The reached rate is compared
     // with the number that was really scheduled.
-    let due = run.generator.scheduled as f64 / run.duration_s.max(f64::MIN_POSITIVE);
-    let kept = goal.is_kept(&calls.latency_us) && none_failed && reached >= due * REACHED_MIN;
+    let kept = goal.is_kept(&calls.latency_us) && none_failed && run.share_answered() >= REACHED_MIN;
     Trial {
         asked_per_second: rate,
         per_second: reached,

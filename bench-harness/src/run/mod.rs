@@ -65,9 +65,9 @@ pub async fn run(steps: &[Step], context: &RunContext<'_>) -> Result<Vec<Run>, F
     for stage in stages {
         match (stage.end().await, &runs) {
             (Ok(()), _) => {}
-            (Err(error), Ok(_)) => runs = Err(error.into()),
-            // What ended the measurement is the error. But what is left in a cluster has to be told, too.
-            (Err(error), Err(_)) => context.progress.warn(format!("{error:#}")),
+            (Err(error), Ok(all)) if !all.iter().any(Run::has_lost) => runs = Err(error.into()),
+            // A loss, or what ended the measurement, is the error. What is left in a cluster is told, too.
+            (Err(error), _) => context.progress.warn(format!("{error:#}")),
         }
     }
     runs
@@ -108,6 +108,10 @@ async fn measure(
     let mut runs = Vec::new();
     for (number, stage) in stages.iter_mut().enumerate() {
         runs.extend(stage.runs(tallies.extract_if(.., |tally| tally.stage == number), context).await?);
+        // No failure of another cluster may hide a loss.
+        if runs.iter().any(Run::has_lost) {
+            break;
+        }
     }
     runs.sort_by_key(|run| run.case_number);
     if runs.is_empty() { Err(Failure::Interrupted) } else { Ok(runs) }

@@ -54,7 +54,7 @@ impl Stage {
             self.probes = Some((visible, copies::start(nodes, per_second, self.orders.clone())?));
         }
         if context.access.may_change_quorum {
-            context.interrupt.or(self.system.settle(case)).await?;
+            self.system.settle(case).await?;
         }
         if !case.load.warmup.is_zero() {
             self.load_for(case, case.load.warmup, context.plan.seed, None, context).await?;
@@ -87,12 +87,15 @@ impl Stage {
         self.orders.give(Order::Stop);
         self.undo_faults()?;
         let probed = self.finish_probes()?;
-        let mut runs = Vec::new();
+        let (mut runs, mut acknowledged) = (Vec::new(), Ok(()));
         for tally in tallies {
-            if !is_interrupted {
-                tally.check_acknowledged()?;
+            match tally.check_acknowledged() {
+                Err(error) if !is_interrupted => acknowledged = Err(error),
+                _ => runs.extend(tally.into_run(probed.as_ref())),
             }
-            runs.extend(tally.into_run(probed.as_ref()));
+        }
+        if runs.is_empty() {
+            return Ok(acknowledged.map(|()| runs)?);
         }
         for fault in self.faults.left() {
             let why = "as its condition was not met during the run";
@@ -106,6 +109,9 @@ impl Stage {
         for run in &mut runs {
             (run.verified, run.interrupted) = (verified.clone(), interrupted);
             self.system.describe(run, context.environment);
+        }
+        if !runs.iter().any(Run::has_lost) {
+            acknowledged?;
         }
         Ok(runs)
     }

@@ -36,7 +36,12 @@ pub(super) fn first(report: &Report, groups: &[Group<'_>]) -> String {
         _ if !builds.is_empty() => builds.join(" "),
         [] => String::new(),
         [best, _, ..] if best.node_losses > 0 => format!("Take {}: {}.", name(best), survives(best)),
-        [best, ..] => format!("At {}, {}.", name(best), survives(best)),
+        [only] => format!("At {}, {}.", name(only), survives(only)),
+        [best, ..] => format!(
+            "None of these quorums goes on whichever node fails. At {}, {}.",
+            name(best),
+            survives(best)
+        ),
     }
 }
 
@@ -78,8 +83,9 @@ fn survives(row: &AnswerRow) -> String {
         nodes => format!("go on when any {nodes} nodes fail{failover}"),
     };
     match row.disk_losses {
-        0 => format!("writes {writes}, and its disk must not be lost"),
-        disks => format!("writes {writes}, and any {} may be lost", counted(disks.into(), "disk")),
+        0 => format!("writes {writes}, and a lost disk can lose data"),
+        1 => format!("writes {writes}, and a lost disk loses no data"),
+        disks => format!("writes {writes}, and {disks} lost disks lose no data"),
     }
 }
 
@@ -110,16 +116,18 @@ fn pays_for(group: &Group<'_>) -> Option<String> {
         let is_shown = |line: &Line<'_>| line.row.cost.is_some_and(|cost| cost.p50_us.added.low > 0.0);
         group.lines.iter().any(|line| line.row.case.quorum == quorum && is_shown(line))
     };
-    let differ =
-        links.len() + 1 == usize::from(*replicas) && links.iter().any(|its| its.link != links[0].link);
+    // The first quorum that the nearer followers cannot make alone.
+    let farthest = links.iter().map(|its| its.link.delay).max();
+    let far = 2 + links.iter().filter(|its| Some(its.link.delay) < farthest).count() as u8;
+    let has_all_links = links.len() + 1 == usize::from(*replicas);
     match slow_disks[..] {
-        _ if place.is_empty() || !costs_more(*replicas) && *replicas <= 3 => None,
+        _ if place.is_empty() => None,
         [_] if costs_more(*replicas) => {
             Some(format!("With {place}, only n = {replicas} waits for that disk."))
         }
-        _ if differ && costs_more(2) => Some(format!(
-            "With {place}, n = 2 pays for the nearest follower, n = {replicas} for the farthest."
-        )),
+        _ if has_all_links && far > 2 && costs_more(2) && costs_more(far) => {
+            Some(format!("With {place}, n = 2 pays for the nearest follower, n = {far} for the farthest."))
+        }
         _ => None,
     }
 }
@@ -138,7 +146,7 @@ fn on_one_disk(groups: &[Group<'_>]) -> Option<String> {
     let place = &line.row.case.place;
     let place = if place.is_empty() { String::new() } else { format!(" with {place}") };
     Some(format!(
-        "At n = 1, up to {} of acknowledged writes are on one disk only{place}: {} at this rate.",
+        "At n = 1, the last {} of acknowledged writes (p99) are on one disk only{place}: {} at this rate.",
         us(Some(lag_us)),
         counted(writes, "write")
     ))

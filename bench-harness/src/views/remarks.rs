@@ -16,8 +16,7 @@ const STOPPED_MIN_S: f64 = 0.05;
 
 /// What a reader must know before any result. The worst comes first.
 pub(super) fn warnings(report: &Report) -> Vec<String> {
-    let is_unclean = |run: &&Run| run.verified.as_ref().is_some_and(|verified| !verified.is_clean());
-    let lost = report.runs.iter().find(is_unclean).map(|run| {
+    let lost = report.runs.iter().find(|run| run.has_lost()).map(|run| {
         format!(
             "ACKNOWLEDGED WRITES WERE LOST, OR REPLICAS DIFFER ({}): do not rely on the other results.",
             run.case
@@ -29,7 +28,7 @@ pub(super) fn warnings(report: &Report) -> Vec<String> {
     let late = runs().filter(|run| run.generator.fell_behind).count();
     let late = (late > 0).then(|| {
         let all = counted(runs().count() as u64, "run");
-        format!("The load generator was late in {late} of {all}, so p99 may be too high.")
+        format!("The load generator was late in {late} of {all}, so latencies may be too high.")
     });
     lost.into_iter().chain(of_report(report)).chain(busy(&rows)).chain(late).collect()
 }

@@ -6,7 +6,7 @@ use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::costs::Difference;
 use crate::analysis::names::common_settings;
 use crate::model::figures::{self, Figure};
-use crate::model::plan::{Arrivals, Case};
+use crate::model::plan::{Arrivals, Case, NodeLink};
 use crate::model::report::Report;
 use crate::model::units::{NOT_MEASURED, count, counted, format_duration, percent, show_us};
 
@@ -44,7 +44,14 @@ pub(super) fn write(document: &mut Document, report: &Report) {
     document.add(Block::Lead(advice::first(report, &groups)));
     let cells = |line| COLUMNS.iter().map(|(_, cell)| cell(line)).collect();
     let sections = groups.iter().map(|group| (title(group), group.lines.iter().map(cells).collect()));
-    document.sections(&caption(report, &groups), &COLUMNS.map(|(title, _)| title), sections.collect());
+    let mut titles = COLUMNS.map(|(title, _)| title);
+    let is_of_quorums = |line: &Line<'_>| {
+        line.row.cost.is_none_or(|cost| report.plan.cases[cost.baseline].quorum != line.row.case.quorum)
+    };
+    if groups.iter().flat_map(|group| &group.lines).all(is_of_quorums) {
+        titles[2] = "adds to the n before";
+    }
+    document.sections(&caption(report, &groups), &titles, sections.collect());
     advice::reasons(&groups).into_iter().for_each(|sentence| document.text(sentence));
     advice::notes(report, &groups).into_iter().for_each(|note| document.note(note));
 }
@@ -70,9 +77,15 @@ fn caption(report: &Report, groups: &[Group<'_>]) -> String {
 
 /// The title of a group. It says what the harness has emulated.
 pub(super) fn title(group: &Group<'_>) -> String {
-    let Case { links, slow_disks, place, .. } = group.lines[0].row.case;
-    let mut delays: Vec<_> = links.iter().map(|its| its.link.to_string()).collect();
-    delays.dedup();
+    let Case { replicas, links, slow_disks, place, .. } = group.lines[0].row.case;
+    let mut delays: Vec<String> = Vec::new();
+    for NodeLink { node, link } in links {
+        let is_one_of_few = links.len() + 1 < usize::from(*replicas);
+        let delay = if is_one_of_few { format!("{link} to node {node}") } else { link.to_string() };
+        if !delays.contains(&delay) {
+            delays.push(delay);
+        }
+    }
     let links = (!links.is_empty()).then(|| format!("links of {} each way", delays.join(" and ")));
     let disks = slow_disks.iter().map(|disk| format!("{} more per sync", format_duration(disk.delay)));
     let emulated: Vec<_> = links.into_iter().chain(disks).collect();

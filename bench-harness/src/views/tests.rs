@@ -71,14 +71,16 @@ fn each_quorum_has_an_amount_or_a_bound_in_each_place_and_all_fits_a_screen() {
 fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
     let text = words(&places());
     for sentence in [
-        "Take n = 2 of 3: writes go on when any node fails (after 500 ms if it led), and any 1 disk may be lost.",
+        "Take n = 2 of 3: writes go on when any node fails (after 500 ms if it led), and a lost disk loses no data.",
         "With three regions, n = 2 pays for the nearest follower, n = 3 for the farthest.",
         "With one slow disk, only n = 3 waits for that disk.",
-        "At n = 3 of 3, writes stop while any node is down, and any 2 disks may be lost.",
-        "of acknowledged writes are on one disk only",
+        "At n = 3 of 3, writes stop while any node is down, and 2 lost disks lose no data.",
+        "of acknowledged writes (p99) are on one disk only",
     ] {
         assert!(text.contains(sentence), "{sentence}: {text}");
     }
+    let five = words(&in_turns("regions", [400.0, 10_400.0, 10_400.0, 70_400.0, 70_400.0]));
+    assert!(five.contains("n = 4 for the farthest") && five.contains("links of 5ms and 35ms each"), "{five}");
     let unshown = words(&in_turns("regions", [400.0, 400.0, 400.0]));
     assert!(!unshown.contains("pays for"), "only what was measured is told: {unshown}");
 }

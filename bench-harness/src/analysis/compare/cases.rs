@@ -71,7 +71,7 @@ impl<'a> Repeats<'a> {
     fn add(&mut self, run: &'a Run) {
         if run.interrupted {
             self.interrupted += 1;
-        } else if run.verified.as_ref().is_some_and(|verified| !verified.is_clean()) {
+        } else if run.has_lost() {
             self.unclean += 1;
         } else {
             self.runs.push(run);

@@ -40,7 +40,7 @@ pub struct QuorumSweep {
     pub quorum: Quorum,
 
     /// Where the nodes are: machine, zones, regions, slow-disk, or a name with the delay to each follower, each
-    /// way, such as atlantic=1ms/40ms [default: the first four, or none with --link]
+    /// way, such as atlantic=1ms/40ms [default: the first four; only machine with --fail-if; none with --link]
     #[arg(long, value_name = "PLACE,…", value_delimiter = ',', help_heading = "Cluster")]
     pub place: Vec<Place>,
 
@@ -132,11 +132,19 @@ impl QuorumSweep {
             warmup: WARMUP,
         };
         let case = Case::new(self.replicas, 1, self.durability, load);
-        let known: Vec<Place> = Place::KNOWN.split(',').map(str::parse).collect::<Result<_, _>>()?;
+        let mut known: Vec<Place> = Place::KNOWN.split(',').map(str::parse).collect::<Result<_, _>>()?;
+        known.retain(|place| place.of(&case).is_ok());
+        // A limit that suits one place fails in another.
+        if !self.output_options.fail_if.is_empty() {
+            known.truncate(1);
+        }
         let places = if self.place.is_empty() && self.link.is_empty() { &known } else { &self.place };
         let own = Case { place: "your links".to_owned(), links: self.link.clone(), ..case.clone() };
         let mut cases: Vec<Case> = Vec::new();
-        for case in places.iter().map(|place| place.of(&case)).chain((!self.link.is_empty()).then_some(own)) {
+        for case in
+            places.iter().map(|place| place.of(&case)).chain((!self.link.is_empty()).then_some(Ok(own)))
+        {
+            let case = case?;
             if cases.iter().any(|known| known.place == case.place) {
                 return Err(format!("the place {:?} is given twice: name each place once", case.place));
             }
@@ -207,6 +215,8 @@ mod tests {
         let own = groups("quorums --replicas 4 --quorum 2,2 --place far=1ms/9ms,machine");
         assert_eq!(own[0], "2 x 8 clients: far, link 2 = 1ms, link 3 = 9ms, link 4 = 1ms, 0 disks, 0 faults");
         assert_eq!(own.len(), 6);
+        assert_eq!(groups("quorums --fail-if p99>5ms"), groups("quorums --place machine"));
+        assert!(groups("quorums --durability os").iter().all(|group| group.contains("0 disks")));
     }
 
     #[test]
@@ -216,6 +226,8 @@ mod tests {
             ("--place far=soon", "is not a link"),
             ("--place zones,zones", "given twice"),
             ("--place @far=1ms", "is no name for a place"),
+            ("--place far=1ms/2ms/3ms", "more delays than followers"),
+            ("--place slow-disk --durability os", "needs --durability fsync"),
             ("--link 4=1ms", "there is no node 4"),
             ("--quorum 1,4", "change --quorum or --replicas"),
         ] {

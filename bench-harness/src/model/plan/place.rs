@@ -3,6 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use quorate_protocol::Durability;
 use serde::{Deserialize, Serialize};
 
 use super::{Case, LinkSettings, NodeLink};
@@ -33,15 +34,24 @@ impl Place {
     /// The names on the command line of the places that the harness knows.
     pub const KNOWN: &str = "machine,zones,regions,slow-disk";
 
-    /// A case in this place.
-    pub fn of(&self, case: &Case) -> Case {
+    /// A case in this place. Fails if the place does not suit its cluster.
+    pub fn of(&self, case: &Case) -> Result<Case, String> {
+        if self.followers.len() >= usize::from(case.replicas) {
+            return Err(format!(
+                "the place {:?} has more delays than followers: raise --replicas",
+                self.name
+            ));
+        }
+        if self.slow_disk.is_some() && case.durability == Durability::Os {
+            return Err("a slow disk delays only syncs, so it needs --durability fsync".to_owned());
+        }
         let links = (2..=case.replicas).zip(self.followers.iter().cycle());
-        Case {
+        Ok(Case {
             links: links.map(|(node, link)| NodeLink { node, link: *link }).collect(),
             slow_disks: self.slow_disk.iter().map(|&delay| SlowDisk { node: case.replicas, delay }).collect(),
             place: self.name.clone(),
             ..case.clone()
-        }
+        })
     }
 }
 

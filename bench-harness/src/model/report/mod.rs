@@ -504,6 +504,11 @@ impl Report {
 }
 
 impl Run {
+    /// Whether acknowledged writes were lost, or replicas differ.
+    pub fn has_lost(&self) -> bool {
+        self.verified.as_ref().is_some_and(|verified| !verified.is_clean())
+    }
+
     /// The longest time without an acknowledged write after a fault, in seconds. If writes never resumed
     /// after a fault, the time until the end of the run counts. None if the run had no faults.
     pub fn without_writes_max_s(&self) -> Option<f64> {
@@ -514,6 +519,12 @@ impl Run {
     /// The writes, or the reads if the load has nothing else.
     pub fn calls(&self) -> &Calls {
         self.reads.as_ref().filter(|_| self.case.load.reads >= 1.0).unwrap_or(&self.writes)
+    }
+
+    /// The acknowledged calls, as a share of those that were due in an open loop.
+    pub fn share_answered(&self) -> f64 {
+        let per_second = self.writes.per_second + self.reads.as_ref().map_or(0.0, |reads| reads.per_second);
+        per_second * self.duration_s / self.generator.scheduled.max(1) as f64
     }
 
     /// Whether Quorate was measured, rather than another system.

@@ -320,8 +320,9 @@ pub(crate) fn in_turns<const N: usize>(place: &str, medians_us: [f64; N]) -> Rep
     let mut report = report();
     for (quorum, median_us) in (1..).zip(medians_us) {
         let mut run = Run { writes: calls(median_us as u64 * 1_000), ..run(quorum) };
+        run.case.replicas = run.case.replicas.max(N as u8);
         if !place.is_empty() {
-            run.case = place.parse::<Place>().unwrap().of(&run.case);
+            run.case = place.parse::<Place>().unwrap().of(&run.case).unwrap();
         }
         for speed in &speeds {
             let p50_us = median_us * speed + 16.0 * (random.f64() - 0.5);

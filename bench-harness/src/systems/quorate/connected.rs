@@ -60,7 +60,12 @@ impl RunningSystem for Connected {
     }
 
     fn verify<'a>(&'a mut self, record: &'a Record) -> Pending<'a, Option<Verified>> {
-        Box::pin(async { verify(&self.nodes.members, record, false, &mut || Ok(())).await.map(Some) })
+        Box::pin(async {
+            // Verifying may wait long for a failed node, and the cluster's clients must not wait with it. If the
+            // quorum cannot be restored now, `end` tries again and says so.
+            let _ = self.nodes.set_quorum(self.found.quorums.quorum()).await;
+            verify(&self.nodes.members, record, false, &mut || Ok(())).await.map(Some)
+        })
     }
 
     fn describe(&self, run: &mut Run, _: &Environment) {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use quorate_client::load::{KeyPrefix, QuorateTarget, Reads};
-use quorate_client::{Client, ConfigurationChange, NodeStatus};
+use quorate_client::{Client, ConfigurationChange, Error, NodeStatus};
 use smol::Timer;
 
 use super::members::{ANSWER_TIME_MAX, Members, leader_of, statuses};
@@ -35,15 +35,15 @@ pub struct Nodes {
     pub clients: BTreeMap<u8, Client>,
     /// A client that follows the leader.
     pub(super) client: Client,
-    /// The quorum that was last asked for.
-    quorum: u8,
+    /// The cluster's quorum. None after a change whose outcome is unknown.
+    quorum: Option<u8>,
 }
 
 impl Nodes {
     pub(super) fn new(members: Members, leader: u8, quorum: u8, prefix: KeyPrefix) -> anyhow::Result<Self> {
         let clients = members.clients(members.ids())?;
         let client = members.client_of_all()?.with_deadline(CHANGE_TIME_MAX);
-        Ok(Self { members, prefix, leader, clients, client, quorum })
+        Ok(Self { members, prefix, leader, clients, client, quorum: Some(quorum) })
     }
 
     /// The status of every node that answers, with histograms.
@@ -71,9 +71,14 @@ impl Nodes {
 
     /// Changes the quorum, unless it is this one already.
     pub(super) async fn set_quorum(&mut self, quorum: u8) -> anyhow::Result<()> {
-        // A change that fails may still happen, so it has to be undone like any other.
-        if std::mem::replace(&mut self.quorum, quorum) != quorum {
+        if self.quorum != Some(quorum) {
+            let before = self.quorum.take();
             let changed = self.client.configure(ConfigurationChange::SetQuorum(quorum)).await;
+            self.quorum = match changed {
+                Ok(_) => Some(quorum),
+                Err(Error::Refused(_)) => before,
+                Err(_) => None,
+            };
             changed.with_context(|| format!("the quorum cannot be set to {quorum}"))?;
         }
         Ok(())

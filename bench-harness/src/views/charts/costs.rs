@@ -15,8 +15,11 @@ const CHARTS_MAX: usize = 8;
 const LINES_MAX: usize = 16;
 
 /// The parts of the bars, each with its CSS class.
-const PARTS: [(&str, &str); 3] =
-    [("median latency", "b2"), ("added, with its interval", "b0"), ("median lag", "b3")];
+const PARTS: [(&str, &str); 3] = [
+    ("median latency", "b2"),
+    ("added, with its interval", "b0"),
+    ("median lag of the slowest follower", "b3"),
+];
 
 /// Space between two charts, and room for the legend, in units of the drawing.
 const GAP: f64 = 24.0;
@@ -56,7 +59,8 @@ pub(in crate::views) fn side_by_side(groups: &[Group<'_>]) -> String {
 
 fn drawings(groups: &[Group<'_>]) -> impl Iterator<Item = BarChart> {
     let chart = |group: &Group<'_>| {
-        let groups: Vec<_> = group.lines.iter().filter_map(bars).take(LINES_MAX).collect();
+        let groups: Vec<_> =
+            group.lines.iter().filter_map(|line| bars(line, group)).take(LINES_MAX).collect();
         let (title, description) = (title(group), described(groups.iter().map(|group| group.text.clone())));
         let has_heading = !title.is_empty();
         let title = if has_heading { title } else { "Latency and lag".to_owned() };
@@ -73,7 +77,7 @@ fn drawings(groups: &[Group<'_>]) -> impl Iterator<Item = BarChart> {
 }
 
 /// The bars of a case. None if it has too few calls for a median.
-fn bars(Line { name, row, .. }: &Line<'_>) -> Option<Bars> {
+fn bars(Line { name, row, .. }: &Line<'_>, group: &Group<'_>) -> Option<Bars> {
     let [(_, base), (_, more), (_, lag)] = PARTS;
     let median = row.figure(&WRITE_P50).or(row.figure(&READ_P50))?;
     let mut text = format!("{name}: {}", WRITE_P50.show(median));
@@ -84,7 +88,9 @@ fn bars(Line { name, row, .. }: &Line<'_>) -> Option<Bars> {
         let margin = estimate.high - estimate.amount;
         (latency.parts, latency.interval) =
             (vec![(median - amount, base), (amount, more)], Some((median - margin, median + margin)));
-        text += &format!(", adds {}", added(cost.p50_us));
+        let baseline = group.lines.iter().find(|line| line.row.case_number == cost.baseline);
+        let baseline = baseline.map_or("its baseline", |line| &line.name);
+        text += &format!(", adds to {baseline}: {}", added(cost.p50_us));
     }
     let lag = row.figure(&LAG_P50).map(|length| Bar { parts: vec![(length, lag)], ..Bar::default() });
     Some(Bars { text, bars: [latency].into_iter().chain(lag).collect() })
