@@ -55,7 +55,7 @@ pub enum PeerMessage<'a> {
 pub enum Postscript {
     /// After a [`Vote`] or a [`Position`]: the sender knows that the log is committed up to this index, and
     /// that it has become a voting member by then (R27). The term is that of the entry at this index. An index
-    /// or a term of 0 says nothing.
+    /// of 0 says nothing. The term is 0 if the index is that of an admission which the sender's log may lack.
     Committed(Index, Term),
     /// After [`PeerMessage::Stored`]: what the sender has applied (R31).
     Checksums {

@@ -55,7 +55,7 @@ pub struct Compare {
 
 const COMPARE_HELP: &str = "\
 With --against, this build and the other one run side by side and take short turns, so that the machine's drift \
-cancels. That shows a change of 3 % in two minutes. Build both in the same way.
+cancels. This takes under three minutes; more --repeats show smaller changes. Build both in the same way.
 
 A verdict on two reports needs repeats: with the default --alpha, at least five of each case in both reports (--repeats 5). Single \
 runs get none. Cases are compared if cluster, load and faults are the same, whatever their duration. The more figures \
