@@ -71,8 +71,10 @@ fn watch_checkout(workspace: &Path) {
 }
 
 fn watch_sources(workspace: &Path) {
-    let crates = fs::read_dir(workspace).into_iter().flatten().flatten().map(|entry| entry.path());
-    for path in crates.filter(|path| path.join("Cargo.toml").is_file()) {
+    let inside = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_crate = |path: &PathBuf| path.join("Cargo.toml").is_file();
+    let outer = inside(workspace.into()).filter(is_crate);
+    for path in outer.flat_map(|path| inside(path.clone()).filter(is_crate).chain([path])) {
         watch(&path.join("Cargo.toml"));
         watch(&path.join("src"));
     }

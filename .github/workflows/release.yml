@@ -32,8 +32,8 @@ jobs:
           IMAGE: ghcr.io/${{ github.repository }}:${{ github.ref_name }}-${{ matrix.architecture }}
         run: |
           mkdir dist
-          docker build -f packaging/Containerfile --target programs --output programs .
-          docker build -f packaging/Containerfile --tag "$IMAGE" \
+          docker build -f server/packaging/Containerfile --target programs --output programs .
+          docker build -f server/packaging/Containerfile --tag "$IMAGE" \
               --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           docker save "$IMAGE" | gzip >"dist/quorate-${GITHUB_REF_NAME#v}-image-${{ matrix.architecture }}.tar.gz"
 
@@ -42,8 +42,8 @@ jobs:
           sudo apt-get update -qq
           sudo apt-get install -y -qq lintian
           .ci/package programs
-          packaging/build-deb programs dist
-          packaging/build-archive programs dist
+          server/packaging/build-deb programs dist
+          server/packaging/build-archive programs dist
 
       - uses: actions/upload-artifact@v7
         with:
@@ -85,4 +85,4 @@ jobs:
           sha256sum -- * >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag \
               --title "Quorate ${GITHUB_REF_NAME#v}" \
-              --notes "[Changes]($PAGES/CHANGELOG.md). [How to install]($PAGES/docs/installing.md)." -- *
+              --notes "[Changes]($PAGES/CHANGELOG.md). [How to install]($PAGES/docs/operating/installing.md)." -- *

@@ -2,7 +2,7 @@
 //! line for each second of each run.
 //!
 //! The format is RFC 4180 with a header line. Column names end with their unit and never change.
-//! docs/report.md explains them. Each node that is a follower in any run has its own columns, such as
+//! docs/measuring/report.md explains them. Each node that is a follower in any run has its own columns, such as
 //! `follower_2_lag_p50_us`. Values that were not measured are empty.
 
 use csv::Writer;

@@ -15,7 +15,7 @@
 //! DIR/checkpoint/        checkpoints: the data at one index of the log
 //! ```
 //!
-//! Numbers such as R26 are the rules of replication in `docs/rules.md`.
+//! Numbers such as R26 are the rules of replication in `docs/internals/rules.md`.
 //!
 //! # Invariants
 //!

@@ -1,6 +1,6 @@
 //! The data of a report: what was measured and under which conditions. All formats are made from it.
 //!
-//! Other programs may rely on the JSON format (`schema` 2, described in docs/report.md). Fields may be added
+//! Other programs may rely on the JSON format (`schema` 2, described in docs/measuring/report.md). Fields may be added
 //! but are never renamed. Values that were not measured are null, never 0. No number is NaN or infinite. The
 //! name of a field with a time ends with the unit.
 

@@ -239,7 +239,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 #[test]
 fn alerts_and_dashboard_use_only_metrics_that_exist() {
     let metrics = metrics_of_leader();
-    let (exist, monitoring) = (names(&metrics), repository().join("packaging/monitoring"));
+    let (exist, monitoring) = (names(&metrics), repository().join("server/packaging/monitoring"));
     for file in ["alerts.yml", "dashboard.json"] {
         let text = fs::read_to_string(monitoring.join(file)).unwrap();
         let unknown: Vec<_> = names(&text).difference(&exist).copied().collect();
@@ -250,16 +250,16 @@ fn alerts_and_dashboard_use_only_metrics_that_exist() {
 #[test]
 fn each_metric_and_each_alert_is_explained() {
     let metrics = metrics_of_leader();
-    let page = fs::read_to_string(repository().join("docs/monitoring.md")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/operating/monitoring.md")).unwrap();
     let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let exist: BTreeSet<_> = types.filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(names(&page), exist);
-    let rules = fs::read_to_string(repository().join("packaging/monitoring/alerts.yml")).unwrap();
+    let rules = fs::read_to_string(repository().join("server/packaging/monitoring/alerts.yml")).unwrap();
     let alerts: Vec<_> = rules.split("- alert: ").skip(1).collect();
     for alert in &alerts {
         let name = alert.lines().next().unwrap();
-        assert!(page.contains(&format!("| `{name}` |")), "{name} is not in docs/monitoring.md");
-        assert!(alert.contains("docs/monitoring.md"), "{name} does not name its page");
+        assert!(page.contains(&format!("| `{name}` |")), "{name} is not in docs/operating/monitoring.md");
+        assert!(alert.contains("docs/operating/monitoring.md"), "{name} does not name its page");
     }
     assert!(alerts.len() > 5);
 }

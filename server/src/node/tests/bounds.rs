@@ -34,7 +34,7 @@ fn at_the_limit_of_memory_sets_are_refused_and_everything_else_goes_on() {
     let mut world = with_memory(3, 2, 100 << 10);
     let taken = fill(&mut world);
     assert!((50..100).contains(&taken), "{taken} keys of 1 KiB in 100 KiB");
-    let last = world.machine(1).node.replica.as_ref().unwrap().last();
+    let last = world.machine(1).node.replica().unwrap().last();
 
     let (key, value) = (b"key 0", &[7; 2000]);
     let cas = Mutation::CompareAndSet { key, expected: Expected::Absent, value };
@@ -43,7 +43,7 @@ fn at_the_limit_of_memory_sets_are_refused_and_everything_else_goes_on() {
     for refused in [set("key 0", &"v".repeat(2000)), write(cas), batch] {
         assert_eq!(world.ask(1, refused).refusal(), FULL);
     }
-    assert_eq!(world.machine(1).node.replica.as_ref().unwrap().last(), last, "nothing was appended");
+    assert_eq!(world.machine(1).node.replica().unwrap().last(), last, "nothing was appended");
     let answer = world.ask(1, get(Consistency::Linearizable, "key 0"));
     assert!(matches!(answer.outcome(), Outcome::Value { value: Some(_), .. }));
 
@@ -70,7 +70,7 @@ fn at_the_limit_of_memory_sessions_are_opened_and_their_deletes_taken_up_to_a_bo
         (3..10_000).take_while(|sequence| !matches!(write(*sequence, absent).outcome(), Outcome::Refused(_)));
     let taken = taken.count();
     assert!((10..1000).contains(&taken), "{taken} results take room");
-    let memory = world.machine(1).node.store.memory_bytes();
+    let memory = world.machine(1).node.store().memory_bytes();
     assert!(memory <= (100 << 10) * 9 / 8, "{memory}: a follower goes on");
 }
 
@@ -79,7 +79,7 @@ fn at_the_limit_of_memory_deletes_are_taken_however_many_sessions_are_opened() {
     let mut world = with_memory(3, 2, 100 << 10);
     fill(&mut world);
     let sessions: Vec<Index> = (0..300).map(|_| super::sessions::open_session(&mut world, 1)).collect();
-    let memory = world.machine(2).node.store.memory_bytes();
+    let memory = world.machine(2).node.store().memory_bytes();
     assert!(memory > (100 << 10) * 9 / 8, "{memory}: the sessions take the store far beyond its limit");
     world.ask(1, delete("key 0")).receipt();
     let session = Some(SessionSequence { session: sessions[0], sequence: 1, lowest_open: 1 });
@@ -119,7 +119,7 @@ fn what_is_appended_and_not_applied_counts_as_well() {
     for id in 0..200 {
         world.request(1, 1, id, set(&format!("key {id}"), &"v".repeat(1024)));
     }
-    assert_eq!(world.machine(1).node.store.keys(), 0, "nothing is applied");
+    assert_eq!(world.machine(1).node.store().keys(), 0, "nothing is applied");
     let refused = world.answers(1).iter().filter(|answer| answer.refusal() == FULL).count();
     assert!((100..150).contains(&refused), "{refused} of 200 refused");
     world.settle();
@@ -127,7 +127,7 @@ fn what_is_appended_and_not_applied_counts_as_well() {
     world.settle();
     assert_eq!(world.answers(1).len(), 200 - refused);
     for id in world.ids() {
-        let store = &world.machine(id).node.store;
+        let store = world.machine(id).node.store();
         assert_eq!(store.keys() as usize, 200 - refused);
         assert!(store.memory_bytes() <= 100 << 10);
     }
@@ -159,13 +159,13 @@ fn what_an_earlier_leader_has_appended_counts_as_well() {
     for _ in 0..2 {
         others.iter().for_each(|id| world.deliver(*id)); // The new leader finds out who is reachable.
     }
-    assert_eq!(world.machine(new).node.store.keys(), 0, "nothing is applied");
+    assert_eq!(world.machine(new).node.store().keys(), 0, "nothing is applied");
     for id in 0..200 {
         world.request(new, 1, id, set(&format!("new {id}"), &value));
     }
     assert_eq!(world.answers(new).iter().filter(|answer| answer.refusal() == FULL).count(), 200);
     world.settle();
-    assert!(world.machine(new).node.store.keys() > 50, "the writes of the earlier leader are applied");
+    assert!(world.machine(new).node.store().keys() > 50, "the writes of the earlier leader are applied");
     world.ask(new, delete("old 0")).receipt();
 }
 
@@ -192,7 +192,7 @@ fn a_follower_with_a_lower_limit_refuses_entries_and_the_others_go_on() {
     for count in 0..30 {
         world.ask(1, set(&format!("key {count}"), &"v".repeat(1024))).receipt();
     }
-    let held = world.machine(3).node.store.memory_bytes();
+    let held = world.machine(3).node.store().memory_bytes();
     assert!((10 << 10..14 << 10).contains(&held), "it takes what is somewhat beyond its limit: {held}");
     assert_eq!(world.status(3).status().obstacle, Some(Obstacle::MemoryFull));
     let answer = world.status(1);
@@ -209,7 +209,7 @@ fn a_follower_with_a_lower_limit_refuses_entries_and_the_others_go_on() {
         world.advance(HEARTBEAT);
         world.settle();
     }
-    assert_eq!(world.machine(3).node.store.keys(), 30);
+    assert_eq!(world.machine(3).node.store().keys(), 30);
     assert_eq!(world.status(1).status().followers[1].obstacle, None);
 }
 
@@ -238,7 +238,7 @@ fn followers_with_room_for_keys_that_were_deleted_take_all_that_a_restarted_lead
     world.restart(1);
     world.meet_all();
     world.settle();
-    let [leader, follower] = [1, 2].map(|id| world.machine(id).node.store.memory_bytes());
+    let [leader, follower] = [1, 2].map(|id| world.machine(id).node.store().memory_bytes());
     assert!(follower > leader + (10 << 10), "{leader} and {follower}");
     fill(&mut world);
     world.ask(1, delete("key 0")).receipt();

@@ -263,7 +263,7 @@ fn a_restart_does_not_move_the_next_checkpoint() {
     let mut world = checkpointing(5000);
     write_some(&mut world, 3);
     world.restart(2);
-    assert!(world.machine(2).node.store.keys() > 0, "it has replayed entries");
+    assert!(world.machine(2).node.store().keys() > 0, "it has replayed entries");
     world.meet_all();
     world.settle();
     write_some(&mut world, 3);

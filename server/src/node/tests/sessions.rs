@@ -239,7 +239,7 @@ fn a_session_that_is_not_used_ends_on_all_replicas_and_one_that_is_used_stays() 
     assert_eq!(session_error(&world.ask(1, write_in(idle, 1, "one"))), SessionError::Expired);
     wait(&mut world, HEARTBEAT);
     for id in world.ids() {
-        let known: Vec<_> = world.machine(id).node.store.all_sessions().into_keys().collect();
+        let known: Vec<_> = world.machine(id).node.store().all_sessions().into_keys().collect();
         assert_eq!(known, [used]);
     }
     let last = world.status(1).status().last;

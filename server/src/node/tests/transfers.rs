@@ -19,7 +19,7 @@ pub(super) fn with_a_follower_far_behind() -> World {
 }
 
 fn last(world: &mut World, id: u8) -> Index {
-    world.machine(id).node.replica.as_ref().unwrap().last()
+    world.machine(id).node.replica().unwrap().last()
 }
 
 pub(super) fn catch_up(world: &mut World) {
@@ -34,7 +34,7 @@ pub(super) fn catch_up(world: &mut World) {
 /// All keys of a store, each with its revision and value.
 fn state(world: &mut World, id: u8) -> Vec<(Vec<u8>, Index, Vec<u8>)> {
     let range = Range { start: b"", end: RangeEnd::Open };
-    let items = world.machine(id).node.store.scan(&range);
+    let items = world.machine(id).node.store().scan(&range);
     items.map(|item| (item.key.to_vec(), item.versioned.revision, item.versioned.value.to_vec())).collect()
 }
 
@@ -381,7 +381,7 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
     let node = &mut world.machine(3).node;
     node.checkpoints = Checkpoints::new(0, 0, 0, 0);
     assert!(node.checkpoints.applied(header.index, 1, 0));
-    node.store.begin_snapshot();
+    node.store().begin_snapshot();
     catch_up(&mut world);
     assert!(!world.machine(3).node.checkpoints.is_taking() || !world.machine(3).checkpoints.is_empty());
     world.event(3, Event::Checkpoint(CheckpointEvent::WantsBlock));

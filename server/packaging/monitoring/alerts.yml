@@ -1,0 +1,142 @@
+# Alerts for Prometheus. docs/operating/monitoring.md says how to scrape the nodes, and what to do for each alert.
+# Each cluster needs a job of its own, whose name begins with "quorate".
+groups:
+  - name: quorate
+    rules:
+      - alert: QuorateNoLeader
+        # Nodes that are down have no metric but "up", which is 0.
+        expr: max by (job) (quorate_leader or 0 * up{job=~"quorate.*"}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} leads, so there are no writes"
+          action: "Start the nodes that are down: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateDataDiffers
+        expr: quorate_diverged == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has applied other entries than another node"
+          action: "'quorate status' says which node to repair, and how: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateNodeDown
+        expr: up{job=~"quorate.*"} == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          action: "Read the end of the node's log, and start it again: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateNoSpareNode
+        expr: |
+          quorate_healthy_voters <= max without (kind) (quorate_quorum)
+            and quorate_voters > max without (kind) (quorate_quorum)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has only {{ $value }} healthy nodes: writes stop if one more fails"
+          action: "Bring back a node that is down or behind: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateLinkMissing
+        # A node that is down has an alert of its own.
+        expr: quorate_linked == 0 unless on (job) up == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} and node {{ $labels.node }} run, but are not connected both ways"
+          action: "'quorate status' says why: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateFollowerBehind
+        expr: quorate_follower_behind_seconds > 10
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value | humanizeDuration }} behind the leader"
+          action: "Look whether its disk, the network or its processor is slow: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateDiskFull
+        expr: quorate_obstacle{kind="disk-full"} == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, so it takes no writes"
+          action: "Free space on the disk. The node goes on by itself: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateDiskStalled
+        expr: quorate_obstacle{kind="disk-stalled"} == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not answer"
+          action: "Check the disk, or stop the node: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateMemoryFull
+        expr: quorate_obstacle{kind="memory-full"} == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "The memory of {{ $labels.instance }} is at its limit, so it takes only deletes"
+          action: "Delete keys, or restart all nodes with more memory: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateMemoryNearlyFull
+        expr: quorate_memory_bytes / quorate_memory_limit_bytes > 0.85
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
+          action: "Delete keys, or plan for more memory: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateSlowLogSyncs
+        expr: histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "One of 100 log syncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
+          action: "Find what else uses the disk, or move the data to a faster one: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateFrequentElections
+        expr: sum by (job) (increase(quorate_elections_total{step="won"}[30m])) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has changed its leader {{ $value | humanize }} times in half an hour"
+          action: "Read in the logs why leaders were lost: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          action: "Give the node a new certificate. It needs no restart: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateCertificateUnusable
+        expr: quorate_certificate_files_wrong == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The certificate files of {{ $labels.instance }} are wrong or have expired"
+          action: "The node's log names the file. Copy the right one before any restart: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateClientCertificateExpires
+        expr: quorate_client_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of a client of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          action: "The node's log names the client. Give it a new certificate: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateConnectionsNearlyFull
+        expr: quorate_client_connections / quorate_client_connections_limit > 0.85
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients use {{ $value | humanizePercentage }} of the connections that {{ $labels.instance }} allows"
+          action: "Find out which clients open them, or raise --connections: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateWritesFail
+        # Two windows are shorter than "for", so two failures raise no alarm. One holds two scrapes a minute apart.
+        expr: sum by (job) (rate(quorate_writes_total{outcome=~"unknown|no_quorum|overloaded|blocked"}[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} fails {{ $value | humanize }} writes a second"
+          action: "Look at the outcomes and at the other alerts: docs/operating/monitoring.md#alerts"
