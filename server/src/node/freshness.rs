@@ -33,7 +33,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, NodeId};
 
 use super::Node;
-use crate::replica::{Recovered, Replica, Time};
+use crate::replica::{Recovered, Time};
 
 /// The least time between two messages that this node remembers. So the measured age of its data may be wrong
 /// by this much.
@@ -133,8 +133,9 @@ impl Node {
     /// Records at each tick whether this node leads. The first tick also begins the wait for a leader's
     /// message.
     pub(super) fn note_freshness(&mut self, now: Time) {
+        let Some(replica) = &self.replica else { return };
         self.freshness.quiet_since.get_or_insert(now);
-        if self.replica.as_ref().is_some_and(Replica::has_applied_earlier_terms) {
+        if replica.has_applied_earlier_terms() {
             self.freshness.lead(now);
         }
     }

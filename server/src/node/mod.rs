@@ -304,7 +304,9 @@ impl Node {
                 }
             }
             Event::Receiving { from, began } => {
-                self.freshness.hear_part(now);
+                if self.replica.is_some() {
+                    self.freshness.hear_part(now);
+                }
                 self.step(now, Input::Receiving { from, began });
             }
             Event::Log(event) => self.log_event(now, event),
@@ -504,7 +506,9 @@ impl Node {
             self.swept = now;
             self.answer_overdue(now, effects);
             self.refuse_held_reads(now, effects);
-            self.drop_log(effects);
+            if self.replica.is_some() {
+                self.drop_log(effects);
+            }
             self.admit_caught_up_replica(now);
             self.end_unused_sessions(now);
             self.sweep_transfers(now, effects);
