@@ -92,49 +92,30 @@
 
 #![warn(missing_debug_implementations)]
 
-mod address;
-mod backoff;
-pub mod blocking;
-mod builder;
-mod call;
-mod changes;
-mod checked;
+mod api;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
-mod client;
-mod credentials;
-mod deadline;
-mod debug;
-mod driver;
-mod ending;
-mod error;
-mod in_flight;
-mod link;
+mod cluster;
 #[cfg(feature = "load")]
 pub mod load;
-mod lock;
-mod operations;
-mod position;
-mod readable;
-mod reply;
-#[doc(hidden)]
-pub mod retry;
-mod route;
-mod scan;
-mod session;
-mod settings;
-mod shared;
-mod token;
-mod typed;
-mod watch;
+mod model;
 
-pub use builder::Builder;
-pub use checked::{CheckedWrite, Conflict};
-pub use client::Client;
-pub use driver::Driver;
-pub use error::{Appended, Error, ErrorKind, Unknown, Why};
-pub use operations::{Consistency, Data, GetCall, Progress, WriteCall};
+pub use api::blocking;
+pub use api::builder::Builder;
+pub use api::checked::{CheckedWrite, Conflict};
+pub use api::client::Client;
+pub use api::operations::{Consistency, Data, GetCall, Progress, WriteCall};
+pub use api::scan::{Scan, prefix};
+pub use api::typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
+pub use api::watch::Watch;
+pub use cluster::driver::Driver;
+#[doc(hidden)]
+pub use cluster::retry;
+pub use model::error::{Appended, Error, ErrorKind, Unknown, Why};
+pub use model::reply::{Change, KeyValue, Lookup, NodeStatus, Page, Value, Written};
+pub use model::settings::{ReadFrom, WhenFull};
+pub use model::token::{InvalidToken, SessionToken};
 pub use quorate_protocol::handshake::HelloRefusal;
 pub use quorate_protocol::health::{Health, Problem, ProblemKind};
 pub use quorate_protocol::request::{Acks, Expected, InvalidRequest, Mutation, Range, RangeEnd};
@@ -143,13 +124,6 @@ pub use quorate_protocol::{
     Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, MemberRole, Members,
 };
 pub use quorate_protocol::{Durability, Incarnation, Index, NodeId, NodeSet, Quorums, Term, limits};
-pub use reply::{Change, KeyValue, Lookup, NodeStatus, Page, Value, Written};
-pub use route::ReadFrom;
-pub use scan::{Scan, prefix};
-pub use settings::WhenFull;
-pub use token::{InvalidToken, SessionToken};
-pub use typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
-pub use watch::Watch;
 
 /// Makes `cargo test` run the code examples in `README.md`.
 #[cfg(doctest)]

@@ -15,7 +15,8 @@ use quorate_protocol::user::has_token;
 
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
-use crate::{Acks, Error, Expected, NodeId, SessionToken, address, limits};
+use crate::api::address;
+use crate::{Acks, Error, Expected, NodeId, SessionToken, limits};
 
 /// The heading of the options that every command accepts.
 const EVERYWHERE: &str = "Options of every command";

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use quorate_command_line::message;
 
-use crate::error::OUT_OF_REACH;
-use crate::link::NOT_ENCRYPTED;
+use crate::cluster::link::NOT_ENCRYPTED;
+use crate::model::error::OUT_OF_REACH;
 use crate::{Error, ErrorKind, Refusal, SessionError, Unknown, Why};
 
 /// The program's name. Every message on standard error begins with it.

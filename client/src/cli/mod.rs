@@ -35,7 +35,7 @@ use self::arguments::{Arguments, Command, Format, Freshness, ReadConsistency};
 use self::exit::{Exit, Failure, PROGRAM, exit_of, printed, say};
 use self::output::Kind;
 use self::signals::unless_interrupted;
-use crate::deadline::Deadline;
+use crate::cluster::deadline::Deadline;
 use crate::{Builder, Client, Consistency, Error, KeyValue, NodeId, Role, SessionToken, prefix};
 
 /// The number of keys that a scan requests at once.

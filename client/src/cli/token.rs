@@ -9,7 +9,7 @@ use quorate_protocol::user::has_token;
 use quorate_tls::exposed_secret;
 
 use super::exit::{Exit, Failure, say};
-use crate::credentials::AccessToken;
+use crate::model::credentials::AccessToken;
 
 /// The environment variable that holds the token itself, not the name of a file.
 const VARIABLE: &str = "QUORATE_TOKEN";

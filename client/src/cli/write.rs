@@ -9,9 +9,9 @@ use super::arguments::{Acknowledged, Format};
 use super::exit::{Exit, Failure, printed};
 use super::output::{self, Kind};
 use super::signals::unless_interrupted;
-use crate::checked::FoundRevision;
+use crate::api::checked::FoundRevision;
+use crate::cluster::shared::PROBE_KEY;
 use crate::limits::VALUE_BYTES_MAX;
-use crate::shared::PROBE_KEY;
 use crate::{Acks, Client, Error, Expected, Progress, Receipt, WriteCall, WriteResult, Written};
 
 /// Advice for the user if the outcome of a write is unknown.

@@ -53,6 +53,7 @@ pub enum Reads {
 }
 
 /// The connections of one client to a cluster.
+#[derive(Debug)]
 pub struct QuorateConnection {
     writer: Client,
     reader: Client,

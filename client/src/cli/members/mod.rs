@@ -15,7 +15,7 @@ use std::io::Write;
 use super::arguments::{Format, MemberAddress, MembersArguments, MembersChange};
 use super::exit::{Exit, Failure, exit_of, printed};
 use super::signals::unless_interrupted;
-use crate::deadline::Deadline;
+use crate::cluster::deadline::Deadline;
 use crate::{Client, ConfigurationChange, ConfigurationError, Error, Members, NodeId, NodeStatus};
 
 /// Advice for the user if a change was interrupted, or if its outcome is unknown.

@@ -23,8 +23,8 @@ use smol::{Timer, future};
 use super::arguments::{Arguments, Format};
 use super::builder;
 use super::exit::{Exit, Failure};
-use crate::deadline::Deadline;
-use crate::link::NOT_ENCRYPTED;
+use crate::cluster::deadline::Deadline;
+use crate::cluster::link::NOT_ENCRYPTED;
 use crate::{
     Builder, Client, Configuration, Error, ErrorKind, Health, NodeId, NodeSet, NodeStatus, Obstacle, Problem,
     ProblemKind, Refusal, Role, Status,

@@ -11,7 +11,7 @@ use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
 use super::super::safety::{count, nodes as nodes_words};
 use super::rows::{Row, UP, UP_UNSEEN, rows};
 use super::{Answer, COLUMNS, QueriedServer, obstacle, wrapped};
-use crate::error::OUT_OF_REACH;
+use crate::model::error::OUT_OF_REACH;
 use crate::{NodeSet, Problem, ProblemKind, Role};
 
 /// Returns a sentence, a table and the problems for each cluster. Then come the warnings of the nodes, and the

@@ -7,7 +7,7 @@ use quorate_protocol::response::{
 use quorate_protocol::{ClusterId, Durability, Leadership, Member, Quorums, frame};
 
 use super::{Answer, COLUMNS, Format, QueriedServer, details, json, summary};
-use crate::reply::{self, Reply};
+use crate::model::reply::{self, Reply};
 use crate::{Health, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role};
 
 fn id(node: u8) -> NodeId {
@@ -376,7 +376,7 @@ fn a_server_that_refuses_the_connection_is_named_once() {
 
 #[test]
 fn nodes_that_fail_to_encrypt_are_not_said_to_be_down() {
-    let error = format!("{}the other side does not use TLS", crate::link::NOT_ENCRYPTED);
+    let error = format!("{}the other side does not use TLS", crate::cluster::link::NOT_ENCRYPTED);
     let plain = QueriedServer { answer: Err(error), ..silent(2) };
     assert!(super::no_answer(&[silent(1), plain]).contains("--tls"));
     assert!(super::no_answer(&[silent(1)]).contains("that the nodes run"));

@@ -1,0 +1,234 @@
+//! [`Builder`]: the settings of a client.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::address;
+use crate::cluster::driver::Tasks;
+use crate::cluster::ending::EndingTask;
+use crate::cluster::shared::{Handle, Shared};
+use crate::model::credentials::{AccessToken, TlsFiles};
+use crate::model::settings::{Settings, WhenFull};
+use crate::{Client, Consistency, Driver, Error, ReadFrom, SessionToken};
+
+/// Sets up a [`Client`].
+///
+/// ```
+/// # fn main() -> Result<(), quorate_client::Error> {
+/// use std::time::Duration;
+///
+/// let (client, driver) = quorate_client::Client::builder()
+///     .servers(["127.0.0.1:7401", "127.0.0.1:7402"])
+///     .deadline(Duration::from_millis(500))
+///     .build()?;
+/// let executor = smol::LocalExecutor::new();
+/// executor.spawn(driver).detach();
+/// # drop(client);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use]
+pub struct Builder {
+    settings: Settings,
+    deadline: Duration,
+    consistency: Consistency,
+    seen: SessionToken,
+}
+
+impl Client {
+    /// Creates a client of the cluster that these servers (`HOST:PORT`) belong to. Its connections run on a
+    /// background thread that all clients of the process share.
+    ///
+    /// The client does not connect before its first call. This function fails with [`Error::NoServers`] if
+    /// the list is empty, and with [`Error::InvalidServer`] if an address can never be valid.
+    pub fn connect(servers: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
+        Self::builder().servers(servers).connect()
+    }
+
+    /// Returns a builder, for settings other than the defaults.
+    pub fn builder() -> Builder {
+        Builder::default()
+    }
+}
+
+impl Default for Builder {
+    fn default() -> Self {
+        Self {
+            settings: Settings::default(),
+            deadline: Duration::from_secs(2),
+            consistency: Consistency::default(),
+            seen: SessionToken::default(),
+        }
+    }
+}
+
+impl Builder {
+    /// Adds the addresses of some servers; any replicas of the cluster will do. An address has the form
+    /// `HOST:PORT`, and an IPv6 address needs brackets. Spaces around an address are ignored.
+    pub fn servers(mut self, servers: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.settings.servers.extend(servers.into_iter().map(Into::into));
+        self
+    }
+
+    /// Whether session reads, local reads, watches and [`status`](Client::status) may go to replicas that are
+    /// not listed in [`servers`](Self::servers). Default: yes. The client finds the leader in any case.
+    pub fn discover(mut self, discover: bool) -> Self {
+        self.settings.discovers = discover;
+        self
+    }
+
+    /// The name of the cluster. The client refuses servers of a cluster with another name. Default: any name
+    /// is accepted.
+    pub fn cluster(mut self, name: impl Into<String>) -> Self {
+        self.settings.cluster = name.into();
+        self
+    }
+
+    /// The access token of the client's user, in the form `NAME.SECRET`, as `quorate users add` prints it.
+    /// Spaces and line ends around it are ignored. Default: none. The client then has the rights of the user
+    /// whom its [certificate](Self::tls) names, or else those of the user `anonymous`.
+    ///
+    /// With [`tls`](Self::tls), the client sends the token to every server of the cluster. Without TLS, it
+    /// sends the token only to servers on the same machine, and calls to other servers fail with an
+    /// [`Error::Refused`] that says so. A call for which the user lacks the right fails with
+    /// [`Refusal::BadRequest`](crate::Refusal::BadRequest), which names the right.
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.settings.token = Some(AccessToken::new(&token.into()));
+        self
+    }
+
+    /// Encrypts all connections with TLS 1.3, and checks that each server belongs to the cluster. The
+    /// directory needs `authority.pem`, and a client that identifies itself by a certificate also needs
+    /// `certificate.pem` and `key.pem`. `quorate-server certificates issue` makes these files. Default:
+    /// nothing is encrypted.
+    ///
+    /// The files are read again for each connection. If they are missing or wrong, calls end as
+    /// [`Error::Unreachable`], with a reason that names the file and says what to change. If this crate was
+    /// built without its feature `tls`, all calls end as [`Error::Unreachable`].
+    pub fn tls(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.settings.tls = Some(Arc::new(TlsFiles::new(directory.into())));
+        self
+    }
+
+    /// How long a call may take, retries included. Default: 2 s. A call ends at most about 5 ms late.
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = deadline;
+        self
+    }
+
+    /// How fresh reads are. Default: linearizable.
+    pub fn consistency(mut self, consistency: Consistency) -> Self {
+        self.consistency = consistency;
+        self
+    }
+
+    /// Which replica answers session and local reads. Default: the one with the lowest latency.
+    pub fn read_from(mut self, read_from: ReadFrom) -> Self {
+        self.settings.read_from = read_from;
+        self
+    }
+
+    /// Starts the client at a log position that another client has [exported](Client::session_token). Session
+    /// reads of the new client see at least what the other client had seen.
+    pub fn session_token(mut self, token: SessionToken) -> Self {
+        self.seen = token;
+        self
+    }
+
+    /// Whether the client sends a write again if no answer came, although the write may have happened.
+    /// Default: yes. For this, the client opens a session, which makes sure that each write happens only
+    /// once. This costs one more round trip before the first write. With `false`, a write without an answer
+    /// ends as [`Error::OutcomeUnknown`].
+    pub fn exactly_once(mut self, exactly_once: bool) -> Self {
+        self.settings.exactly_once = exactly_once;
+        self
+    }
+
+    /// How many calls, watches included, may be in flight on one connection. Default: 4096. The minimum is 1.
+    /// If the server's limit is lower, that one applies.
+    pub fn in_flight_max(mut self, calls: usize) -> Self {
+        self.settings.in_flight_max = calls.max(1);
+        self
+    }
+
+    /// What a call does when [`in_flight_max`](Self::in_flight_max) is reached. Default: it waits.
+    pub fn when_full(mut self, when_full: WhenFull) -> Self {
+        self.settings.when_full = when_full;
+        self
+    }
+
+    /// How long a connection attempt to one server may take. Default: 1 s.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.connect_timeout = timeout;
+        self
+    }
+
+    /// The longest pause between two tries of a call, and between two attempts to connect to a server.
+    /// Default: 200 ms.
+    ///
+    /// This setting exists only for measurements that have to notice at once when a cluster works again.
+    /// Applications do not have it, because many clients with short pauses would disturb a cluster that
+    /// recovers.
+    #[cfg(feature = "load")]
+    #[doc(hidden)]
+    pub fn pause_max(mut self, pause: Duration) -> Self {
+        self.settings.pause_max = pause;
+        self
+    }
+
+    /// Sets the shortest pause before the client asks again which nodes the cluster has. The longest pause is
+    /// twice as long. Default: 20 s. Also, at intervals of a quarter of `pause`, each watch checks whether
+    /// its replica still applies entries.
+    ///
+    /// This setting exists only for tests, for which the default is too long.
+    #[doc(hidden)]
+    pub fn nodes_pause(mut self, pause: Duration) -> Self {
+        self.settings.nodes_pause = pause;
+        self
+    }
+
+    /// Creates a client and its [`Driver`], the future that runs the client's connections. The caller has to
+    /// run the driver, on any executor and any thread.
+    ///
+    /// The client does not connect before its first call.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::NoServers`] if no server was given, with [`Error::InvalidServer`] if an address
+    /// can never be valid, and with [`Error::Refused`] if the [token](Self::token) does not have the form
+    /// `NAME.SECRET`. Host names are not resolved yet.
+    pub fn build(mut self) -> Result<(Client, Driver), Error> {
+        if self.settings.servers.is_empty() {
+            return Err(Error::NoServers);
+        }
+        for server in &mut self.settings.servers {
+            *server = address::checked(server)?.into();
+        }
+        self.settings.token.as_ref().map_or(Ok(()), AccessToken::check)?;
+        let tasks = Arc::new(Tasks::default());
+        let shared = Arc::new(Shared::new(self.settings, Arc::downgrade(&tasks)));
+        shared.sessions.saw(self.seen.0);
+        let driver = Driver::new(tasks, EndingTask::new(shared.clone()).run());
+        let client = Client {
+            handle: Arc::new(Handle { shared }),
+            deadline: self.deadline,
+            consistency: self.consistency,
+        };
+        Ok((client, driver))
+    }
+
+    /// Creates a client whose connections run on a background thread. All such clients of the process share
+    /// this thread. Nothing else runs on it, so the application's own work does not delay calls. Errors are
+    /// those of [`build`](Self::build).
+    ///
+    /// # Panics
+    ///
+    /// Panics if the operating system cannot start the background thread.
+    pub fn connect(self) -> Result<Client, Error> {
+        let (client, driver) = self.build()?;
+        driver.run_in_background();
+        Ok(client)
+    }
+}

@@ -1,0 +1,358 @@
+//! [`Client`]: the handle to a cluster, and its calls.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use quorate_protocol::health::Health;
+use quorate_protocol::request::{Expected, Mutation, Operation, Range};
+use quorate_protocol::response::{Refusal, Role};
+use quorate_protocol::{ConfigurationChange, Members, NodeId, Term, extension};
+
+use crate::api::operations::{Data, GetCall, WriteCall, WriteKind};
+use crate::api::scan::Scan;
+use crate::api::watch::Watch;
+use crate::cluster::call::{Call, NotReadyRetry, Target};
+use crate::cluster::deadline::{Deadline, within};
+use crate::cluster::retry::RetryPolicy;
+use crate::cluster::shared::Handle;
+use crate::model::reply::Reply;
+use crate::{Consistency, Error, NodeStatus, SessionToken, Written};
+
+/// The longest time for ending the session when a client is closed. A session that cannot be ended expires
+/// later.
+const END_SESSION_MAX: Duration = Duration::from_secs(5);
+
+/// The message of the error if a server does not know requests about members.
+const NEEDS_NEWER_SERVER: &str =
+    "it runs an older release, which does not know this request: upgrade it first";
+
+/// A handle to a cluster. It is cheap to clone: all clones share one session, and one pipelined connection to
+/// each replica.
+///
+/// Any number of tasks and threads can make calls at once. Queued calls are sent together, so one client for
+/// many tasks is far cheaper than one client for each task. In a test, three replicas with fsync and the load
+/// generator shared two cores. 64 tasks of one client wrote 2.5 times as much per second as 64 clients with
+/// one task each, and 256 tasks of one client wrote 5 times as much
+/// (`bench-harness --clients 1 --in-flight 256`).
+///
+/// Each call ends within its deadline with a result or an [`Error`], whose [`kind`](Error::kind) says what
+/// you can do next. Dropping a call does not take it back: a write may still happen.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) handle: Arc<Handle>,
+    pub(crate) deadline: Duration,
+    pub(crate) consistency: Consistency,
+}
+
+impl Client {
+    /// Returns the same client with another deadline for its calls.
+    pub fn with_deadline(&self, deadline: Duration) -> Self {
+        Self { deadline, ..self.clone() }
+    }
+
+    /// Returns the same client with another consistency for its reads. The default is linearizable.
+    pub fn with_consistency(&self, consistency: Consistency) -> Self {
+        Self { consistency, ..self.clone() }
+    }
+
+    /// Returns a token for the log position that this client has reached with its reads and committed writes.
+    /// Another client can [start](crate::Builder::session_token) with the token, even in another process.
+    /// That client's [`Consistency::Session`] reads then see the log at least up to this position.
+    pub fn session_token(&self) -> SessionToken {
+        SessionToken(self.handle.shared.sessions.seen())
+    }
+
+    /// From now on, session reads of this client see the log at least up to the position in `token`.
+    pub fn see(&self, token: SessionToken) {
+        self.handle.shared.sessions.saw(token.0);
+    }
+
+    /// Reads the value of a key.
+    pub fn get<'a>(&'a self, key: impl Into<Data<'a>>) -> GetCall<'a> {
+        GetCall::new(&self.handle.shared, key.into(), self.consistency, self.deadline)
+    }
+
+    /// Sets the value of a key.
+    pub fn set<'a>(&'a self, key: impl Into<Data<'a>>, value: impl Into<Data<'a>>) -> WriteCall<'a> {
+        let kind = WriteKind::Set { key: key.into(), value: value.into() };
+        WriteCall::new(&self.handle.shared, kind, self.deadline)
+    }
+
+    /// Removes a key. It is not an error if the key is absent.
+    pub fn delete<'a>(&'a self, key: impl Into<Data<'a>>) -> WriteCall<'a> {
+        WriteCall::new(&self.handle.shared, WriteKind::Delete { key: key.into() }, self.deadline)
+    }
+
+    /// Sets the value of a key if the key's current state is as expected. Otherwise the call still returns
+    /// `Ok`: look at [`Written::applied`], or use [`checked`](WriteCall::checked) to get an error instead.
+    pub fn compare_and_set<'a>(
+        &'a self,
+        key: impl Into<Data<'a>>,
+        expected: Expected,
+        value: impl Into<Data<'a>>,
+    ) -> WriteCall<'a> {
+        let kind = WriteKind::CompareAndSet { key: key.into(), expected, value: value.into() };
+        WriteCall::new(&self.handle.shared, kind, self.deadline)
+    }
+
+    /// Applies all mutations in order. If a condition does not hold, none of them is applied, and the call
+    /// still returns `Ok`, as with [`compare_and_set`](Self::compare_and_set).
+    pub fn batch<'a>(&'a self, mutations: Vec<Mutation<'a>>) -> WriteCall<'a> {
+        WriteCall::new(&self.handle.shared, WriteKind::Batch(mutations), self.deadline)
+    }
+
+    /// Applies several writes as one [`batch`](Self::batch): in order, or none of them if a condition does
+    /// not hold. The writes may have [typed](Self::typed) keys and values. Deadline and number of copies are
+    /// those of the batch; the settings of the single writes are ignored.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let (names, ages) = (client.typed::<u64, String>("name/"), client.typed::<u64, u8>("age/"));
+    /// client.batch_of([names.set(&7, &"Ada".into())?, ages.set(&7, &36)?]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics if one of the writes was polled before.
+    pub fn batch_of<'a>(&'a self, writes: impl IntoIterator<Item = WriteCall<'a>>) -> WriteCall<'a> {
+        let kind = WriteKind::BatchOf(writes.into_iter().map(WriteCall::into_kind).collect());
+        WriteCall::new(&self.handle.shared, kind, self.deadline)
+    }
+
+    /// Reads the keys of a range with their values, in order.
+    pub fn scan<'a>(&'a self, range: Range<'a>) -> Scan<'a> {
+        Scan::new(&self.handle.shared, range, self.consistency, self.deadline)
+    }
+
+    /// Follows the committed changes of a range.
+    pub fn watch(&self, range: Range<'_>) -> Watch {
+        Watch::new(self.handle.clone(), self.deadline, range)
+    }
+
+    /// Follows the committed changes of one key.
+    pub fn watch_key(&self, key: &[u8]) -> Watch {
+        Watch::of_key(self.handle.clone(), self.deadline, key)
+    }
+
+    /// Returns the status of the leader, or of another node while no leader is known. `histograms` adds the
+    /// latencies of the node's disk and, if the node leads, the lag of its followers. To ask a certain node,
+    /// create a client for that node alone, without [discovery](crate::Builder::discover).
+    pub async fn status(&self, histograms: bool) -> Result<NodeStatus, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        self.leader_status(open_call.deadline, histograms).await
+    }
+
+    /// Makes a replica a voting member again after its data directory was replaced. Waits until the replica
+    /// has caught up, but no longer than the deadline.
+    pub async fn admit(&self, node: NodeId) -> Result<Written, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        let admission = Operation::Admit { node };
+        match self.call_once(open_call.deadline, admission, NotReadyRetry::UntilReady).await? {
+            Reply::Written(written) => Ok(written),
+            _ => Err(Error::bad_answer_to_write(None)),
+        }
+    }
+
+    /// Transfers leadership to the given replica, or to the one with the longest log, and returns the new
+    /// term. The client does not retry a failed transfer, because the leader refuses writes during each
+    /// transfer.
+    pub async fn hand_over(&self, to: Option<NodeId>) -> Result<Term, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        // Find the leader first. The leader answers "not ready" if the transfer has failed, and that answer
+        // ends the call. A node without data also answers "not ready", so the request must not go to such a
+        // node.
+        let deadline = self.find_leader(open_call.deadline).await;
+        match self.call_once(deadline, Operation::HandOver { to }, NotReadyRetry::Never).await? {
+            Reply::HandedOver(term) => Ok(term),
+            _ => Err(Error::bad_answer_to_write(None)),
+        }
+    }
+
+    /// Returns the members of the cluster and its quorum, as the leader knows them, or another node while no
+    /// leader is known.
+    ///
+    /// Fails with [`Refusal::Unsupported`] if the node runs an older release, which does not know this
+    /// request.
+    pub async fn members(&self) -> Result<Members, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        // Every node answers this request, but one that was removed or cut off may know only old members. So
+        // find the leader first.
+        let deadline = self.find_leader(open_call.deadline).await;
+        match self.ask(deadline, Operation::Members).await.map_err(of_older_server)? {
+            Reply::Members(members) => Ok(*members),
+            _ => Err(Error::BadAnswer),
+        }
+    }
+
+    /// Returns a node's warnings about its machine or its certificates. For example, a certificate may expire
+    /// soon. Or the data directory may be in memory, so that a power cut deletes writes that were
+    /// acknowledged as durable. The leader answers, or another node while no leader is known. To ask a
+    /// certain node, see [`status`](Self::status).
+    ///
+    /// Fails with [`Refusal::Unsupported`] if the node runs an older release, which does not know this
+    /// request.
+    pub async fn warnings(&self) -> Result<Vec<String>, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        let deadline = self.find_leader(open_call.deadline).await;
+        match self.ask(deadline, Operation::Warnings).await.map_err(of_older_server)? {
+            Reply::Warnings(warnings) => Ok(warnings.lines().map(str::to_owned).collect()),
+            _ => Err(Error::BadAnswer),
+        }
+    }
+
+    /// Returns what keeps a node from being well: which members it cannot reach or is refused by, and what it
+    /// refuses itself. The same node answers as for [`warnings`](Self::warnings).
+    ///
+    /// Fails with [`Refusal::Unsupported`] if the node runs a release before 0.1.2.
+    pub async fn health(&self) -> Result<Health, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        let call = self.call_of_any_node(self.find_leader(open_call.deadline).await);
+        let request = extension::Request::new(extension::Operation::Health);
+        if let Reply::Extension(outcome) = call.repeat(request).await.map_err(of_older_server)?
+            && let extension::Outcome::Health(health) = *outcome
+        {
+            return Ok(health);
+        }
+        Err(Error::BadAnswer)
+    }
+
+    /// Changes the members or the quorum of the cluster while it runs. Waits until only the new configuration
+    /// counts, and returns it. A node that this call removes can then be stopped. A member gets an
+    /// [address](ConfigurationChange::SetAddress) only if the leader reaches it there.
+    ///
+    /// It does no harm to ask for the same change again. The client itself asks again if it loses the leader.
+    /// It also keeps asking until the deadline if the change is refused for a temporary reason: another
+    /// change is under way, too few members can be reached, or the new voting member has not caught up.
+    ///
+    /// To add a voting member, give the cluster its [address](ConfigurationChange::SetAddress), which makes
+    /// it a learner, and then [promote](ConfigurationChange::Promote) it. The leader cannot be removed: [hand
+    /// over](Self::hand_over) first. Fails with [`Refusal::Unsupported`] if the leader runs an older release,
+    /// which does not know this request.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// use quorate_client::ConfigurationChange;
+    ///
+    /// let members = client.configure(ConfigurationChange::SetQuorum(2)).await?;
+    /// println!("{} voting members", members.configuration.quorums().replicas());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn configure(&self, change: ConfigurationChange) -> Result<Members, Error> {
+        let shared = &self.handle.shared;
+        let open_call = shared.calls.enter(self.deadline)?;
+        let call = Call::new(shared, open_call.deadline, Target::Leader, RetryPolicy::Idempotent);
+        match call.run(Operation::Configure(change)).await.map_err(of_older_server)? {
+            Reply::Members(members) => Ok(*members),
+            _ => Err(Error::bad_answer_to_write(None)),
+        }
+    }
+
+    /// Checks that the connection to a server is alive.
+    pub async fn ping(&self) -> Result<(), Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        match self.ask(open_call.deadline, Operation::Ping).await? {
+            Reply::Pong => Ok(()),
+            _ => Err(Error::BadAnswer),
+        }
+    }
+
+    /// Closes the client and all its clones. New calls fail. `close` waits for the calls in flight, and then
+    /// ends the session in the cluster. Ending the session takes at most 5 s, and no longer than the client's
+    /// deadline. If it fails, the session expires later.
+    ///
+    /// A call ends only while its future is polled. If the application no longer polls a call, `close` waits
+    /// for it at most until the latest deadline of all the client's calls. If the call is polled again later,
+    /// it ends with [`Error::Closed`], [`Error::Deadline`] or an unknown outcome.
+    pub async fn close(&self) {
+        let shared = &self.handle.shared;
+        let for_sessions = self.deadline.min(END_SESSION_MAX);
+        if let Ok(_entered) = shared.calls.enter(Duration::ZERO)
+            && shared.calls.close()
+        {
+            within(Timer::at(shared.calls.latest_deadline()), shared.calls.down_to(1)).await;
+            let deadline = Deadline::after(for_sessions);
+            for session in shared.sessions.leave() {
+                // If this fails, the session expires later.
+                let call = Call::new(shared, deadline, Target::Leader, RetryPolicy::Harmless);
+                let _ = call.run(Operation::CloseSession { session }).await;
+            }
+            shared.calls.give_up();
+        }
+        // Another clone may still be ending the sessions. Wait for it, but only until `latest`: if the
+        // `close` of that clone was dropped, it never finishes.
+        let latest = shared.calls.latest_deadline().max(Instant::now()) + for_sessions;
+        within(Timer::at(latest), shared.calls.down_to(0)).await;
+        shared.calls.give_up();
+    }
+
+    /// Sends a request that any single node can answer, such as `ping`. The request goes to the leader,
+    /// unless the client may use only the servers that the caller named.
+    async fn ask(&self, deadline: Deadline, operation: Operation<'_>) -> Result<Reply, Error> {
+        self.call_of_any_node(deadline).run(operation).await
+    }
+
+    fn call_of_any_node(&self, deadline: Deadline) -> Call<'_> {
+        let shared = &self.handle.shared;
+        let target = if shared.settings.discovers { Target::Leader } else { Target::Any };
+        Call::new(shared, deadline, target, RetryPolicy::Harmless)
+    }
+
+    /// Asks one server after the other for its status, until the leader answers. If no server knows a leader,
+    /// returns the last answer.
+    async fn leader_status(&self, mut deadline: Deadline, histograms: bool) -> Result<NodeStatus, Error> {
+        let shared = &self.handle.shared;
+        let (mut asked, mut other) = (0, None);
+        loop {
+            let status = match self.ask(deadline, Operation::Status { histograms }).await {
+                Ok(Reply::Status(status)) => status,
+                Ok(_) => return Err(Error::BadAnswer),
+                Err(error) => return other.ok_or(error),
+            };
+            asked += 1;
+            let is_last = !shared.settings.discovers || asked > shared.servers_known();
+            if is_last || status.view().role == Role::Leader {
+                return Ok(status);
+            }
+            other = Some(status);
+            // This node does not lead, but its answer will do if the leader does not answer. So wait for the
+            // leader for only a part of the time that is left.
+            deadline.refresh();
+            deadline = deadline.of_try(Duration::MAX);
+        }
+    }
+
+    /// Finds the leader, so that the next call goes there. If no server knows a leader, that call goes to any
+    /// of them. Returns the deadline for that call.
+    async fn find_leader(&self, mut deadline: Deadline) -> Deadline {
+        if self.handle.shared.settings.discovers {
+            let _ = self.leader_status(deadline.of_try(Duration::MAX), false).await;
+            deadline.refresh();
+        }
+        deadline
+    }
+
+    async fn call_once(
+        &self,
+        deadline: Deadline,
+        operation: Operation<'_>,
+        retry: NotReadyRetry,
+    ) -> Result<Reply, Error> {
+        let call = Call::new(&self.handle.shared, deadline, Target::Leader, RetryPolicy::Never);
+        call.run_once(operation, retry).await
+    }
+}
+
+/// If `error` says that the server does not know the request, replaces its message by one that says that the
+/// server needs a newer release.
+fn of_older_server(error: Error) -> Error {
+    match error {
+        Error::Refused(Refusal::Unsupported(_)) => {
+            Error::Refused(Refusal::Unsupported(NEEDS_NEWER_SERVER.into()))
+        }
+        error => error,
+    }
+}

@@ -1,0 +1,468 @@
+//! Single calls: reads and writes that are set up like builders and then awaited.
+
+use std::borrow::Cow;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_lite::{Stream, StreamExt, stream};
+use quorate_protocol::limits;
+use quorate_protocol::request::{
+    self, Acks, Expected, Mutation, Operation, Request, Token, Write, WriteOptions, check_key,
+};
+use quorate_protocol::response::{Receipt, WriteResult};
+
+use crate::cluster::call::{Call, ProgressCall, Target};
+use crate::cluster::in_flight::OpenCall;
+use crate::cluster::retry::RetryPolicy;
+use crate::cluster::session::AckLevel;
+use crate::cluster::shared::Shared;
+use crate::model::error::Appended;
+use crate::model::reply::Reply;
+use crate::{Error, Lookup, Written};
+
+type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
+/// How fresh a read is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Consistency {
+    /// The read sees every write that was committed before the read began. The leader answers.
+    #[default]
+    Linearizable,
+    /// The read sees what this client has written or read before, and never goes backwards, also across
+    /// replicas and failovers. Any replica can answer. Writes acknowledged [below the
+    /// quorum](WriteCall::acks) are not included, because a failover may drop them. To see such a write
+    /// anyway, give [its token](Written::token) to [`Client::see`](crate::Client::see).
+    Session,
+    /// The read sees some committed state, possibly an old one. Any replica answers at once.
+    Local,
+}
+
+impl Consistency {
+    /// Returns the consistency in the form that requests use, and which replicas may answer.
+    pub(crate) fn of(self, shared: &Shared) -> (request::Consistency, Target) {
+        match self {
+            Self::Linearizable => (request::Consistency::Linearizable, Target::Leader),
+            Self::Session => (request::Consistency::Session(shared.sessions.seen()), Target::Any),
+            Self::Local => (request::Consistency::Local, Target::Any),
+        }
+    }
+}
+
+/// A key or a value: bytes, borrowed or owned. All common types of bytes and text convert into it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Data<'a>(Cow<'a, [u8]>);
+
+impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a T> for Data<'a> {
+    fn from(bytes: &'a T) -> Self {
+        Self(Cow::Borrowed(bytes.as_ref()))
+    }
+}
+
+impl From<Vec<u8>> for Data<'_> {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(Cow::Owned(bytes))
+    }
+}
+
+impl From<Box<[u8]>> for Data<'_> {
+    fn from(bytes: Box<[u8]>) -> Self {
+        Self(Cow::Owned(bytes.into()))
+    }
+}
+
+impl From<String> for Data<'_> {
+    fn from(text: String) -> Self {
+        Self(Cow::Owned(text.into_bytes()))
+    }
+}
+
+impl<const N: usize> From<[u8; N]> for Data<'_> {
+    fn from(bytes: [u8; N]) -> Self {
+        Self(Cow::Owned(bytes.into()))
+    }
+}
+
+/// What a write does.
+#[derive(Clone, Debug)]
+pub(crate) enum WriteKind<'a> {
+    Set { key: Data<'a>, value: Data<'a> },
+    Delete { key: Data<'a> },
+    CompareAndSet { key: Data<'a>, expected: Expected, value: Data<'a> },
+    Batch(Vec<Mutation<'a>>),
+    BatchOf(Vec<WriteKind<'a>>),
+}
+
+impl WriteKind<'_> {
+    fn write(&self) -> Write<'_> {
+        match self {
+            Self::Set { key, value } => Write::One(Mutation::Set { key: &key.0, value: &value.0 }),
+            Self::Delete { key } => Write::One(Mutation::Delete { key: &key.0 }),
+            Self::CompareAndSet { key, expected, value } => {
+                Write::One(Mutation::CompareAndSet { key: &key.0, expected: *expected, value: &value.0 })
+            }
+            Self::Batch(mutations) => Write::Batch(mutations.clone()),
+            Self::BatchOf(all) => {
+                Write::Batch(all.iter().flat_map(|kind| kind.write().mutations().to_vec()).collect())
+            }
+        }
+    }
+}
+
+/// Checks a write before it is encoded.
+fn check(write: &Write<'_>) -> Result<(), Error> {
+    write.check()?;
+    // The encoding of a batch may take gigabytes, because the batch may refer to the same large value
+    // thousands of times. So check its size first.
+    match write {
+        Write::Batch(_) if write.data_bytes() > limits::REQUEST_BYTES_MAX => {
+            Err(Error::RequestTooLong(write.data_bytes()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A write that happens when it is awaited.
+///
+/// If the call is dropped before it is done, the write may still happen, and its outcome is unknown.
+///
+/// After the call was polled once, keep polling it or drop it. Otherwise it keeps its number in the session,
+/// and after 16,384 later writes of the client, new writes wait for it. (Writes with [`acks`](Self::acks) or
+/// [`progress`](Self::progress) may take long. They have a session of their own, so they delay only each
+/// other.)
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// use std::time::Duration;
+/// use quorate_client::Acks;
+///
+/// let written = client.set("key", "value").acks(Acks::All).deadline(Duration::from_secs(1)).await?;
+/// println!("on {} replicas, survives {} losses", written.receipt.holders.len(), written.receipt.survivable_losses);
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a write happens when it is awaited"]
+pub struct WriteCall<'a>(Stage<WriteParameters<'a>, CallFuture<'a, Written>>);
+
+/// The two stages of a call: it is set up, and runs from its first poll on.
+enum Stage<P, R> {
+    Setup(P),
+    Running(R),
+    /// A placeholder while the stage changes.
+    Taken,
+}
+
+impl<P, R> Stage<P, R> {
+    fn change(&mut self, change: impl FnOnce(&mut P)) {
+        if let Self::Setup(parameters) = self {
+            change(parameters);
+        }
+    }
+
+    /// Starts the call if it has not started yet.
+    fn running(&mut self, begin: impl FnOnce(P) -> R) -> &mut R {
+        if let Self::Setup(_) = self
+            && let Self::Setup(parameters) = std::mem::replace(self, Self::Taken)
+        {
+            *self = Self::Running(begin(parameters));
+        }
+        match self {
+            Self::Running(running) => running,
+            _ => unreachable!("it was set up before"),
+        }
+    }
+}
+
+struct WriteParameters<'a> {
+    shared: &'a Arc<Shared>,
+    kind: WriteKind<'a>,
+    acks: Acks,
+    deadline: Duration,
+}
+
+impl<'a> WriteCall<'a> {
+    pub(crate) fn new(shared: &'a Arc<Shared>, kind: WriteKind<'a>, deadline: Duration) -> Self {
+        Self(Stage::Setup(WriteParameters { shared, kind, acks: Acks::Quorum, deadline }))
+    }
+
+    /// Returns the operation of the write, to put it into a batch.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the write was polled before.
+    pub(crate) fn into_kind(self) -> WriteKind<'a> {
+        match self.0 {
+            Stage::Setup(parameters) => parameters.kind,
+            _ => panic!("this write has already begun: add it to the batch before awaiting it"),
+        }
+    }
+
+    /// How many replicas must hold the write durably before the call ends. Default: the cluster's quorum n.
+    ///
+    /// - Fewer than the quorum n: the write is done sooner, but a failover may drop it, as the receipt says
+    ///   ([`Receipt::survives_failover`]). Only writes without a condition can use this.
+    /// - More than n: the write is done when it is committed *and* has that many copies. If the copies take
+    ///   too long, a committed write still succeeds, shortly before the deadline. Its receipt then names
+    ///   fewer holders than were asked for.
+    pub fn acks(mut self, acks: Acks) -> Self {
+        self.0.change(|parameters| parameters.acks = acks);
+        self
+    }
+
+    /// How long the write may take, retries included. Default: the client's deadline.
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.0.change(|parameters| parameters.deadline = deadline);
+        self
+    }
+
+    /// Returns a stream of receipts instead of one result. A receipt comes each time that more replicas hold
+    /// the write durably, from the first replica to all of them.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the write was polled before.
+    pub fn progress(self) -> Progress<'a> {
+        match self.0 {
+            Stage::Setup(parameters) => Progress::new(parameters),
+            _ => panic!("this write has already begun: call `progress` before awaiting it"),
+        }
+    }
+}
+
+impl Future for WriteCall<'_> {
+    type Output = Result<Written, Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.running(|parameters| Box::pin(async move { parameters.run().await })).as_mut().poll(cx)
+    }
+}
+
+impl WriteParameters<'_> {
+    /// Carries out the write. Takes `self` by reference to keep the future small: an async function stores an
+    /// argument twice if it is passed by value.
+    async fn run(&self) -> Result<Written, Error> {
+        let open_call = self.shared.calls.enter(self.deadline)?;
+        let write = self.kind.write();
+        check(&write)?;
+        let options = WriteOptions { acks: self.acks, progress: false, session: None };
+        let operation = Operation::Write { options, write };
+        let mut request = Request { id: 0, deadline_ms: 0, operation };
+        let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
+        let mut call = Call::new(self.shared, open_call.deadline, Target::Leader, RetryPolicy::Never);
+        call.write(&mut request, ack_level).await
+    }
+}
+
+/// The receipts of a write, one for each further replica that holds it durably: a [`Stream`].
+///
+/// The stream ends when all replicas hold the write, or shortly before the deadline if it is committed then.
+/// Otherwise its last item is an error that says what is known about the write.
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// let mut progress = client.set("key", "value").progress();
+/// while let Some(receipt) = progress.next().await {
+///     let receipt = receipt?;
+///     println!("{} copies, survives a failover: {}", receipt.holders.len(), receipt.survives_failover);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a write happens when it is awaited"]
+pub struct Progress<'a> {
+    receipts: Pin<Box<dyn Stream<Item = ReceiptAndResult> + Send + 'a>>,
+    result: Option<WriteResult>,
+}
+
+impl<'a> Progress<'a> {
+    fn new(parameters: WriteParameters<'a>) -> Self {
+        // `fuse` is needed because the stream of `unfold` panics if it is polled after its end.
+        Self { receipts: Box::pin(receipts(parameters).fuse()), result: None }
+    }
+
+    /// Returns the next receipt; none after the last.
+    pub async fn next(&mut self) -> Option<Result<Receipt, Error>> {
+        StreamExt::next(self).await
+    }
+
+    /// Returns what the write did; none before the last receipt has come.
+    pub fn result(&self) -> Option<WriteResult> {
+        self.result
+    }
+}
+
+impl Stream for Progress<'_> {
+    type Item = Result<Receipt, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = std::task::ready!(self.receipts.as_mut().poll_next(cx));
+        Poll::Ready(next.map(|item| {
+            item.map(|(receipt, result)| {
+                self.result = result;
+                receipt
+            })
+        }))
+    }
+}
+
+/// A write in progress, which reports each further replica that holds it durably.
+struct Receipts<'a> {
+    parameters: WriteParameters<'a>,
+    /// The open call; none before the write has begun.
+    begun: Option<(OpenCall<'a>, ProgressCall<'a>)>,
+    /// The number of copies in the last receipt.
+    told: usize,
+    is_over: bool,
+}
+
+type ReceiptAndResult = Result<(Receipt, Option<WriteResult>), Error>;
+
+/// Returns all receipts of a write; the last one comes with the result.
+fn receipts<'a>(parameters: WriteParameters<'a>) -> impl Stream<Item = ReceiptAndResult> + Send + 'a {
+    let receipts = Receipts { parameters, begun: None, told: 0, is_over: false };
+    stream::unfold(receipts, |mut receipts| async move {
+        let next = receipts.next().await.transpose()?;
+        receipts.is_over |= next.is_err();
+        if receipts.is_over {
+            // The application may keep a finished stream. So drop the call here, which releases its number in
+            // the session. Otherwise later writes and `close` would wait for it.
+            receipts.begun = None;
+        }
+        Some((next, receipts))
+    })
+}
+
+impl Receipts<'_> {
+    async fn next(&mut self) -> Result<Option<(Receipt, Option<WriteResult>)>, Error> {
+        let WriteParameters { shared, kind, acks, deadline } = &self.parameters;
+        let write = kind.write();
+        while !self.is_over {
+            let (_, progressing) = match &mut self.begun {
+                Some(begun) => begun,
+                none => {
+                    let open_call = shared.calls.enter(*deadline)?;
+                    check(&write)?;
+                    let options = WriteOptions { acks: *acks, progress: true, session: None };
+                    let call = Call::new(shared, open_call.deadline, Target::Leader, RetryPolicy::Never);
+                    none.insert((open_call, ProgressCall::begin(call, options).await?))
+                }
+            };
+            let (receipt, result) = match progressing.next(&write).await? {
+                Reply::Progress(receipt) => {
+                    // The write is committed, so session reads have to see it now, even if further copies
+                    // take long.
+                    if receipt.survives_failover {
+                        shared.sessions.saw(Token { term: receipt.term, index: receipt.index });
+                    }
+                    (receipt, None)
+                }
+                Reply::Written(written) => {
+                    self.is_over = true;
+                    if written.result.is_some() {
+                        shared.sessions.saw(written.token().0);
+                    }
+                    (written.receipt, written.result)
+                }
+                _ => return Err(progressing.bad_answer()),
+            };
+            let copies = receipt.holders.len();
+            let uncommitted = Appended { index: receipt.index, copies: copies as u8 };
+            progressing.is_appended((!receipt.survives_failover).then_some(uncommitted));
+            // The last reply has the write's result. Report it even if no more replicas hold the write than
+            // before.
+            if copies > self.told || result.is_some() {
+                self.told = copies;
+                return Ok(Some((receipt, result)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A read of one key that happens when it is awaited.
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// use quorate_client::Consistency;
+///
+/// if let Some(found) = client.get("key").consistency(Consistency::Session).await?.value {
+///     println!("{} bytes, revision {}", found.value.len(), found.revision);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a read happens when it is awaited"]
+pub struct GetCall<'a>(Stage<GetParameters<'a>, CallFuture<'a, Lookup>>);
+
+struct GetParameters<'a> {
+    shared: &'a Arc<Shared>,
+    key: Data<'a>,
+    consistency: Consistency,
+    deadline: Duration,
+}
+
+impl<'a> GetCall<'a> {
+    pub(crate) fn new(
+        shared: &'a Arc<Shared>,
+        key: Data<'a>,
+        consistency: Consistency,
+        deadline: Duration,
+    ) -> Self {
+        Self(Stage::Setup(GetParameters { shared, key, consistency, deadline }))
+    }
+
+    /// How fresh the read is. Default: the client's consistency.
+    pub fn consistency(mut self, consistency: Consistency) -> Self {
+        self.0.change(|parameters| parameters.consistency = consistency);
+        self
+    }
+
+    /// How long the read may take, retries included. Default: the client's deadline.
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.0.change(|parameters| parameters.deadline = deadline);
+        self
+    }
+}
+
+impl Future for GetCall<'_> {
+    type Output = Result<Lookup, Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.running(|parameters| Box::pin(async move { parameters.run().await })).as_mut().poll(cx)
+    }
+}
+
+impl GetParameters<'_> {
+    async fn run(&self) -> Result<Lookup, Error> {
+        let open_call = self.shared.calls.enter(self.deadline)?;
+        let key = &*self.key.0;
+        check_key(key)?;
+        let (consistency, to) = self.consistency.of(self.shared);
+        let call = Call::new(self.shared, open_call.deadline, to, RetryPolicy::Harmless);
+        match call.run(Operation::Get { consistency, key }).await? {
+            Reply::Lookup(lookup) => {
+                self.shared.sessions.saw(lookup.token.0);
+                Ok(lookup)
+            }
+            _ => Err(Error::BadAnswer),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Client;
+
+    #[test]
+    fn a_call_is_small() {
+        let (client, _driver) = Client::builder().servers(["127.0.0.1:1"]).build().unwrap();
+        let kind = WriteKind::Set { key: "key".into(), value: "value".into() };
+        let (shared, deadline) = (&client.handle.shared, Duration::ZERO);
+        let write = WriteParameters { shared, kind, acks: Acks::Quorum, deadline };
+        let bytes = size_of_val(&write.run());
+        assert!(bytes <= 700, "a write takes {bytes} bytes while it is under way");
+    }
+}

@@ -1,0 +1,67 @@
+//! The pauses between the tries of a call, and between attempts to connect.
+
+use std::time::Duration;
+
+const FIRST: Duration = Duration::from_millis(2);
+
+/// The pauses between retries. Each is twice as long as the one before, up to a maximum. Each is then
+/// shortened at random, by up to a half, so that clients do not all retry at the same time.
+#[derive(Debug)]
+pub(crate) struct Backoff {
+    tries: u32,
+    pause_max: Duration,
+}
+
+impl Backoff {
+    pub(crate) fn new(pause_max: Duration) -> Self {
+        Self { tries: 0, pause_max }
+    }
+
+    pub(crate) fn next_pause(&mut self) -> Duration {
+        let full = FIRST.saturating_mul(1 << self.tries.min(16)).min(self.pause_max);
+        self.tries += 1;
+        full.mul_f64(0.5 + fastrand::f64() / 2.0)
+    }
+
+    pub(crate) fn reset(&mut self) {
+        self.tries = 0;
+    }
+}
+
+/// The pauses between the tries of one call.
+pub(crate) struct Pauses {
+    backoff: Backoff,
+    /// How many times the call may still go to another server without a pause.
+    immediate_left: usize,
+}
+
+impl Pauses {
+    /// Creates the pauses for a call of a client that knows this number of servers.
+    pub(crate) fn new(pause_max: Duration, servers: usize) -> Self {
+        Self { backoff: Backoff::new(pause_max), immediate_left: servers }
+    }
+
+    /// Returns the next pause. `elsewhere` says whether the next try goes to another server.
+    pub(crate) fn next(&mut self, elsewhere: bool) -> Duration {
+        if elsewhere && self.immediate_left > 0 {
+            self.immediate_left -= 1;
+            return Duration::ZERO;
+        }
+        self.backoff.next_pause()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+    #[test]
+    fn pauses_grow_and_are_bounded() {
+        let mut backoff = Backoff::new(PAUSE_MAX);
+        let pauses: Vec<_> = (0..40).map(|_| backoff.next_pause()).collect();
+        assert!(pauses[0] >= FIRST / 2 && pauses[0] <= FIRST);
+        assert!(pauses[20..].iter().all(|pause| *pause >= PAUSE_MAX / 2 && *pause <= PAUSE_MAX));
+    }
+}

@@ -1,0 +1,141 @@
+//! What a call does after a try without a result: it tries again, at once or after a pause, or ends.
+
+use std::sync::Arc;
+
+use quorate_protocol::response::Refusal;
+
+use super::{Call, Target};
+use crate::cluster::backoff::Pauses;
+use crate::cluster::link::Link;
+use crate::cluster::retry::{RetryDecision, TryFailure};
+use crate::model::error::Error;
+use crate::model::reply::{Answer, Awaited};
+
+impl Call<'_> {
+    /// Handles a try without a result: pauses before the next try, or ends the call. Returns true if the call
+    /// is a write whose session has ended, so that the write needs another session.
+    pub(super) async fn after(&mut self, link: &Arc<Link>, answer: Answer) -> Result<bool, Error> {
+        let failed = match answer {
+            Answer::Refused(refusal) => TryFailure::Refused(refusal),
+            Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
+            Answer::Unsent(how) => TryFailure::Unsent(how),
+            Answer::Full => TryFailure::Full,
+            Answer::Lost(how) => TryFailure::Lost(how),
+            Answer::LateSent { silent } => {
+                if silent {
+                    self.shared.avoid(link);
+                } else if self.allowed == Target::Any {
+                    // The replica is alive, but has not answered in time. Perhaps it lacks an entry that the
+                    // read needs, and its refusal is still on the way. So send reads to other replicas.
+                    self.shared.mark_slow(link);
+                }
+                TryFailure::Late
+            }
+            Answer::Unconnected(how) => {
+                self.shared.avoid(link); // The connection may still succeed. Ask other servers meanwhile.
+                TryFailure::Unsent(how)
+            }
+            Answer::LateUnsent => return Err(self.out_of_time()),
+            Answer::Closed => return Err(self.attempts.or_unknown(Error::Closed)),
+            Answer::Proceed(_) | Answer::Reply(_) => {
+                self.deadline.refresh();
+                // A call that has used up its time waiting for room ends as if it had got none.
+                if self.deadline.is_over() && matches!(answer, Answer::Proceed(Awaited::Room)) {
+                    TryFailure::Full
+                } else {
+                    self.waited_at = (self.target == Target::Any).then(|| link.clone());
+                    return Ok(false);
+                }
+            }
+        };
+        let elsewhere = match &failed {
+            // The replica has not applied the entry that the read needs. Further reads go to other replicas
+            // while one of them can answer.
+            TryFailure::Refused(Refusal::Behind { .. }) => {
+                self.shared.mark_behind(link);
+                true
+            }
+            // A replica that is not ready may have no data for a long time, so reads go elsewhere. A leader
+            // is ready after a moment, so it is not avoided.
+            TryFailure::Refused(Refusal::NotReady(_)) if self.target == Target::Any => {
+                self.shared.avoid(link);
+                self.not_ready = Some(link.clone());
+                true
+            }
+            // This leader reaches no quorum. The other replicas may have elected a new leader that this one
+            // does not know, so ask them next. After a second refusal for this reason, do not avoid the
+            // leader any more: there is probably no other one.
+            TryFailure::Refused(Refusal::NoQuorum { .. }) if !self.attempts.lacks_quorum() => {
+                self.shared.avoid_without_quorum(link);
+                true
+            }
+            TryFailure::Refused(refusal) => self.shared.note_refusal(link, refusal),
+            TryFailure::Unsent(_)
+            | TryFailure::Lost(_)
+            | TryFailure::Full
+            | TryFailure::Late
+            | TryFailure::Uncommitted(_) => true,
+        };
+        let is_disconnected = matches!(failed, TryFailure::Unsent(_) | TryFailure::Lost(_));
+        if matches!(
+            failed,
+            TryFailure::Late | TryFailure::Uncommitted(_) | TryFailure::Refused(Refusal::Behind { .. })
+        ) {
+            self.try_max = self.try_max.saturating_mul(2);
+        }
+        let next = self.attempts.failed(failed);
+        // After a failed try, ask the leader next, instead of a replica that may be slow or hang. If the
+        // leader has failed, too, a read may go to any replica again.
+        if self.shared.settings.discovers {
+            self.leader_failed |= Arc::ptr_eq(link, &self.shared.leader_link());
+            self.target = if self.leader_failed { self.allowed } else { Target::Leader };
+        }
+        match next {
+            RetryDecision::Fail(error) => {
+                // The call has failed for good. If a replica refused this read earlier as "not ready", the
+                // client has avoided that replica since. Stop avoiding it, as the read itself was probably at
+                // fault. For example, a follower answers "not ready" if it is unsure whether the user has the
+                // right to read.
+                if let Some(replica) = &self.not_ready {
+                    self.shared.mark_back(replica);
+                }
+                Err(error)
+            }
+            RetryDecision::RetryInNewSession => {
+                self.deadline.refresh();
+                Ok(true)
+            }
+            RetryDecision::Retry => {
+                // This check must come after `attempts.failed` above, which records a lost connection.
+                // Otherwise a call that may have been carried out could be reported as refused.
+                if is_disconnected && let Some(error) = self.shared.refused_by_all() {
+                    return Err(self.attempts.or_unknown(error));
+                }
+                self.pause(elsewhere).await.map(|()| false)
+            }
+        }
+    }
+
+    fn out_of_time(&self) -> Error {
+        self.shared.explain(self.attempts.out_of_time())
+    }
+
+    /// Pauses before the next try, or ends the call if no time is left for one.
+    async fn pause(&mut self, elsewhere: bool) -> Result<(), Error> {
+        if let Some(opening) = self.opening {
+            opening.has_met(self.out_of_time());
+        }
+        let pauses = self.pauses.get_or_insert_with(|| {
+            Pauses::new(self.shared.settings.pause_max, self.shared.servers_known()).into()
+        });
+        let pause = pauses.next(elsewhere);
+        if self.deadline.refresh() <= pause {
+            return Err(self.out_of_time());
+        }
+        if !pause.is_zero() {
+            async_io::Timer::after(pause).await;
+            self.deadline.refresh();
+        }
+        Ok(())
+    }
+}

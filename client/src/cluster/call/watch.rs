@@ -1,0 +1,125 @@
+//! Begins a watch at a replica that accepts one more watch and still has the changes that the watch needs
+//! next.
+
+use std::sync::Arc;
+
+use async_io::Timer;
+use quorate_protocol::Index;
+use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::response::Refusal;
+
+use super::Call;
+use crate::cluster::deadline::within;
+use crate::cluster::link::{Link, Part, Parts};
+use crate::model::error::Error;
+use crate::model::reply::{Answer, Reply};
+
+impl Call<'_> {
+    /// Begins a watch, and returns when its first answer has arrived. The deadline applies only until then.
+    /// If the watch is moving away from a replica that has stopped applying entries, `stuck` is that replica.
+    pub(crate) async fn watch(
+        mut self,
+        operation: Operation<'_>,
+        stuck: Option<usize>,
+    ) -> Result<(Parts, Reply), Error> {
+        let mut request = Request { id: 0, deadline_ms: 0, operation };
+        let mut missing_history = MissingHistory { stuck, ..MissingHistory::default() };
+        let mut asked = Vec::new();
+        loop {
+            let link = self.choose_for_watch(&missing_history, &mut asked)?;
+            let deadline = self.deadline.of_try(self.try_max);
+            let answer = match link.open(&mut request, deadline).await {
+                // Another watch of this client has meanwhile taken the last place for watches at this server.
+                // So choose another server.
+                Err(Error::TooManyWatches) => continue,
+                Err(error) => return Err(error),
+                Ok(Err(answer)) => answer,
+                Ok(Ok(mut parts)) => match within(Timer::at(deadline.at), parts.next()).await {
+                    Some(Part::Reply(reply)) => return Ok((parts, reply)),
+                    Some(Part::Last(answer)) => answer,
+                    None => parts.out_of_time(),
+                },
+            };
+            if let Answer::Refused(refusal) = &answer
+                && missing_history.add(link.at, refusal)
+            {
+                self.deadline.refresh();
+                continue;
+            }
+            if !matches!(answer, Answer::Proceed(_)) {
+                asked.push(link.at);
+            }
+            self.after(&link, answer).await.map_err(|error| missing_history.instead_of(error))?;
+        }
+    }
+
+    /// Returns the link for the next try of a watch. A replica that could not serve the watch is asked again
+    /// only after all others.
+    fn choose_for_watch(
+        &mut self,
+        missing_history: &MissingHistory,
+        asked: &mut Vec<usize>,
+    ) -> Result<Arc<Link>, Error> {
+        let may_remember = |link: &Link| !missing_history.replicas.contains(&link.at);
+        let is_wanted = |link: &Link| link.takes_watch() && may_remember(link);
+        let is_next = |link: &Link| is_wanted(link) && !asked.contains(&link.at);
+        let link = self.choose();
+        if is_next(&link) {
+            return Ok(link);
+        }
+        let next = self.shared.readable_link(is_next);
+        if next.is_none() {
+            asked.clear();
+        }
+        let other = next.or_else(|| self.shared.readable_link(is_wanted));
+        other.ok_or_else(|| match (&missing_history.error, self.shared.readable_link(may_remember)) {
+            (Some(error), None) => error.clone(),
+            _ => Error::TooManyWatches,
+        })
+    }
+}
+
+/// The replicas that no longer have the changes that a watch needs next. Other replicas may have them: a
+/// restart shortens a replica's history, and some replicas keep none.
+#[derive(Default)]
+struct MissingHistory {
+    replicas: Vec<usize>,
+    /// The replica that has stopped applying entries, if the watch is moving away from one. That replica
+    /// would accept the watch again, but send no changes. So the watch does not return there when other
+    /// replicas lack the next changes. If all others lack them, the application gets an error.
+    stuck: Option<usize>,
+    /// The refusal of the replica with the longest history.
+    error: Option<Error>,
+    oldest: Index,
+}
+
+impl MissingHistory {
+    /// Adds a replica if its refusal says that it no longer has the changes that the watch needs. Returns
+    /// false for other refusals.
+    fn add(&mut self, at: usize, refusal: &Refusal) -> bool {
+        let oldest = match refusal {
+            Refusal::HistoryLost { oldest, .. } => *oldest,
+            Refusal::Unsupported(_) => Index::MAX,
+            _ => return false,
+        };
+        self.replicas.push(at);
+        if matches!(refusal, Refusal::HistoryLost { .. }) {
+            self.replicas.extend(self.stuck.take());
+        }
+        if self.error.is_none() || oldest < self.oldest {
+            self.oldest = oldest;
+            self.error = Some(Error::Refused(refusal.clone()));
+        }
+        true
+    }
+
+    /// Returns the error to report when a watch fails with `error`. If `error` is only a timeout or says that
+    /// no server was reached, and a replica has refused the watch because it lacks the needed changes,
+    /// returns that more useful refusal.
+    fn instead_of(&self, error: Error) -> Error {
+        match (&self.error, &error) {
+            (Some(missing_history), Error::Unreachable(_) | Error::Deadline) => missing_history.clone(),
+            _ => error,
+        }
+    }
+}

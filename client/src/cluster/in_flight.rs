@@ -1,0 +1,136 @@
+//! The open calls of a client: how many there are, the latest of their deadlines, and whether the client is
+//! closed.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use crate::cluster::changes::Changes;
+use crate::cluster::deadline::Deadline;
+use crate::model::error::Error;
+use crate::model::lock::lock;
+
+/// The open calls of a client.
+pub(crate) struct InFlight {
+    state: Mutex<State>,
+    /// Wakes the tasks that wait for open calls to end. A call that ends wakes them only if the client is
+    /// closed.
+    ended: Changes,
+}
+
+struct State {
+    open: u64,
+    /// The latest deadline of all calls since the client was last idle, including those that have ended.
+    latest_deadline: Instant,
+    is_closed: bool,
+    /// Whether the client has given up waiting for its open calls to end, so that closing it can finish.
+    is_over: bool,
+}
+
+/// An open call. It no longer counts as open once this value is dropped.
+pub(crate) struct OpenCall<'a> {
+    calls: &'a InFlight,
+    pub(crate) deadline: Deadline,
+}
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.calls.state);
+        state.open -= 1;
+        let is_closed = state.is_closed;
+        drop(state);
+        if is_closed {
+            self.calls.ended.tell_all();
+        }
+    }
+}
+
+impl InFlight {
+    pub(crate) fn new() -> Self {
+        let state = State { open: 0, latest_deadline: Instant::now(), is_closed: false, is_over: false };
+        Self { state: Mutex::new(state), ended: Changes::default() }
+    }
+
+    /// Counts a call and starts its deadline. Fails if the client is closed.
+    pub(crate) fn enter(&self, deadline: Duration) -> Result<OpenCall<'_>, Error> {
+        let deadline = Deadline::after(deadline);
+        let mut state = lock(&self.state);
+        if state.is_closed {
+            return Err(Error::Closed);
+        }
+        if state.open == 0 || state.latest_deadline < deadline.at {
+            state.latest_deadline = deadline.at;
+        }
+        state.open += 1;
+        Ok(OpenCall { calls: self, deadline })
+    }
+
+    /// Refuses further calls. Returns true if the client was not closed before: then the caller has to finish
+    /// closing it.
+    pub(crate) fn close(&self) -> bool {
+        let was_closed = std::mem::replace(&mut lock(&self.state).is_closed, true);
+        self.ended.tell_all();
+        !was_closed
+    }
+
+    /// Waits until the client is [closed](Self::close) and the number of open calls has fallen to `calls`.
+    /// Also returns when [`give_up`](Self::give_up) was called.
+    pub(crate) async fn down_to(&self, calls: u64) {
+        let is_down = |state: &State| state.is_over || state.is_closed && state.open == calls;
+        loop {
+            let listener = self.ended.listen();
+            if is_down(&lock(&self.state)) {
+                return;
+            }
+            listener.await;
+        }
+    }
+
+    /// Returns the time by which all open calls have passed their deadlines.
+    pub(crate) fn latest_deadline(&self) -> Instant {
+        lock(&self.state).latest_deadline
+    }
+
+    /// Ends every wait in [`down_to`](Self::down_to), even if calls are still open.
+    pub(crate) fn give_up(&self) {
+        lock(&self.state).is_over = true;
+        self.ended.tell_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::{block_on, poll_once};
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn the_latest_deadline_is_forgotten_when_nothing_is_open() {
+        let calls = InFlight::new();
+        let begin = |seconds| calls.enter(SECOND * seconds).unwrap();
+        let (long, short) = (begin(3600), begin(2));
+        let latest = long.deadline.at;
+        drop(long);
+        assert_eq!(calls.latest_deadline(), latest, "that may be the one that is open");
+        drop(short);
+        let first = begin(2);
+        assert_eq!(calls.latest_deadline(), first.deadline.at);
+        let (long, _short) = (begin(5), begin(1));
+        assert_eq!(calls.latest_deadline(), long.deadline.at);
+    }
+
+    #[test]
+    fn what_is_open_is_waited_for_and_nothing_new_is_taken() {
+        let calls = InFlight::new();
+        let is_down_to = |open| block_on(poll_once(calls.down_to(open))).is_some();
+        let [first, second] = [(); 2].map(|()| calls.enter(SECOND).unwrap());
+        drop(first);
+        assert!(!is_down_to(1), "it is not closed");
+        assert!(calls.close() && !calls.close());
+        assert_eq!(calls.enter(SECOND).err(), Some(Error::Closed));
+        assert!(is_down_to(1) && !is_down_to(0));
+        drop(second);
+        assert!(is_down_to(0));
+    }
+}

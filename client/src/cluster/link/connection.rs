@@ -1,0 +1,486 @@
+//! The task that owns the connection to one server. It connects only when a call needs the connection.
+//!
+//! The task serves an open connection in turns, one each time that the task is polled. A turn usually makes
+//! one send and one receive, however many calls there are.
+//!
+//! - A turn takes all frames that calls have queued and tries to send them at once. It waits only when the
+//!   socket's buffer is full.
+//! - A turn receives everything that has arrived, but only when the socket is known to be readable. This
+//!   avoids receives that find nothing. When a deadline has passed or the connection ends, the turn receives
+//!   in any case, because an answer may have arrived.
+//! - After a receive, the lock is taken once to give all responses to their calls. The calls are woken after
+//!   the lock is released.
+
+use std::future::{Future, poll_fn};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+
+use async_io::{Async, Timer};
+use futures_lite::future;
+use quorate_protocol::handshake::{HelloRefusal, Welcome};
+use quorate_protocol::response::{Outcome, Refusal, Response};
+use quorate_protocol::{extension, frame, limits, parse};
+
+use super::handshake::{ConnectError, Connected, ServerName, connect};
+use super::tls::Channel;
+use super::{DEADLINE_GRAIN, Link, State};
+use crate::cluster::backoff::Backoff;
+use crate::model::error::{Error, failure_at, is_permanent};
+use crate::model::lock::lock;
+use crate::model::reply::{Answer, Awaited, Reply};
+
+/// The initial size of the read buffer. It grows for longer responses, up to the longest allowed.
+const INPUT_BYTES: usize = 128 << 10;
+
+/// The size of the longest response, as a frame.
+const INPUT_BYTES_MAX: usize = frame::HEADER_BYTES + limits::RESPONSE_BYTES_MAX;
+
+/// When a deadline has passed or the connection ends, the connection's task reads from the socket without
+/// knowing whether data has arrived. This constant limits how much the task reads that way in one go. Without
+/// a limit, a fast server could keep the client from sending, and from serving its other connections.
+const AT_ONCE_BYTES_MAX: usize = 16 << 20;
+
+/// A listener that is told when a link has made or lost a connection.
+pub(crate) trait Listener {
+    /// Called when a server has accepted the client. An error means that the client does not accept the
+    /// server.
+    fn welcomed(&self, welcome: &Welcome) -> Result<(), HelloRefusal>;
+
+    /// Called when a server has answered, but has no place for the client now.
+    fn turned_away(&self) {}
+
+    /// Called when a connection was lost or could not be made. `refusal` is set if the next attempt will fail
+    /// for the same reason.
+    fn lost(&self, refusal: Option<Error>);
+}
+
+/// Runs the connection to one server until the link accepts no further calls.
+pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
+    let mut deadlines = Deadlines::new(link.clone());
+    let mut backoff = Backoff::new(link.settings.pause_max);
+    let mut name = ServerName::new(link.address.clone());
+    for attempt in 0.. {
+        if !deadlines.demand().await {
+            return;
+        }
+        let connected = async {
+            let connected = connect(&mut name, &link.settings, attempt, || link.accepted()).await?;
+            listener.welcomed(&connected.welcome).map_err(ConnectError::Refused)?;
+            Ok(connected)
+        };
+        match future::or(async { Some(connected.await) }, deadlines.over()).await {
+            None => return,
+            Some(Ok(connected)) => {
+                backoff.reset();
+                let mut connection = Connection::new(&link, connected);
+                let (ended, reason) = poll_fn(|cx| connection.turn(cx, &mut deadlines)).await;
+                // Report the loss of the connection before its calls end, so that their retries go to other
+                // servers.
+                if ended == EndReason::Broken {
+                    listener.lost(None);
+                }
+                connection.end(&reason);
+                if ended == EndReason::Finished {
+                    return;
+                }
+            }
+            Some(Err(error)) => {
+                if matches!(error, ConnectError::Refused(HelloRefusal::TooManyConnections)) {
+                    listener.turned_away();
+                }
+                listener.lost(lasting(&link, &error));
+                link.failed(&error, backoff.next_pause());
+            }
+        }
+    }
+}
+
+/// Returns the error with which calls to this server fail, if the next attempt to connect will fail for the
+/// same reason. Returns none if the next attempt may succeed.
+fn lasting(link: &Link, error: &ConnectError) -> Option<Error> {
+    match error {
+        ConnectError::Refused(refusal) if is_permanent(refusal) => {
+            Some(Error::HelloRefused { server: link.address.clone(), refusal: refusal.clone() })
+        }
+        ConnectError::Unprotected(_) => Some(Error::Refused(Refusal::BadRequest(error.to_string()))),
+        _ => None,
+    }
+}
+
+/// Why the connection has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum EndReason {
+    /// The client has closed the connection, because it no longer uses the server.
+    Finished,
+    /// The client has closed the connection, because a new one may lead to another node.
+    GivenUp,
+    /// The connection broke, or the server violated the protocol.
+    Broken,
+}
+
+/// An open connection.
+struct Connection<'a> {
+    link: &'a Link,
+    stream: Async<TcpStream>,
+    /// The encryption of the connection; `None` without TLS.
+    channel: Option<Channel>,
+    /// Frames that were queued by calls and taken for sending. The socket has taken the first `written`
+    /// bytes.
+    output: Vec<u8>,
+    written: usize,
+    /// How far the socket has taken the queued bytes. This is an offset into all bytes that were ever queued
+    /// for this server, including those for earlier connections.
+    sent: u64,
+    input: Vec<u8>,
+    filled: usize,
+    wakers: Vec<Waker>,
+}
+
+impl<'a> Connection<'a> {
+    /// Begins to serve a new connection, and tells the link that calls can be sent now.
+    fn new(link: &'a Link, connected: Connected) -> Self {
+        let mut wakers = Vec::new();
+        let mut state = lock(&link.state);
+        state.open();
+        let served = connected.welcome.limits.in_flight_max as usize;
+        // A server stops reading requests when its limit on unanswered requests is reached. Stay one below
+        // that limit, so that the server can still read a ping that checks whether it is alive.
+        state.in_flight_max = link.settings.in_flight_max.min(served.saturating_sub(1)).max(1);
+        state.release_waiting(Awaited::Connection, &mut wakers);
+        let sent = state.queued_bytes;
+        drop(state);
+        link.freed.tell_all();
+        wakers.drain(..).for_each(Waker::wake);
+        Self {
+            link,
+            stream: connected.stream,
+            channel: connected.channel,
+            output: Vec::new(),
+            written: 0,
+            sent,
+            input: vec![0; INPUT_BYTES],
+            filled: 0,
+            wakers,
+        }
+    }
+
+    /// Ends every call that was queued on the connection. Call this once the connection has ended.
+    fn end(mut self, reason: &str) {
+        let reason = failure_at(&self.link.address, reason);
+        let mut state = lock(&self.link.state);
+        state.down(self.sent, &reason, &mut self.wakers);
+        self.link.tell_of_free_slots(state);
+        self.wakers.drain(..).for_each(Waker::wake);
+    }
+
+    /// Receives and sends as much as possible without waiting. Must be called each time that the task of the
+    /// connection is polled. Ready with the reason once the connection has ended.
+    fn turn(&mut self, cx: &mut Context<'_>, deadlines: &mut Deadlines) -> Poll<(EndReason, String)> {
+        // Read the server's answers before checking deadlines. An answer that has already arrived then counts
+        // as in time, however late this task was polled.
+        let now = Instant::now();
+        if let Err(reason) = self.receive(cx, deadlines.are_due(now)) {
+            return Poll::Ready((EndReason::Broken, reason));
+        }
+        let (ended, reason) = match deadlines.poll(cx, now) {
+            DeadlineCheck::Nothing => match self.send(cx) {
+                Ok(()) => return Poll::Pending,
+                Err(error) => (EndReason::Broken, error.to_string()),
+            },
+            DeadlineCheck::Silence => {
+                (EndReason::Broken, "the server does not answer, not even a ping".into())
+            }
+            DeadlineCheck::GivenUp => (EndReason::GivenUp, "the client connects again".into()),
+            DeadlineCheck::Finished => (EndReason::Finished, "the client no longer uses this server".into()),
+        };
+        // Give the answers that have arrived meanwhile to their calls. If the server has ended the
+        // connection, this also reads the reason that the server gave.
+        let reason = self.receive(cx, true).err().unwrap_or(reason);
+        Poll::Ready((ended, reason))
+    }
+
+    /// Sends until nothing is queued or the socket's buffer is full.
+    fn send(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        loop {
+            if self.written == self.output.len() {
+                self.output.clear();
+                self.written = 0;
+                self.link.take_output(&mut self.output, &mut self.wakers);
+                self.wakers.drain(..).for_each(Waker::wake);
+            }
+            let rest = &self.output[self.written..];
+            let taken = match &mut self.channel {
+                None if rest.is_empty() => Ok(0),
+                None => self.stream.get_ref().write(rest),
+                Some(channel) => channel.write(self.stream.get_ref(), rest),
+            };
+            match taken {
+                Ok(0) if self.output.is_empty() => return Ok(()),
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(bytes) => {
+                    self.written += bytes;
+                    self.sent += bytes as u64;
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    match self.stream.poll_writable(cx) {
+                        Poll::Ready(ready) => ready?,
+                        Poll::Pending => return Ok(()),
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Receives everything that has arrived, and gives the responses to their calls. With `at_once`, it tries
+    /// to receive even if the socket is not known to be readable.
+    fn receive(&mut self, cx: &mut Context<'_>, at_once: bool) -> Result<(), String> {
+        let mut at_once_bytes = if at_once { AT_ONCE_BYTES_MAX } else { 0 };
+        loop {
+            if at_once_bytes == 0 {
+                match self.stream.poll_readable(cx) {
+                    Poll::Ready(ready) => ready.map_err(|error| error.to_string())?,
+                    Poll::Pending => return Ok(()),
+                }
+            }
+            match self.read() {
+                Ok(0) => return Err("the server closed the connection".into()),
+                Ok(bytes) => at_once_bytes = at_once_bytes.saturating_sub(bytes),
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) =>
+                {
+                    at_once_bytes = 0;
+                    continue;
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+            let handed_out = self.hand_out();
+            self.wakers.drain(..).for_each(Waker::wake);
+            handed_out?;
+        }
+    }
+
+    /// Receives once into `input`. Returns the number of received bytes, 0 if the server has closed the
+    /// connection.
+    fn read(&mut self) -> io::Result<usize> {
+        if let Some(channel) = &mut self.channel {
+            self.input.truncate(self.filled);
+            let bytes = channel.read(self.stream.get_ref(), &mut self.input);
+            self.filled = self.input.len();
+            return bytes;
+        }
+        if self.filled == self.input.len() {
+            self.input.resize((self.filled * 2).min(INPUT_BYTES_MAX), 0);
+        }
+        let bytes = self.stream.get_ref().read(&mut self.input[self.filled..])?;
+        self.filled += bytes;
+        Ok(bytes)
+    }
+
+    /// Gives each complete response in the read buffer to its call.
+    fn hand_out(&mut self) -> Result<(), String> {
+        let mut used = 0;
+        let mut state = lock(&self.link.state);
+        loop {
+            let rest = &self.input[used..self.filled];
+            let decoded =
+                frame::decode(rest, limits::RESPONSE_BYTES_MAX).map_err(|error| error.to_string())?;
+            let Some(frame) = decoded else { break };
+            used += frame.bytes;
+            match parse(frame.body) {
+                Ok(response) => answer(&mut state, response, frame.body, &mut self.wakers)?,
+                Err(error) => {
+                    let extension::Response { id, outcome, .. } = parse(frame.body)
+                        .ok()
+                        .filter(|response: &extension::Response| state.slots.is_known(response.id))
+                        .ok_or_else(|| format!("the server's answer cannot be read: {error}"))?;
+                    state.slots.answer(id, Answer::Reply(Reply::Extension(outcome.into())), &mut self.wakers);
+                }
+            }
+        }
+        state.has_heard();
+        self.link.tell_of_free_slots(state);
+        self.input.copy_within(used..self.filled, 0);
+        self.filled -= used;
+        Ok(())
+    }
+}
+
+/// Gives a response to its call. `body` is the frame body from which the response was parsed.
+pub(super) fn answer(
+    state: &mut State,
+    response: Response<'_>,
+    body: &[u8],
+    wakers: &mut Vec<Waker>,
+) -> Result<(), String> {
+    let Response { id, outcome } = response;
+    if let Outcome::Refused(refusal @ Refusal::BadFrame(_)) = outcome {
+        return Err(refusal.to_string());
+    }
+    if !state.slots.is_known(id) {
+        return Err("the server answered a request that was never sent: please report this bug".into());
+    }
+    if let Some((_, start)) = state.ping.take_if(|(ping, _)| *ping == id) {
+        state.slots.has_arrived(start);
+    }
+    let is_last = outcome.is_last();
+    match Answer::new(outcome, body) {
+        Answer::Reply(reply) if !is_last => {
+            if state.slots.answer_part(id, reply, body.len(), wakers) {
+                state.cancel(id);
+            }
+        }
+        answer => state.slots.answer(id, answer, wakers),
+    }
+    Ok(())
+}
+
+/// Enforces the deadlines of a link's calls, and notices when the link accepts no further calls.
+struct Deadlines {
+    link: Arc<Link>,
+    timer: Timer,
+    armed: Option<Instant>,
+    wakers: Vec<Waker>,
+}
+
+/// The result of checking the deadlines.
+enum DeadlineCheck {
+    Nothing,
+    /// The server owes answers and does not even answer a ping.
+    Silence,
+    /// The connection is to be [replaced](Link::connect_again).
+    GivenUp,
+    /// The link accepts no further calls.
+    Finished,
+}
+
+impl Deadlines {
+    fn new(link: Arc<Link>) -> Self {
+        Self { link, timer: Timer::never(), armed: None, wakers: Vec::new() }
+    }
+
+    /// Whether a deadline has passed, or it is time to check whether the server is still there.
+    fn are_due(&self, now: Instant) -> bool {
+        self.armed.is_some_and(|armed| armed <= now)
+    }
+
+    /// Must be called each time that the connection's task is polled, before the task takes the queued
+    /// frames. A frame that is queued after this call wakes the task again, so no frame is overlooked.
+    ///
+    /// Ends the calls whose deadlines had passed at `now`. So the task must first receive all answers that
+    /// have arrived.
+    fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> DeadlineCheck {
+        let mut state = lock(&self.link.state);
+        state.notified = false;
+        state.driver.clone_from(cx.waker());
+        if state.is_over {
+            return DeadlineCheck::Finished;
+        }
+        if std::mem::take(&mut state.is_given_up) {
+            return DeadlineCheck::GivenUp;
+        }
+        let mut is_gone = false;
+        let is_earlier = state.due.is_some_and(|due| self.armed.is_none_or(|armed| due < armed));
+        if is_earlier {
+            self.armed = state.due;
+            let due = state.due.expect("it is earlier");
+            // Even if the deadline has already passed, do not end the call now: its answer may be waiting in
+            // the socket. The timer wakes this task again, and the task reads the socket before it ends any
+            // call.
+            self.timer.set_at(due.max(now + DEADLINE_GRAIN));
+        }
+        // Poll the timer only if it was set just now, or is due. In all other cases an earlier poll has
+        // already registered this task's waker with the timer.
+        if is_earlier || self.are_due(now) {
+            while Pin::new(&mut self.timer).poll(cx).is_ready() {
+                state.expire(now, &mut self.wakers);
+                is_gone |= state.is_gone(now);
+                state.due = state.next_due();
+                self.armed = state.due;
+                match state.due {
+                    // The due time may already be past, because `now` was read earlier.
+                    Some(due) => self.timer.set_at(due.max(Instant::now() + DEADLINE_GRAIN)),
+                    None => break,
+                }
+            }
+        }
+        self.link.tell_of_free_slots(state);
+        self.wakers.drain(..).for_each(Waker::wake);
+        if is_gone { DeadlineCheck::Silence } else { DeadlineCheck::Nothing }
+    }
+
+    /// Waits until a call needs a connection. Returns false if the link accepts no further calls.
+    async fn demand(&mut self) -> bool {
+        poll_fn(|cx| match self.poll(cx, Instant::now()) {
+            DeadlineCheck::Finished => Poll::Ready(false),
+            _ if lock(&self.link.state).slots.waiting > 0 => Poll::Ready(true),
+            _ => Poll::Pending,
+        })
+        .await
+    }
+
+    /// Enforces deadlines until the link accepts no further calls.
+    async fn over<T>(&mut self) -> Option<T> {
+        poll_fn(|cx| match self.poll(cx, Instant::now()) {
+            DeadlineCheck::Finished => Poll::Ready(None),
+            _ => Poll::Pending,
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Shutdown, TcpListener};
+
+    use async_io::block_on;
+    use futures_lite::future::poll_once;
+    use quorate_protocol::request::Request;
+
+    use super::super::tests::{ping, welcome};
+    use super::*;
+    use crate::model::reply::Reply;
+
+    /// Returns a client's new connection, and the server's end of it.
+    fn connected() -> (Connected, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (server, _) = listener.accept().unwrap();
+        (Connected { stream: Async::new(client).unwrap(), channel: None, welcome: welcome() }, server)
+    }
+
+    #[test]
+    fn an_answer_that_has_arrived_counts_although_the_connection_ends_before_it_is_known() {
+        for expected in [EndReason::Broken, EndReason::Finished] {
+            let link = Arc::new(Link::new("a:1".into(), 0, Arc::default()));
+            let (connected, mut server) = connected();
+            let mut connection = Connection::new(&link, connected);
+            let [mut answered, mut unsent] = [(); 2].map(|()| Box::pin(ping(&link)));
+            assert!(block_on(poll_once(&mut answered)).is_none());
+            let mut sent = Vec::new();
+            link.take_output(&mut sent, &mut Vec::new());
+            let request: Request<'_> = parse(&sent[frame::HEADER_BYTES..]).unwrap();
+            let mut answer = Vec::new();
+            frame::encode(&Response { id: request.id, outcome: Outcome::Pong }, &mut answer);
+            server.write_all(&answer).unwrap();
+            block_on(connection.stream.readable()).unwrap();
+
+            assert!(block_on(poll_once(&mut unsent)).is_none());
+            match expected {
+                EndReason::Broken => connection.stream.get_ref().shutdown(Shutdown::Write).unwrap(),
+                _ => link.leave(),
+            }
+            let mut deadlines = Deadlines::new(link.clone());
+            let (ended, reason) = block_on(poll_fn(|cx| connection.turn(cx, &mut deadlines)));
+            assert_eq!(ended, expected, "{reason}");
+            connection.end(&reason);
+            assert!(matches!(block_on(answered), Ok(Answer::Reply(Reply::Pong))));
+            assert!(matches!(block_on(unsent), Ok(Answer::Unsent(_))));
+        }
+    }
+}

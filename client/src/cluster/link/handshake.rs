@@ -1,0 +1,349 @@
+//! Connects to a server.
+
+use std::io;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use async_io::{Async, Timer};
+use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
+use quorate_protocol::{VERSION, frame, limits, parse};
+use quorate_tls::TlsError;
+use thiserror::Error;
+
+use super::tls::Channel;
+use crate::cluster::deadline;
+use crate::model::settings::Settings;
+
+/// A connection on which requests may be sent.
+pub(super) struct Connected {
+    pub(super) stream: Async<TcpStream>,
+    /// The encryption of the connection; `None` without TLS.
+    pub(super) channel: Option<Channel>,
+    pub(super) welcome: Welcome,
+}
+
+/// The beginning of every error message about TLS.
+pub(crate) const NOT_ENCRYPTED: &str = "no encrypted connection: ";
+
+/// Why there is no connection.
+#[derive(Debug, Error)]
+pub(crate) enum ConnectError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("{0}")]
+    Refused(HelloRefusal),
+    #[error("another program, or another version of Quorate, listens at this address")]
+    NotQuorate,
+    /// The address has accepted the connection, but no answer came. Another program listens there, or the
+    /// server hangs.
+    #[error("a program listens at this address, but no Quorate server has answered")]
+    Silent,
+    /// The client has an access token, but does not send it: others could read it on the way to this address.
+    #[error(
+        "the client's token is not sent to {0}, because the connection is not encrypted, and others could read \
+         the token: use --tls, or `Builder::tls` in Rust"
+    )]
+    Unprotected(SocketAddr),
+    #[error("{NOT_ENCRYPTED}{0}")]
+    Tls(#[from] TlsError),
+}
+
+/// The result of a DNS lookup is not used if it is older than this. The calls that needed the server may have
+/// ended before the lookup did. The next call may come hours later, when the name may have other addresses.
+const FOUND_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// The result of a DNS lookup, and the time when the lookup ended.
+type SearchResult = (io::Result<Vec<SocketAddr>>, Instant);
+
+type Search = Pin<Box<dyn Future<Output = SearchResult> + Send>>;
+
+/// A server's name, and the DNS lookup for its addresses. A lookup can take longer than an attempt to
+/// connect, for example if a name server does not answer. So an unfinished lookup keeps running, and the next
+/// attempt uses its result.
+pub(super) struct ServerName {
+    /// `HOST:PORT`.
+    server: Arc<str>,
+    search: Option<Search>,
+}
+
+impl ServerName {
+    pub(super) fn new(server: Arc<str>) -> Self {
+        Self { server, search: None }
+    }
+
+    /// Resolves the server's name. Returns at least one address.
+    async fn addresses(&mut self) -> io::Result<Vec<SocketAddr>> {
+        if let Ok(address) = self.server.parse() {
+            return Ok(vec![address]);
+        }
+        let addresses = loop {
+            let (found, at) = self.search.get_or_insert_with(|| search(self.server.clone())).await;
+            self.search = None;
+            if at.elapsed() < FOUND_AGE_MAX {
+                break found?;
+            }
+        };
+        match addresses.is_empty() {
+            true => Err(io::Error::new(io::ErrorKind::NotFound, "no address is known for this host name")),
+            false => Ok(addresses),
+        }
+    }
+}
+
+fn search(server: Arc<str>) -> Search {
+    Box::pin(smol::unblock(move || {
+        let found = server.to_socket_addrs().map(Iterator::collect);
+        (found, Instant::now())
+    }))
+}
+
+/// Connects to a server. The DNS lookup may take up to the timeout, and connecting may then take as long
+/// again. `accepted` is called when the address accepts a connection, even if no answer follows.
+///
+/// A name may have several addresses, with a different replica at each. Each address but the last gets half
+/// of the time that is left, so that even a distant server has time to answer. The next attempt to connect
+/// begins with another address.
+pub(super) async fn connect(
+    server: &mut ServerName,
+    settings: &Settings,
+    attempt: usize,
+    accepted: impl Fn() + Sync,
+) -> Result<Connected, ConnectError> {
+    let is_accepted = AtomicBool::new(false);
+    let accepted = || {
+        is_accepted.store(true, Ordering::Relaxed);
+        accepted();
+    };
+    let found = async { Ok(server.addresses().await?) };
+    let mut addresses = within(settings.connect_timeout, found).await?;
+    let count = addresses.len();
+    addresses.rotate_left(attempt % count);
+    match greet_any(&addresses, settings, &accepted).await {
+        Err(ConnectError::Io(error))
+            if error.kind() == io::ErrorKind::TimedOut && is_accepted.load(Ordering::Relaxed) =>
+        {
+            Err(ConnectError::Silent)
+        }
+        connected => connected,
+    }
+}
+
+/// Connects to a server only to get its answer to the handshake, and closes the connection.
+pub(crate) async fn ask_for_welcome(server: &Arc<str>, settings: &Settings) -> Result<Welcome, ConnectError> {
+    let connected = connect(&mut ServerName::new(server.clone()), settings, 0, || {}).await?;
+    Ok(connected.welcome)
+}
+
+async fn greet_any(
+    addresses: &[SocketAddr],
+    settings: &Settings,
+    accepted: &(impl Fn() + Sync),
+) -> Result<Connected, ConnectError> {
+    let mut left = settings.connect_timeout;
+    let mut connected = Err(ConnectError::NotQuorate);
+    for (address, others) in addresses.iter().zip((0..addresses.len()).rev()) {
+        let share = if others == 0 { left } else { left / 2 };
+        left -= share;
+        connected = within(share, greet(*address, settings, accepted)).await;
+        if connected.is_ok() {
+            break;
+        }
+    }
+    connected
+}
+
+async fn within<T>(
+    timeout: Duration,
+    work: impl Future<Output = Result<T, ConnectError>>,
+) -> Result<T, ConnectError> {
+    let in_time = deadline::within(Timer::after(timeout), work).await;
+    in_time.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+}
+
+async fn greet(
+    server: SocketAddr,
+    settings: &Settings,
+    accepted: &(impl Fn() + Sync),
+) -> Result<Connected, ConnectError> {
+    let authentication = authentication(settings, server)?;
+    let mut stream = Async::<TcpStream>::connect(server).await?;
+    if is_its_own(stream.get_ref()) {
+        return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
+    }
+    accepted();
+    stream.get_ref().set_nodelay(true)?;
+    let mut hello = Vec::new();
+    Hello { cluster: &settings.cluster, authentication, role: Role::Client }.encode(&mut hello);
+    let mut channel = None;
+    match &settings.tls {
+        Some(files) => channel.insert(Channel::begin(files).await?).send(&mut stream, &hello).await?,
+        None => stream.write_all(&hello).await?,
+    }
+    match answer(&mut stream, channel.as_mut()).await? {
+        Reply::Welcome(welcome) if welcome.version == VERSION => Ok(Connected { stream, channel, welcome }),
+        Reply::Welcome(_) => Err(ConnectError::NotQuorate),
+        Reply::Refused(refusal) => Err(ConnectError::Refused(refusal)),
+    }
+}
+
+/// Returns the access token to send to a server; empty if the client has none. Fails if others could read the
+/// token on the way.
+fn authentication(settings: &Settings, server: SocketAddr) -> Result<&[u8], ConnectError> {
+    // With TLS, the client sends the token only after the server has shown that it belongs to the cluster.
+    let is_protected = settings.tls.is_some() || server.ip().to_canonical().is_loopback();
+    match &settings.token {
+        None => Ok(&[]),
+        Some(token) if is_protected => Ok(token.as_bytes()),
+        Some(_) => Err(ConnectError::Unprotected(server)),
+    }
+}
+
+/// Whether a connection leads back to its own socket. If nothing listens on a port of this machine, the
+/// kernel may choose this very port for the client's end, and TCP then connects the socket to itself. Kept
+/// open, such a connection would take the port from a server that is about to start.
+fn is_its_own(stream: &TcpStream) -> bool {
+    matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local == peer)
+}
+
+/// Reads the server's answer, which is exactly one frame. A server sends nothing more before the first
+/// request.
+async fn answer(
+    stream: &mut Async<TcpStream>,
+    mut channel: Option<&mut Channel>,
+) -> Result<Reply, ConnectError> {
+    let mut buffer = vec![0; frame::HEADER_BYTES + limits::HELLO_BYTES_MAX];
+    let mut received = Vec::new();
+    loop {
+        let read = stream.read(&mut buffer).await?;
+        match &mut channel {
+            _ if read == 0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+            Some(channel) => channel.receive(stream, &mut buffer[..read], &mut received).await??,
+            None => received.extend_from_slice(&buffer[..read]),
+        }
+        match frame::decode(&received, limits::HELLO_BYTES_MAX) {
+            Ok(Some(frame)) if frame.bytes == received.len() => {
+                return parse(frame.body).map_err(|_| ConnectError::NotQuorate);
+            }
+            Ok(None) => {}
+            Ok(Some(_)) | Err(_) => return Err(ConnectError::NotQuorate),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+    use std::thread;
+
+    use rustix::net::{self, AddressFamily, SocketType};
+
+    use super::super::tests::welcome;
+    use super::*;
+    use crate::model::credentials::{AccessToken, TlsFiles};
+
+    fn settings(connect_timeout: Duration) -> Settings {
+        Settings { connect_timeout, ..Settings::default() }
+    }
+
+    /// Starts a server that accepts one client after a delay.
+    fn welcoming(takes: Duration) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
+            thread::sleep(takes);
+            let mut out = Vec::new();
+            frame::encode(&Reply::Welcome(welcome()), &mut out);
+            let _ = stream.write_all(&out); // This fails if the client is gone.
+        });
+        address
+    }
+
+    #[test]
+    fn of_a_name_with_several_addresses_one_that_hangs_and_one_that_is_not_there_are_passed() {
+        let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+        let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let addresses = [hung.local_addr().unwrap(), nobody, welcoming(Duration::ZERO)];
+        let connected = async_io::block_on(greet_any(&addresses, &Settings::default(), &|| {}));
+        assert_eq!(connected.unwrap().welcome.node.get(), 3);
+    }
+
+    #[test]
+    fn of_a_name_with_several_addresses_one_that_is_far_away_is_reached() {
+        let is_reached = |timeout: Duration| {
+            let addresses = [(); 3].map(|()| welcoming(timeout * 2 / 5));
+            async_io::block_on(greet_any(&addresses, &settings(timeout), &|| {})).is_ok()
+        };
+        // A busy machine may need more time.
+        assert!((0..5).any(|doubled| is_reached(Duration::from_millis(250 << doubled))));
+    }
+
+    #[test]
+    fn a_token_is_not_shown_to_another_machine_without_encryption() {
+        let shown = format!("app.{}", "Z".repeat(43));
+        let settings = Settings { token: Some(AccessToken::new(&shown)), ..Settings::default() };
+        for local in ["127.0.0.1:7401", "[::1]:7401", "[::ffff:127.0.0.1]:7401"] {
+            assert_eq!(authentication(&settings, local.parse().unwrap()).unwrap(), shown.as_bytes());
+        }
+        let other = "192.0.2.1:7401".parse().unwrap();
+        let error = authentication(&settings, other).unwrap_err().to_string();
+        assert!(error.contains("is not sent to 192.0.2.1:7401") && !error.contains("ZZZ"), "{error}");
+        assert!(error.contains("--tls"), "{error}");
+        assert!(authentication(&Settings::default(), other).unwrap().is_empty(), "there is nothing to hide");
+        let files = Some(Arc::new(TlsFiles::new("certificates".into())));
+        let settings = Settings { tls: files, ..settings };
+        assert_eq!(authentication(&settings, other).unwrap(), shown.as_bytes());
+    }
+
+    #[test]
+    fn a_connection_to_itself_is_known() {
+        let stream = TcpStream::from(net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap());
+        net::bind(&stream, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        net::connect(&stream, &stream.local_addr().unwrap()).unwrap();
+        assert!(is_its_own(&stream));
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        assert!(!is_its_own(&TcpStream::connect(listener.local_addr().unwrap()).unwrap()));
+    }
+
+    #[test]
+    fn a_server_whose_address_is_found_too_late_for_one_attempt_is_reached_by_the_next() {
+        let (found, search) = smol::channel::bounded(1);
+        let search = async move { (Ok(vec![search.recv().await.expect("it is found")]), Instant::now()) };
+        let mut name = ServerName { server: "a:1".into(), search: Some(Box::pin(search)) };
+        let mut connect_in = |timeout| async_io::block_on(connect(&mut name, &settings(timeout), 0, || {}));
+        assert!(connect_in(Duration::from_millis(10)).is_err());
+        found.try_send(welcoming(Duration::ZERO)).unwrap();
+        connect_in(Duration::from_secs(20)).unwrap();
+    }
+
+    #[test]
+    fn an_address_that_was_found_long_ago_is_looked_for_again() {
+        let long_ago = Instant::now().checked_sub(FOUND_AGE_MAX).expect("the machine has run for longer");
+        let moved = io::Error::other("it was not there then");
+        let search: Search = Box::pin(async move { (Err(moved), long_ago) });
+        let mut name = ServerName { server: "localhost:1".into(), search: Some(search) };
+        let found = async_io::block_on(name.addresses()).unwrap();
+        assert!(found.iter().all(|address| address.ip().is_loopback()), "{found:?}");
+    }
+
+    #[test]
+    fn a_server_whose_address_is_found_late_has_time_to_answer() {
+        let is_reached = |timeout: Duration| {
+            let takes = timeout * 3 / 5;
+            let search = async move {
+                Timer::after(takes).await;
+                (Ok(vec![welcoming(takes)]), Instant::now())
+            };
+            let mut name = ServerName { server: "a:1".into(), search: Some(Box::pin(search)) };
+            async_io::block_on(connect(&mut name, &settings(timeout), 0, || {})).is_ok()
+        };
+        // A busy machine may need more time.
+        assert!((0..5).any(|doubled| is_reached(Duration::from_millis(250 << doubled))));
+    }
+}

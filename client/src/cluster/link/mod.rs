@@ -1,0 +1,402 @@
+//! The link to one server: the calls that go there, and their queued frames.
+//!
+//! A call writes its frame straight into [`State::output`]. The task that runs the connection, here called
+//! the driver, takes all frames from there at once. Frames are written only while there is a connection.
+//! Without one, calls wait, so a waiting call is certainly unsent. After a failed attempt to connect, the
+//! link refuses calls for a while, so that they go to other servers.
+//!
+//! No waker is woken or dropped while the lock is held, because that could deadlock: the waker may own a task
+//! whose calls need the same lock.
+
+mod connection;
+mod handshake;
+mod liveness;
+mod outgoing;
+mod parts;
+mod slots;
+mod tls;
+mod upkeep;
+mod waiting;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use quorate_protocol::request::{Acks, Operation};
+use quorate_protocol::{frame, limits};
+
+use crate::cluster::changes::Changes;
+use crate::cluster::deadline::Deadline;
+use crate::model::error::{Error, failure_at};
+use crate::model::lock::lock;
+use crate::model::reply::{Answer, Awaited};
+use crate::model::settings::Settings;
+
+pub(crate) use connection::{Listener, drive};
+#[cfg(feature = "cli")]
+pub(crate) use handshake::NOT_ENCRYPTED;
+pub(crate) use handshake::ask_for_welcome;
+use liveness::{LOOK, Liveness};
+pub(crate) use outgoing::Outgoing;
+pub(crate) use parts::Parts;
+pub(crate) use slots::Part;
+use slots::{Phase, Slots};
+
+/// While more bytes than this are queued, further calls wait for the socket.
+const OUTPUT_BYTES_MAX: usize = 8 << 20;
+
+/// How late a deadline may be noticed. This tolerance lets the connection's task wake up only once for calls
+/// whose deadlines are close together.
+const DEADLINE_GRAIN: Duration = Duration::from_millis(5);
+
+/// A connection has a limited number of slots, and each open call needs one. When a slot becomes free, it is
+/// reserved for a waiting call for this long. After that, any call may take it, in case the waiting call is
+/// no longer polled.
+const SLOT_RESERVED_MAX: Duration = Duration::from_millis(100);
+
+/// The link to one server.
+pub(crate) struct Link {
+    /// `HOST:PORT`.
+    pub(crate) address: Arc<str>,
+    /// The server's position in the client's list of servers.
+    pub(crate) at: usize,
+    pub(crate) settings: Arc<Settings>,
+    state: Mutex<State>,
+    /// Tells waiting calls to check again: a slot may be free, or the link may refuse calls now.
+    freed: Changes,
+}
+
+/// Why a call cannot begin now.
+enum BeginError {
+    NoFreeSlot,
+    /// The deadline has passed.
+    Late,
+    Shut(Arc<str>),
+    /// The server has moved to another address.
+    Moved(Arc<str>),
+    Failed(Error),
+}
+
+/// The state that the calls share with the task that runs the connection.
+struct State {
+    slots: Slots,
+    /// Whether there is a connection, so that frames may be queued.
+    is_open: bool,
+    /// Whether the connection's task is to close the connection, so that the next call makes a new one.
+    is_given_up: bool,
+    /// The link refuses calls until this time, because an attempt to connect has failed.
+    shut_until: Option<Instant>,
+    /// Frames that the connection's task has not yet taken for sending.
+    output: Vec<u8>,
+    /// The number of bytes ever put into `output`.
+    queued_bytes: u64,
+    /// How many times data was received from the server so far.
+    heard: u64,
+    /// Whether the server owes an answer. Queuing a request sets this. It is cleared when data arrives and no
+    /// call is left waiting for an answer.
+    is_owed: bool,
+    liveness: Liveness,
+    /// When the connection's task must next check whether the server is alive. None while no answer is owed.
+    look_at: Option<Instant>,
+    /// The id of the last ping, and the position of its frame among all bytes ever queued on the link. The
+    /// answer to the ping shows that the server has received everything before that position. The answer that
+    /// ends a call shows this, too. But a watch does not end, so a client that only watches depends on pings.
+    ping: Option<(u64, u64)>,
+    /// The most calls that may be open at once: the client's setting, or the server's limit if that is lower.
+    in_flight_max: usize,
+    /// Why there is no connection.
+    down_reason: Arc<str>,
+    /// When the connection's task must next check deadlines.
+    due: Option<Instant>,
+    /// Whether the link accepts no further calls, because the server has moved or the client is closed.
+    is_over: bool,
+    /// Whether the client's [`Driver`](crate::Driver) was dropped, so that no task runs the connection.
+    is_abandoned: bool,
+    /// Wakes the task that runs the connection.
+    driver: Waker,
+    /// Whether the connection's task was woken and has not run since.
+    notified: bool,
+    /// The number of calls that wait for a free slot.
+    slot_waiters: usize,
+    /// The number of free slots that are reserved for waiting calls. Without reservations, new calls could
+    /// always take the free slots first.
+    reserved: usize,
+    reserved_until: Instant,
+    /// The number of this client's watches at the server. A server accepts [`limits::WATCHES_MAX`] per
+    /// connection. The client counts them itself, because a server gives the same refusal for too many
+    /// watches as for overload.
+    watches: usize,
+}
+
+impl State {
+    fn new(in_flight_max: usize, down_reason: Arc<str>) -> Self {
+        Self {
+            slots: Slots::default(),
+            is_open: false,
+            is_given_up: false,
+            shut_until: None,
+            output: Vec::new(),
+            queued_bytes: 0,
+            heard: 0,
+            is_owed: false,
+            liveness: Liveness::default(),
+            look_at: None,
+            ping: None,
+            in_flight_max,
+            down_reason,
+            due: None,
+            is_over: false,
+            is_abandoned: false,
+            driver: Waker::noop().clone(),
+            notified: false,
+            slot_waiters: 0,
+            reserved: 0,
+            reserved_until: Instant::now(),
+            watches: 0,
+        }
+    }
+
+    /// Returns the waker of the connection's task, which the caller has to wake. Returns none if the task was
+    /// already woken.
+    fn notify(&mut self) -> Option<Waker> {
+        if std::mem::replace(&mut self.notified, true) { None } else { Some(self.driver.clone()) }
+    }
+
+    /// Whether a call can begin without waiting for a slot.
+    fn has_free_slot(&mut self) -> bool {
+        if self.reserved > 0 && self.reserved_until <= Instant::now() {
+            self.reserved = 0;
+        }
+        self.slots.open() + self.reserved < self.in_flight_max || self.is_abandoned
+    }
+
+    /// Ends the reservation of some slots, because waiting calls have taken them, or no longer wait.
+    fn release_slots(&mut self, slots: usize) {
+        self.reserved = self.reserved.saturating_sub(slots);
+    }
+
+    /// Tells the calls that wait for the connection, or for room in the output, that they can be sent now.
+    fn release_waiting(&mut self, awaited: Awaited, wakers: &mut Vec<Waker>) {
+        if self.slots.waiting > 0 {
+            self.slots.answer_all(wakers, |phase, _| {
+                matches!(phase, Phase::Waiting).then_some(Answer::Proceed(awaited))
+            });
+        }
+    }
+
+    /// Notes that data was received, and that the answers in it were handed out.
+    fn has_heard(&mut self) {
+        self.heard += 1;
+        self.is_owed = self.slots.queued > 0;
+    }
+
+    /// Writes a call's frame into the output. `told_ms` is the deadline that the server is told.
+    fn queue(&mut self, id: u64, request: &mut impl Outgoing, told_ms: u32) -> Result<(), Error> {
+        let before = self.output.len();
+        request.encode(id, told_ms, &mut self.output);
+        let bytes = self.output.len() - before;
+        if bytes > frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX {
+            self.output.truncate(before);
+            return Err(Error::RequestTooLong(bytes - frame::HEADER_BYTES));
+        }
+        let (start, heard) = (self.queued_bytes, self.heard);
+        self.queued_bytes += bytes as u64;
+        self.slots.queue(id, start, heard);
+        self.is_owed = true;
+        Ok(())
+    }
+}
+
+impl Link {
+    pub(crate) fn new(address: Arc<str>, at: usize, settings: Arc<Settings>) -> Self {
+        let down_reason = failure_at(&address, "no connection has been made yet");
+        let state = Mutex::new(State::new(settings.in_flight_max, down_reason));
+        Self { address, at, settings, state, freed: Changes::default() }
+    }
+
+    /// Sends one request as soon as a slot is free, and returns its answer.
+    pub(crate) async fn exchange(
+        &self,
+        request: &mut impl Outgoing,
+        deadline: Deadline,
+    ) -> Result<Answer, Error> {
+        let pending = match self.begin(request, deadline, false, false) {
+            Ok(pending) => pending,
+            // Boxed, so that the future stays small for calls that begin at once.
+            Err(error) => match Box::pin(self.begin_later(error, request, deadline, false)).await? {
+                Ok(pending) => pending,
+                Err(answer) => return Ok(answer),
+            },
+        };
+        Ok(pending.await)
+    }
+
+    /// Gives a call a slot, and queues its frame if there is a connection. `in_parts` says whether the call
+    /// gets several answers, and `was_told` whether a slot is reserved for it.
+    fn begin(
+        &self,
+        request: &mut impl Outgoing,
+        deadline: Deadline,
+        in_parts: bool,
+        was_told: bool,
+    ) -> Result<PendingAnswer<'_>, BeginError> {
+        let mut state = lock(&self.state);
+        if was_told {
+            state.release_slots(1);
+        }
+        if state.is_abandoned {
+            return Err(BeginError::Failed(Error::Closed));
+        }
+        if state.is_over {
+            return Err(BeginError::Moved(state.down_reason.clone()));
+        }
+        if state.shut_until.is_some_and(|until| Instant::now() < until) {
+            return Err(BeginError::Shut(state.down_reason.clone()));
+        }
+        if !state.has_free_slot() {
+            return Err(BeginError::NoFreeSlot);
+        }
+        // The deadline may have passed before the call's task was polled. Do not send the call in that case,
+        // because a write would end with an unknown outcome.
+        if deadline.is_over() {
+            return Err(BeginError::Late);
+        }
+        // Without a connection, the call has to wait for one. Let it wait for only a part of its remaining
+        // time, so that it can still try another server.
+        let deadline = match state.is_open || !deadline.is_last {
+            true => deadline,
+            false => deadline.of_try(Duration::MAX),
+        };
+        let waits_for_copies = matches!(request.operation(), Some(Operation::Write { options, .. })
+            if options.acks != Acks::Quorum || options.progress);
+        let is_watch = in_parts && matches!(request.operation(), Some(Operation::Watch { .. }));
+        if is_watch && state.watches == limits::WATCHES_MAX {
+            return Err(BeginError::Failed(Error::TooManyWatches));
+        }
+        let ends_at = (!is_watch).then_some(deadline.at);
+        let id = state.slots.insert(ends_at);
+        if in_parts {
+            state.slots.take_in_parts(id);
+        }
+        if state.is_open
+            && state.output.len() < OUTPUT_BYTES_MAX
+            && let Err(error) = state.queue(id, request, deadline.told_ms(waits_for_copies))
+        {
+            let nobody = state.slots.remove(id);
+            debug_assert!(nobody.is_none());
+            return Err(BeginError::Failed(error));
+        }
+        state.watches += usize::from(is_watch);
+        let look_at = *state.look_at.get_or_insert_with(|| deadline.looked_at() + LOOK);
+        let due = ends_at.map_or(look_at, |at| look_at.min(at + DEADLINE_GRAIN));
+        if state.due.is_none_or(|present| due < present) {
+            state.due = Some(due);
+        }
+        let waker = state.notify();
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+        Ok(PendingAnswer { link: self, id, waits_for_copies, is_answered: false })
+    }
+
+    fn remove(&self, id: u64) {
+        let mut state = lock(&self.state);
+        let waker = state.slots.remove(id);
+        self.tell_of_free_slots(state);
+        drop(waker);
+    }
+
+    /// Frees the slot of a call that was given up, and releases the lock. If the server has not answered the
+    /// call yet, also asks the server to cancel it. Otherwise the server could keep the call for a long time.
+    fn give_up(&self, mut state: MutexGuard<'_, State>, id: u64) {
+        let waker = match state.slots.is_queued(id) {
+            true => {
+                state.cancel(id);
+                state.notify()
+            }
+            false => None,
+        };
+        drop(state);
+        self.remove(id);
+        waker.into_iter().for_each(Waker::wake);
+    }
+
+    /// Reserves free slots for the calls that have waited longest, releases the lock, and tells these calls.
+    fn tell_of_free_slots(&self, mut state: MutexGuard<'_, State>) {
+        let free = state.in_flight_max.saturating_sub(state.slots.open() + state.reserved);
+        let reserved = free.min(state.slot_waiters.saturating_sub(state.reserved));
+        // Only the first reserved slot sets the time when the reservation ends. If each further slot
+        // postponed that time, slots that no call takes could stay reserved for ever.
+        if state.reserved == 0 && reserved > 0 {
+            state.reserved_until = Instant::now() + SLOT_RESERVED_MAX;
+        }
+        state.reserved += reserved;
+        drop(state);
+        for told in 0..reserved {
+            if !self.freed.tell_one() {
+                // Every waiting call was already told of a free slot, although some have not taken theirs
+                // yet. So the remaining slots need no reservation.
+                lock(&self.state).release_slots(reserved - told);
+                self.freed.tell_one(); // A new call may be waiting for the slots just released.
+                return;
+            }
+        }
+    }
+
+    /// Moves all queued frames to `output`, which must be empty. Then tells the calls that waited for room
+    /// that they can be sent now.
+    fn take_output(&self, output: &mut Vec<u8>, wakers: &mut Vec<Waker>) {
+        let mut state = lock(&self.state);
+        std::mem::swap(&mut state.output, output);
+        state.release_waiting(Awaited::Room, wakers);
+        // The calls that waited for room have given up their slots. Some of them may now go to another
+        // server, for example because the leader has changed. So offer the slots to other calls.
+        self.tell_of_free_slots(state);
+    }
+}
+
+/// An open call, as a future of its answer. Dropping it gives up the call.
+struct PendingAnswer<'a> {
+    link: &'a Link,
+    id: u64,
+    /// Whether the call is a write that waits until a given number of replicas hold it. While too few do, the
+    /// server keeps the call open until its deadline. So the server has to be told if the call is given up.
+    waits_for_copies: bool,
+    /// Whether the answer was taken. The slot is then already free.
+    is_answered: bool,
+}
+
+impl Future for PendingAnswer<'_> {
+    type Output = Answer;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
+        let mut state = lock(&self.link.state);
+        let answer = state.slots.take(self.id);
+        let waker = match answer {
+            // Free the slot. The calls that wait for a slot need not be woken here: they were already woken
+            // when the answer arrived, because this call stopped counting as open then.
+            Some(_) => state.slots.remove(self.id),
+            None => state.slots.wake_by(self.id, cx.waker()),
+        };
+        drop(state);
+        drop(waker);
+        self.is_answered = answer.is_some();
+        answer.map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+impl Drop for PendingAnswer<'_> {
+    fn drop(&mut self) {
+        if self.is_answered {
+            return;
+        }
+        match self.waits_for_copies {
+            true => self.link.give_up(lock(&self.link.state), self.id),
+            false => self.link.remove(self.id),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

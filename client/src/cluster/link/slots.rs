@@ -1,0 +1,351 @@
+//! The calls in flight: a slab whose slots are reused, so that a call allocates nothing.
+//!
+//! A call is *waiting* (its frame does not exist yet), *queued* (its frame is in the connection's stream), or
+//! *done*. A request's id combines the number of the call's slot with a generation, which rises each time
+//! that the slot is used again. So a late answer to a call that was given up does not match the slot, and is
+//! dropped.
+//!
+//! A call with several answers buffers them until the application takes them. If they exceed a limit, the
+//! call ends as if the connection were lost. The client cannot pause receiving instead, because all calls
+//! share the connection.
+
+use std::collections::VecDeque;
+use std::task::Waker;
+use std::time::Instant;
+
+use crate::model::reply::{Answer, Reply};
+
+/// The most memory in bytes that the buffered answers of one call may take. The memory is estimated.
+const PARTS_BYTES_MAX: usize = 4 << 20;
+
+/// The memory that a buffered answer takes besides its bytes on the wire.
+const PART_BYTES: usize = 128;
+
+/// The memory that each change in an answer takes besides its bytes on the wire: the fields of a change, and
+/// the smallest allocations for its key and its value.
+const CHANGE_BYTES: usize = 128;
+
+/// One of several answers to a call.
+#[derive(Debug)]
+pub(crate) enum Part {
+    /// An answer after which more will follow.
+    Reply(Reply),
+    /// The last answer to the call.
+    Last(Answer),
+}
+
+/// The answers to one call that the application has not taken yet.
+#[derive(Debug, Default)]
+struct Parts {
+    replies: VecDeque<(Reply, usize)>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+pub(super) enum Phase {
+    Free,
+    Waiting,
+    Queued {
+        /// The position of the frame's first byte among all bytes ever queued on the link.
+        start: u64,
+        /// How many times data had been received from the server when the frame was queued.
+        heard: u64,
+    },
+    Done(Answer),
+}
+
+#[derive(Debug)]
+struct Slot {
+    generation: u32,
+    phase: Phase,
+    /// None for a watch, which has no deadline once it has begun.
+    deadline: Option<Instant>,
+    waker: Option<Waker>,
+    /// The buffered answers; only for a call that gets several.
+    parts: Option<Box<Parts>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Slots {
+    slots: Vec<Slot>,
+    free: Vec<u32>,
+    /// The number of calls whose frames do not exist yet.
+    pub(super) waiting: usize,
+    /// The number of calls that are sent and still wait for an answer.
+    pub(super) queued: usize,
+    /// The position of the latest frame that was answered, among all bytes ever queued on the link. The
+    /// server has received everything before that position.
+    pub(super) answered: u64,
+}
+
+fn split(id: u64) -> (usize, u32) {
+    (id as u32 as usize, (id >> 32) as u32)
+}
+
+impl Slots {
+    /// The number of calls without an answer.
+    pub(super) fn open(&self) -> usize {
+        self.waiting + self.queued
+    }
+
+    /// Notes that the frame at the position `start` was answered.
+    pub(super) fn has_arrived(&mut self, start: u64) {
+        self.answered = self.answered.max(start);
+    }
+
+    /// Adds a waiting call and returns its id, which is never 0.
+    pub(super) fn insert(&mut self, deadline: Option<Instant>) -> u64 {
+        self.waiting += 1;
+        if let Some(index) = self.free.pop() {
+            let slot = &mut self.slots[index as usize];
+            slot.phase = Phase::Waiting;
+            slot.deadline = deadline;
+            return u64::from(slot.generation) << 32 | u64::from(index);
+        }
+        let index = self.slots.len() as u64;
+        self.slots.push(Slot { generation: 1, phase: Phase::Waiting, deadline, waker: None, parts: None });
+        1 << 32 | index
+    }
+
+    /// Marks a waiting call as one that gets several answers.
+    pub(super) fn take_in_parts(&mut self, id: u64) {
+        self.slots[split(id).0].parts = Some(Box::default());
+    }
+
+    /// Whether a call waits for a connection, or for room in the output.
+    pub(super) fn is_waiting(&self, id: u64) -> bool {
+        matches!(self.slots[split(id).0].phase, Phase::Waiting)
+    }
+
+    /// Whether a call is sent and still waits for its last answer.
+    pub(super) fn is_queued(&self, id: u64) -> bool {
+        matches!(self.slots[split(id).0].phase, Phase::Queued { .. })
+    }
+
+    /// Whether a call is sent, and nothing was received from the server since. `heard` is how many times data
+    /// was received so far.
+    pub(super) fn is_silent(&self, id: u64, heard: u64) -> bool {
+        matches!(self.slots[split(id).0].phase, Phase::Queued { heard: then, .. } if then == heard)
+    }
+
+    /// Notes that a waiting call's frame is queued, and begins at the position `start`. `heard` is how many
+    /// times data was received so far.
+    pub(super) fn queue(&mut self, id: u64, start: u64, heard: u64) {
+        let slot = &mut self.slots[split(id).0];
+        debug_assert!(matches!(slot.phase, Phase::Waiting));
+        slot.phase = Phase::Queued { start, heard };
+        self.waiting -= 1;
+        self.queued += 1;
+    }
+
+    /// Frees a call's slot, whether the call was answered or not. Returns the call's waker, which must be
+    /// dropped after the lock is released.
+    #[must_use = "it may own a task with calls of the same link"]
+    pub(super) fn remove(&mut self, id: u64) -> Option<Waker> {
+        let (index, generation) = split(id);
+        let slot = &mut self.slots[index];
+        debug_assert_eq!(slot.generation, generation);
+        match slot.phase {
+            Phase::Waiting => self.waiting -= 1,
+            Phase::Queued { .. } => self.queued -= 1,
+            Phase::Done(_) => {}
+            Phase::Free => unreachable!("a call is removed once"),
+        }
+        slot.phase = Phase::Free;
+        slot.parts = None;
+        slot.generation = slot.generation.wrapping_add(1).max(1);
+        self.free.push(index as u32);
+        slot.waker.take()
+    }
+
+    /// Returns the call's answer if it has arrived.
+    pub(super) fn take(&mut self, id: u64) -> Option<Answer> {
+        let slot = &mut self.slots[split(id).0];
+        if !matches!(slot.phase, Phase::Done(_)) {
+            return None;
+        }
+        match std::mem::replace(&mut slot.phase, Phase::Done(Answer::Closed)) {
+            Phase::Done(answer) => Some(answer),
+            _ => unreachable!("just matched"),
+        }
+    }
+
+    /// Sets the waker that is woken when an answer to the call arrives. Returns the previous waker, which
+    /// must be dropped after the lock is released.
+    #[must_use = "it may own a task with calls of the same link"]
+    pub(super) fn wake_by(&mut self, id: u64, waker: &Waker) -> Option<Waker> {
+        let present = &mut self.slots[split(id).0].waker;
+        match present.as_ref().is_some_and(|present| present.will_wake(waker)) {
+            true => None,
+            false => present.replace(waker.clone()),
+        }
+    }
+
+    /// Returns the next answer to a call that gets several, if it has arrived.
+    pub(super) fn take_part(&mut self, id: u64) -> Option<Part> {
+        let parts = self.slots[split(id).0].parts.as_mut().expect("it is answered in parts");
+        match parts.replies.pop_front() {
+            Some((reply, bytes)) => {
+                parts.bytes -= bytes;
+                Some(Part::Reply(reply))
+            }
+            None => self.take(id).map(Part::Last),
+        }
+    }
+
+    /// Gives a queued call one of its answers, unless the call was given up. The answer had `received` bytes
+    /// on the wire. Returns true if the call ends because too many of its answers are buffered.
+    pub(super) fn answer_part(
+        &mut self,
+        id: u64,
+        reply: Reply,
+        received: usize,
+        wakers: &mut Vec<Waker>,
+    ) -> bool {
+        let (index, generation) = split(id);
+        let slot = &mut self.slots[index];
+        let is_open = slot.generation == generation && matches!(slot.phase, Phase::Queued { .. });
+        let Some(parts) = slot.parts.as_mut().filter(|_| is_open) else { return false };
+        let changes = if let Reply::Changes { changes, .. } = &reply { changes.len() } else { 0 };
+        let bytes = received + PART_BYTES + changes * CHANGE_BYTES;
+        if parts.bytes + bytes > PARTS_BYTES_MAX && !parts.replies.is_empty() {
+            let reason = "the application takes the answers too slowly, so too many are buffered";
+            self.finish(index, Answer::Lost(reason.into()), wakers);
+            return true;
+        }
+        parts.bytes += bytes;
+        parts.replies.push_back((reply, bytes));
+        wakers.extend(slot.waker.take());
+        false
+    }
+
+    /// Whether a request with this id may have been sent.
+    pub(super) fn is_known(&self, id: u64) -> bool {
+        split(id).0 < self.slots.len()
+    }
+
+    /// Gives a queued call its last answer, unless the call was given up. Adds the call's waker to `wakers`,
+    /// which the caller has to wake.
+    pub(super) fn answer(&mut self, id: u64, answer: Answer, wakers: &mut Vec<Waker>) {
+        let (index, generation) = split(id);
+        let slot = &self.slots[index];
+        if slot.generation == generation
+            && let Phase::Queued { start, .. } = slot.phase
+        {
+            self.has_arrived(start);
+            self.finish(index, answer, wakers);
+        }
+    }
+
+    /// Ends every open call for which `judge` returns an answer.
+    pub(super) fn answer_all(
+        &mut self,
+        wakers: &mut Vec<Waker>,
+        mut judge: impl FnMut(&Phase, Option<Instant>) -> Option<Answer>,
+    ) {
+        for index in 0..self.slots.len() {
+            let slot = &self.slots[index];
+            if matches!(slot.phase, Phase::Free | Phase::Done(_)) {
+                continue;
+            }
+            if let Some(answer) = judge(&slot.phase, slot.deadline) {
+                self.finish(index, answer, wakers);
+            }
+        }
+    }
+
+    fn finish(&mut self, index: usize, answer: Answer, wakers: &mut Vec<Waker>) {
+        let slot = &mut self.slots[index];
+        match slot.phase {
+            Phase::Waiting => self.waiting -= 1,
+            _ => self.queued -= 1,
+        }
+        slot.phase = Phase::Done(answer);
+        wakers.extend(slot.waker.take());
+    }
+
+    /// Returns the earliest deadline of the open calls.
+    pub(super) fn earliest_deadline(&self) -> Option<Instant> {
+        let open = |slot: &&Slot| matches!(slot.phase, Phase::Waiting | Phase::Queued { .. });
+        self.slots.iter().filter(open).filter_map(|slot| slot.deadline).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::request::Token;
+
+    use super::*;
+    use crate::model::reply::Change;
+
+    #[test]
+    fn an_answer_to_a_call_given_up_does_not_reach_the_next_in_its_place() {
+        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let first = slots.insert(None);
+        slots.queue(first, 0, 0);
+        assert!(slots.remove(first).is_none());
+        let second = slots.insert(None);
+        slots.queue(second, 10, 0);
+        slots.answer(first, Answer::Closed, &mut wakers);
+        assert!(slots.take(second).is_none() && slots.wake_by(second, Waker::noop()).is_none());
+        slots.answer(second, Answer::Closed, &mut wakers);
+        assert!(matches!(slots.take(second), Some(Answer::Closed)));
+        assert_eq!(wakers.len(), 1);
+    }
+
+    #[test]
+    fn parts_come_in_order_before_the_last_answer() {
+        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let id = slots.insert(None);
+        slots.take_in_parts(id);
+        slots.queue(id, 0, 0);
+        assert!(slots.take_part(id).is_none() && slots.wake_by(id, Waker::noop()).is_none());
+        assert!(!slots.answer_part(id, Reply::Pong, 10, &mut wakers));
+        assert_eq!(wakers.len(), 1);
+        slots.answer(id, Answer::Closed, &mut wakers);
+        assert!(matches!(slots.take_part(id), Some(Part::Reply(Reply::Pong))));
+        assert!(matches!(slots.take_part(id), Some(Part::Last(Answer::Closed))));
+    }
+
+    #[test]
+    fn a_call_that_leaves_too_much_untaken_ends_behind_what_it_has() {
+        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let id = slots.insert(None);
+        slots.take_in_parts(id);
+        slots.queue(id, 0, 0);
+        let half = PARTS_BYTES_MAX / 2 - PART_BYTES;
+        assert!(!slots.answer_part(id, Reply::Pong, half, &mut wakers));
+        assert!(!slots.answer_part(id, Reply::Pong, half, &mut wakers));
+        assert!(slots.answer_part(id, Reply::Pong, 0, &mut wakers), "there is no room for an empty one");
+        for _ in 0..2 {
+            assert!(matches!(slots.take_part(id), Some(Part::Reply(_))));
+        }
+        assert!(matches!(slots.take_part(id), Some(Part::Last(Answer::Lost(_)))));
+    }
+
+    #[test]
+    fn small_changes_count_with_the_memory_that_they_take() {
+        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let id = slots.insert(None);
+        slots.take_in_parts(id);
+        slots.queue(id, 0, 0);
+        let change = Change { index: 1, key: b"k".to_vec(), value: None };
+        let page = || Reply::Changes { through: Token::default(), changes: vec![change.clone(); 10] };
+        let pages = (1..).find(|_| slots.answer_part(id, page(), 40, &mut wakers)).unwrap();
+        assert!(pages * 10 * size_of::<Change>() <= PARTS_BYTES_MAX, "{pages} pages");
+    }
+
+    #[test]
+    fn counts_follow_every_way_a_call_can_end() {
+        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let [waiting, queued, answered] = [(); 3].map(|()| slots.insert(None));
+        slots.queue(queued, 0, 0);
+        slots.queue(answered, 5, 0);
+        slots.answer(answered, Answer::Closed, &mut wakers);
+        assert_eq!((slots.waiting, slots.queued), (1, 1));
+        for id in [waiting, queued, answered] {
+            assert!(slots.remove(id).is_none());
+        }
+        assert_eq!((slots.waiting, slots.queued, slots.free.len()), (0, 0, 3));
+    }
+}

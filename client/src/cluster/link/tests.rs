@@ -1,0 +1,144 @@
+use futures_lite::future::{block_on, poll_once};
+use quorate_protocol::VERSION;
+use quorate_protocol::handshake::{Limits, Welcome};
+use quorate_protocol::request::{Range, RangeEnd, Request};
+use quorate_protocol::response::{Outcome, Response};
+
+use super::*;
+use crate::cluster::deadline::DEADLINE_MAX;
+
+/// Returns a link that accepts calls, but has no driver.
+fn open_link() -> Arc<Link> {
+    let link = Link::new("a:1".into(), 0, Arc::default());
+    lock(&link.state).open();
+    Arc::new(link)
+}
+
+/// What node 3 answers to a client's hello.
+pub(super) fn welcome() -> Welcome {
+    Welcome {
+        version: VERSION,
+        node: 3.try_into().unwrap(),
+        cluster: "test".into(),
+        cluster_id: None,
+        leader: None,
+        nodes: Vec::new(),
+        limits: Limits { key_bytes_max: 1, value_bytes_max: 1, request_bytes_max: 1, in_flight_max: 9 },
+        replica: None,
+    }
+}
+
+pub(super) async fn ping(link: &Link) -> Result<Answer, Error> {
+    let mut ping = Request { id: 0, deadline_ms: 0, operation: Operation::Ping };
+    link.exchange(&mut ping, Deadline::after(Duration::from_secs(1))).await
+}
+
+#[test]
+fn a_watch_ends_by_no_deadline_as_its_server_would_go_on_with_it() {
+    let link = open_link();
+    let range = Range { start: b"", end: RangeEnd::Open };
+    let mut watch = Request { id: 0, deadline_ms: 0, operation: Operation::Watch { range, after: None } };
+    let begun = block_on(link.open(&mut watch, Deadline::after(Duration::from_secs(1))));
+    let watch = begun.unwrap().unwrap();
+    lock(&link.state).expire(Instant::now() + 2 * DEADLINE_MAX, &mut Vec::new());
+    assert!(lock(&link.state).slots.is_queued(watch.id));
+}
+
+#[test]
+fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
+    let link = open_link();
+    let range = Range { start: b"", end: RangeEnd::Open };
+    let mut watch = Request { id: 0, deadline_ms: 0, operation: Operation::Watch { range, after: None } };
+    let begun = block_on(link.open(&mut watch, Deadline::after(Duration::from_secs(1))));
+    let _watch = begun.unwrap().unwrap();
+    let (mut state, mut now) = (lock(&link.state), Instant::now());
+    for _ in 0..100_000 {
+        now += LOOK;
+        assert!(!state.is_gone(now));
+        if let Some((id, _)) = state.ping {
+            let pong = Response { id, outcome: Outcome::Pong };
+            connection::answer(&mut state, pong, &[], &mut Vec::new()).unwrap();
+            state.has_heard();
+        }
+    }
+    let looks = (1..100).find(|_| {
+        now += LOOK;
+        state.is_gone(now)
+    });
+    assert!(looks.is_some_and(|looks| looks <= 4), "{looks:?}");
+}
+
+#[test]
+fn calls_that_are_given_up_together_keep_no_place_from_the_next() {
+    let link = open_link();
+    lock(&link.state).in_flight_max = 1;
+    let mut calls = [(); 2].map(|()| Box::pin(ping(&link)));
+    assert!(calls.iter_mut().all(|call| block_on(poll_once(call)).is_none()));
+    drop(calls); // The first call leaves its slot to the second, which is gone, too.
+    assert!(lock(&link.state).has_free_slot());
+}
+
+#[test]
+fn places_that_become_free_together_are_kept_for_all_who_have_waited() {
+    let link = open_link();
+    lock(&link.state).in_flight_max = 2;
+    let [first, second, mut third, mut fourth, mut late] = [(); 5].map(|()| Box::pin(ping(&link)));
+    let mut open = [first, second];
+    assert!(open.iter_mut().all(|call| block_on(poll_once(call)).is_none()));
+    assert!([&mut third, &mut fourth].into_iter().all(|call| block_on(poll_once(call)).is_none()));
+    drop(open);
+    for call in [&mut third, &mut late, &mut fourth] {
+        assert!(block_on(poll_once(call)).is_none());
+    }
+    drop(late);
+    let slot_waiters = lock(&link.state).slot_waiters;
+    assert_eq!(slot_waiters, 0, "the late call has taken no place that was kept for the fourth");
+}
+
+#[test]
+fn a_call_that_has_waited_and_cannot_be_sent_leaves_its_place_to_the_next() {
+    let link = open_link();
+    lock(&link.state).in_flight_max = 1;
+    let long = vec![0; limits::REQUEST_BYTES_MAX + 1];
+    let ask = async |key: &[u8]| {
+        let range = Range { start: key, end: RangeEnd::Open };
+        let operation = Operation::Watch { range, after: None };
+        let mut request = Request { id: 0, deadline_ms: 0, operation };
+        link.exchange(&mut request, Deadline::after(Duration::from_secs(1))).await
+    };
+    let [mut first, mut too_long, mut next] = [b"", &long[..], b""].map(|key| Box::pin(ask(key)));
+    for call in [&mut first, &mut too_long, &mut next] {
+        assert!(block_on(poll_once(call)).is_none());
+    }
+    drop(first);
+    assert!(matches!(block_on(poll_once(&mut too_long)), Some(Err(Error::RequestTooLong(_)))));
+    assert!(block_on(poll_once(&mut next)).is_none());
+    let open = lock(&link.state).slots.open();
+    assert_eq!(open, 1, "the next call is sent");
+}
+
+#[test]
+fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_next() {
+    let link = open_link();
+    lock(&link.state).in_flight_max = 1;
+    lock(&link.state).output = vec![0; OUTPUT_BYTES_MAX];
+    let [mut first, mut next] = [(); 2].map(|()| Box::pin(ping(&link)));
+    assert!([&mut first, &mut next].into_iter().all(|call| block_on(poll_once(call)).is_none()));
+    link.take_output(&mut Vec::new(), &mut Vec::new());
+    assert!(matches!(block_on(poll_once(&mut first)), Some(Ok(Answer::Proceed(Awaited::Room)))));
+    assert!(block_on(poll_once(&mut next)).is_none());
+    let queued = lock(&link.state).slots.queued;
+    assert_eq!(queued, 1, "the next call is sent");
+}
+
+#[test]
+fn a_connection_is_not_given_up_while_a_call_waits_for_its_answer() {
+    let link = open_link();
+    let mut request = Request { id: 0, deadline_ms: 0, operation: Operation::Ping };
+    let call = link.begin(&mut request, Deadline::after(DEADLINE_MAX), false, false).ok();
+    link.connect_again();
+    assert!(lock(&link.state).is_open);
+    drop(call);
+    link.connect_again();
+    assert!(lock(&link.state).is_given_up);
+}

@@ -1,0 +1,182 @@
+//! Keeps a link's state up to date: connections that begin and end, deadlines, and silent servers.
+
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use quorate_protocol::request::{Operation, Request};
+
+use super::handshake::ConnectError;
+use super::liveness::{LOOK, ServerState};
+use super::slots::Phase;
+use super::{DEADLINE_GRAIN, Link, State};
+use crate::model::error::failure_at;
+use crate::model::lock::lock;
+use crate::model::reply::Answer;
+
+impl Link {
+    /// Returns why there is no connection; none if there is one.
+    pub(crate) fn why_unreachable(&self) -> Option<Arc<str>> {
+        let state = lock(&self.state);
+        (!state.is_open).then(|| state.down_reason.clone())
+    }
+
+    /// Notes that the server has accepted the connection, but not answered yet. Calls that fail for lack of a
+    /// connection now give the server's silence as the reason.
+    pub(super) fn accepted(&self) {
+        lock(&self.state).down_reason = failure_at(&self.address, ConnectError::Silent);
+    }
+
+    /// Notes a failed attempt to connect. Waiting calls go to other servers, and so do new calls during
+    /// `pause`.
+    pub(super) fn failed(&self, error: &ConnectError, pause: Duration) {
+        let mut wakers = Vec::new();
+        let mut state = lock(&self.state);
+        state.shut_until = Some(Instant::now() + pause);
+        state.turn_away(failure_at(&self.address, error), &mut wakers);
+        drop(state);
+        self.freed.tell_all(); // Calls that wait for a slot have to go to other servers, too.
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Notes that the server has moved. Waiting calls go to its new address. Calls that were already sent end
+    /// as if the connection were lost.
+    pub(crate) fn leave(&self) {
+        let mut wakers = Vec::new();
+        let mut state = lock(&self.state);
+        state.is_over = true;
+        state.turn_away(failure_at(&self.address, "the server has moved"), &mut wakers);
+        wakers.extend(state.notify());
+        drop(state);
+        self.freed.tell_all();
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Gives up the connection, so that the next call makes a new one. Does nothing while a call waits for its
+    /// answer, as the outcome of a write would become unknown. Watches have no deadline, and
+    /// go on by themselves.
+    pub(crate) fn connect_again(&self) {
+        let mut state = lock(&self.state);
+        if state.is_open && state.slots.earliest_deadline().is_none() {
+            (state.is_open, state.is_given_up) = (false, true);
+            let waker = state.notify();
+            drop(state);
+            waker.into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// Refuses further calls, so that the task that runs the connection ends.
+    pub(crate) fn finish(&self) {
+        let mut state = lock(&self.state);
+        state.is_over = true;
+        let waker = state.notify();
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+    }
+
+    /// Ends all calls with an error. This is needed when the client's [`Driver`](crate::Driver) was dropped,
+    /// because the connection's task then no longer runs.
+    pub(crate) fn abandon(&self) {
+        let mut wakers = Vec::new();
+        let mut state = lock(&self.state);
+        state.is_abandoned = true;
+        state.is_open = false;
+        let reason: Arc<str> = "the client's driver was dropped".into();
+        state.slots.answer_all(&mut wakers, |phase, _| match phase {
+            Phase::Queued { .. } => Some(Answer::Lost(reason.clone())),
+            _ => Some(Answer::Closed),
+        });
+        drop(state);
+        self.freed.tell_all();
+        wakers.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl State {
+    /// Notes a new connection.
+    pub(super) fn open(&mut self) {
+        self.is_open = true;
+        self.shut_until = None;
+        self.is_owed = false;
+        self.slots.answered = self.queued_bytes;
+        self.liveness.rest(self.heard);
+    }
+
+    /// Notes why there is no connection, and lets the calls that wait for it go to other servers.
+    fn turn_away(&mut self, reason: Arc<str>, wakers: &mut Vec<Waker>) {
+        self.slots.answer_all(wakers, |phase, _| {
+            matches!(phase, Phase::Waiting).then(|| Answer::Unsent(reason.clone()))
+        });
+        self.down_reason = reason;
+    }
+
+    /// Notes that the connection has ended, and ends the calls that were queued on it. The socket took the
+    /// queued bytes up to the offset `sent`, so calls whose frames begin at or after it were not sent.
+    pub(super) fn down(&mut self, sent: u64, reason: &Arc<str>, wakers: &mut Vec<Waker>) {
+        (self.is_open, self.is_given_up) = (false, false);
+        self.is_owed = false;
+        self.output.clear();
+        self.down_reason = reason.clone();
+        self.slots.answer_all(wakers, |phase, _| match phase {
+            Phase::Queued { start, .. } if *start < sent => Some(Answer::Lost(reason.clone())),
+            Phase::Queued { .. } => Some(Answer::Unsent(reason.clone())),
+            _ => None,
+        });
+    }
+
+    /// Ends the calls whose deadlines have passed.
+    pub(super) fn expire(&mut self, now: Instant, wakers: &mut Vec<Waker>) {
+        let (heard, is_open, reason) = (self.heard, self.is_open, self.down_reason.clone());
+        self.slots.answer_all(wakers, |phase, deadline| match phase {
+            _ if deadline.is_none_or(|deadline| now < deadline) => None,
+            // There is a connection, so the call waited for room in the output.
+            Phase::Waiting if is_open => Some(Answer::Full),
+            Phase::Waiting => Some(Answer::Unconnected(reason.clone())),
+            Phase::Queued { heard: then, .. } => Some(Answer::LateSent { silent: *then == heard }),
+            Phase::Free | Phase::Done(_) => None,
+        });
+    }
+
+    /// Returns whether the server is gone. Checks this only when a check is due and the server owes answers.
+    /// Sends a ping to a silent server.
+    pub(super) fn is_gone(&mut self, now: Instant) -> bool {
+        if self.look_at.is_none_or(|at| now < at) {
+            return false;
+        }
+        if !self.is_owed {
+            self.look_at = None;
+            self.liveness.rest(self.heard);
+            return false;
+        }
+        self.look_at = Some(now + LOOK);
+        let seen = self.liveness.look(self.heard, self.queued_bytes - self.slots.answered);
+        if seen == ServerState::Silent {
+            let start = self.queued_bytes;
+            self.ping = Some((self.tell(Operation::Ping), start));
+        }
+        seen == ServerState::Gone
+    }
+
+    /// Returns when the connection's task must next check deadlines, or check whether the server is alive.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        let deadline = self.slots.earliest_deadline().map(|deadline| deadline + DEADLINE_GRAIN);
+        deadline.into_iter().chain(self.look_at).min()
+    }
+
+    /// Asks the server to end a watch, or the wait of a write for more copies.
+    pub(super) fn cancel(&mut self, request: u64) {
+        if self.is_open {
+            self.tell(Operation::Cancel { request });
+        }
+    }
+
+    /// Queues a request that belongs to no call, so its answer will be dropped. Returns the request's id.
+    fn tell(&mut self, operation: Operation<'_>) -> u64 {
+        let id = self.slots.insert(None);
+        let mut request = Request { id, deadline_ms: 0, operation };
+        self.queue(id, &mut request, 0).expect("it is short");
+        let nobody = self.slots.remove(id);
+        debug_assert!(nobody.is_none());
+        id
+    }
+}

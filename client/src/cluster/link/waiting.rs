@@ -1,0 +1,101 @@
+//! Calls that cannot begin at once, because all slots of the link are taken.
+
+use std::time::Instant;
+
+use async_io::Timer;
+
+use super::liveness::LOOK;
+use super::{BeginError, Link, Outgoing, PendingAnswer};
+use crate::cluster::deadline::{Deadline, within};
+use crate::model::error::Error;
+use crate::model::lock::lock;
+use crate::model::reply::Answer;
+use crate::model::settings::WhenFull;
+
+impl Link {
+    /// Handles the error of a call that could not begin. If there was no free slot, waits for one, and tries
+    /// again.
+    pub(super) async fn begin_later(
+        &self,
+        mut error: BeginError,
+        request: &mut impl Outgoing,
+        mut deadline: Deadline,
+        in_parts: bool,
+    ) -> Result<Result<PendingAnswer<'_>, Answer>, Error> {
+        // While `waited` is set, this call counts as waiting for a slot. When the value is dropped, a slot
+        // that is still reserved for this call goes to the next waiting call.
+        let mut waited: Option<SlotWaiter<'_>> = None;
+        loop {
+            match error {
+                BeginError::Shut(reason) => return Ok(Err(Answer::Unconnected(reason))),
+                BeginError::Moved(reason) => return Ok(Err(Answer::Unsent(reason))),
+                BeginError::Failed(error) => return Err(error),
+                // The call has used up its time waiting for a slot.
+                BeginError::Late if waited.is_some() => return Ok(Err(Answer::Full)),
+                BeginError::Late => return Ok(Err(Answer::LateUnsent)),
+                BeginError::NoFreeSlot if self.settings.when_full == WhenFull::Refuse => {
+                    return Err(Error::InFlight);
+                }
+                BeginError::NoFreeSlot => {}
+            }
+            drop(waited.take());
+            match self.wait_for_slot(deadline.at).await {
+                // Only the deadline of this try has passed. The call still has time to try another server,
+                // which may have a free slot.
+                Err(Error::InFlight) if !deadline.is_last => return Ok(Err(Answer::Full)),
+                Err(error) => return Err(error),
+                Ok(slot_waiter) => waited = Some(slot_waiter),
+            }
+            // Some time has passed, and the server must be told the shorter deadline.
+            deadline.refresh();
+            let was_told = waited.as_ref().is_some_and(|waited| waited.was_told);
+            match self.begin(request, deadline, in_parts, was_told) {
+                Ok(open) => return Ok(Ok(open)),
+                Err(again) => error = again,
+            }
+        }
+    }
+
+    /// Waits until a slot may be free. This takes a timer for each waiting call, which is expensive, but
+    /// calls rarely have to wait.
+    async fn wait_for_slot(&self, deadline: Instant) -> Result<SlotWaiter<'_>, Error> {
+        let mut freed = self.freed.listen();
+        lock(&self.state).slot_waiters += 1;
+        let mut waiting = SlotWaiter { link: self, was_told: false };
+        if lock(&self.state).has_free_slot() {
+            return Ok(waiting);
+        }
+        loop {
+            let look_at = deadline.min(Instant::now() + LOOK);
+            if within(Timer::at(look_at), &mut freed).await.is_some() {
+                waiting.was_told = true;
+                return Ok(waiting);
+            }
+            if look_at == deadline {
+                return Err(Error::InFlight);
+            }
+            // Check for a free slot from time to time. A free slot wakes only one waiting call. If the
+            // application no longer polls that call, nothing else would wake this one.
+            if lock(&self.state).has_free_slot() {
+                return Ok(waiting);
+            }
+        }
+    }
+}
+
+/// A call that waits for a free slot.
+struct SlotWaiter<'a> {
+    link: &'a Link,
+    /// Whether a free slot is reserved for this call.
+    was_told: bool,
+}
+
+impl Drop for SlotWaiter<'_> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.link.state);
+        state.slot_waiters -= 1;
+        // If waiting calls are gone, the slots that were reserved for them are free again.
+        state.reserved = state.reserved.min(state.slot_waiters);
+        self.link.tell_of_free_slots(state);
+    }
+}

@@ -1,0 +1,19 @@
+//! What talks to one cluster.
+//!
+//! [`call`] runs a call. [`retry`] decides whether it may be sent again, [`route`] decides where to, [`session`]
+//! numbers the writes, and a [`link`] owns a connection. [`shared`] holds them together, and the [`driver`] runs
+//! their tasks.
+
+mod backoff;
+pub(crate) mod call;
+mod changes;
+pub(crate) mod deadline;
+pub(crate) mod driver;
+pub(crate) mod ending;
+pub(crate) mod in_flight;
+pub(crate) mod link;
+mod position;
+pub mod retry;
+mod route;
+pub(crate) mod session;
+pub(crate) mod shared;

@@ -1,0 +1,399 @@
+//! The state that all clones of a client share: links to the servers, sessions, and open calls.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use futures_lite::future;
+use quorate_protocol::handshake::{HelloRefusal, Welcome};
+use quorate_protocol::request::{Consistency, Operation, Request};
+use quorate_protocol::response::{Refusal, Role};
+use quorate_protocol::user;
+#[cfg(feature = "cli")]
+use quorate_protocol::{ClusterId, NodeId};
+
+use crate::cluster::deadline::Deadline;
+use crate::cluster::driver::Tasks;
+use crate::cluster::in_flight::InFlight;
+use crate::cluster::link::{self, Link};
+use crate::cluster::position::LeaderPosition;
+use crate::cluster::route::Route;
+use crate::cluster::session::Sessions;
+use crate::model::error::{Error, OUT_OF_REACH};
+use crate::model::lock::lock;
+use crate::model::reply::{Answer, NodeStatus};
+use crate::model::settings::Settings;
+
+/// The time limit of a probe, which checks whether a server that the client avoids is available again. It is
+/// less than the time between two probes.
+pub(crate) const PROBE: Duration = Duration::from_secs(2);
+
+/// The key that a client reads to find out how far a node has applied the log. It never exists, and every
+/// client may read it.
+pub(crate) const PROBE_KEY: &[u8] = user::RESERVED;
+
+pub(crate) struct Shared {
+    pub(crate) settings: Arc<Settings>,
+    servers: Mutex<Servers>,
+    pub(crate) sessions: Sessions,
+    pub(crate) calls: InFlight,
+    pub(crate) leader_position: LeaderPosition,
+    /// Passes new tasks to the [`Driver`](crate::Driver), which runs all background tasks of the client. The
+    /// reference is weak, so that it shows when the driver was dropped.
+    tasks: Weak<Tasks>,
+}
+
+struct Servers {
+    route: Route,
+    /// The link to each server, in the order of the list of servers.
+    links: Vec<Arc<Link>>,
+    /// Whether the [`Driver`](crate::Driver) that runs the client's connections was dropped. A new link could
+    /// then never connect.
+    is_abandoned: bool,
+}
+
+/// All clones of a client share this handle. It is dropped with the last clone. Dropping it closes the
+/// client, which ends the client's background tasks.
+pub(crate) struct Handle {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.shared.calls.close();
+    }
+}
+
+impl Shared {
+    pub(crate) fn new(settings: Settings, tasks: Weak<Tasks>) -> Self {
+        let route = Route::new(&settings.servers, settings.discovers);
+        Self {
+            settings: Arc::new(settings),
+            servers: Mutex::new(Servers { route, links: Vec::new(), is_abandoned: false }),
+            sessions: Sessions::default(),
+            calls: InFlight::new(),
+            leader_position: LeaderPosition::default(),
+            tasks,
+        }
+    }
+
+    /// Reads or changes what is known about the servers.
+    fn route<T>(self: &Arc<Self>, look: impl FnOnce(&mut Route) -> T) -> T {
+        self.route_if(|_| true, look).expect("the condition is always true")
+    }
+
+    /// Updates what is known about a link's server. Does nothing if the server has moved to another address,
+    /// because the link is then out of date.
+    fn note<T>(self: &Arc<Self>, link: &Arc<Link>, look: impl FnOnce(&mut Route, usize) -> T) -> Option<T> {
+        let is_current = |links: &[Arc<Link>]| Arc::ptr_eq(&links[link.at], link);
+        self.route_if(is_current, |route| look(route, link.at))
+    }
+
+    /// Calls `look` to read or change what is known about the servers, unless `may` returns false for the
+    /// current links. Then creates links for new servers, and replaces the links of servers that have moved.
+    fn route_if<T>(
+        self: &Arc<Self>,
+        may: impl FnOnce(&[Arc<Link>]) -> bool,
+        look: impl FnOnce(&mut Route) -> T,
+    ) -> Option<T> {
+        let (mut left, mut new) = (Vec::new(), Vec::new());
+        let mut servers = lock(&self.servers);
+        if !may(&servers.links) {
+            return None;
+        }
+        let result = look(&mut servers.route);
+        let Servers { route, links, is_abandoned } = &mut *servers;
+        for (at, address) in route.addresses().enumerate() {
+            if links.get(at).is_some_and(|link| Arc::ptr_eq(&link.address, address)) {
+                continue;
+            }
+            let link = Arc::new(Link::new(address.clone(), at, self.settings.clone()));
+            new.push(link.clone());
+            match links.get_mut(at) {
+                Some(moved) => left.push(std::mem::replace(moved, link)),
+                None => links.push(link),
+            }
+        }
+        let is_abandoned = *is_abandoned;
+        drop(servers);
+        left.iter().for_each(|link| link.leave());
+        new.into_iter().for_each(|link| if is_abandoned { link.abandon() } else { self.run(link) });
+        Some(result)
+    }
+
+    /// Starts the task that runs a new link's connection. This calls a waker, so the caller must hold no
+    /// lock.
+    fn run(self: &Arc<Self>, link: Arc<Link>) {
+        match self.tasks.upgrade() {
+            Some(tasks) => {
+                let listener = Listener { shared: self.clone(), link: link.clone() };
+                tasks.spawn(link::drive(link, listener));
+            }
+            None => link.abandon(),
+        }
+    }
+
+    /// Runs a task in the background, on the client's [`Driver`](crate::Driver). If the driver is gone, the
+    /// task is dropped.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Some(tasks) = self.tasks.upgrade() {
+            tasks.spawn(task);
+        }
+    }
+
+    fn link_at(&self, at: usize) -> Arc<Link> {
+        lock(&self.servers).links[at].clone()
+    }
+
+    /// Returns the link for a read that any replica may answer. Also probes a server that the client avoids,
+    /// if a probe is due.
+    pub(crate) fn read_link(self: &Arc<Self>) -> Arc<Link> {
+        let (now, read_from) = (Instant::now(), self.settings.read_from);
+        let (at, probe) = self.route(|route| {
+            let probe = route.next_probe(now).map(|at| (at, route.was_behind(at)));
+            (route.for_read(read_from, now), probe)
+        });
+        if let Some((at, was_behind)) = probe {
+            self.probe(self.link_at(at), was_behind);
+        }
+        self.link_at(at)
+    }
+
+    /// Checks in a background task whether an avoided server is available again, so that no call of the
+    /// application has to find out. If the server does not answer, its connection is closed.
+    ///
+    /// With `was_behind`, the server must also have caught up. It must have applied the last entry that this
+    /// client has seen, and the last entry that the leader has reported as committed.
+    fn probe(self: &Arc<Self>, link: Arc<Link>, was_behind: bool) {
+        let shared = self.clone();
+        self.spawn(async move {
+            let (seen, committed) = (shared.sessions.seen(), shared.leader_position.committed());
+            let needed = if committed.index > seen.index { committed } else { seen };
+            let operation = match was_behind {
+                true => Operation::Get { consistency: Consistency::Session(needed), key: PROBE_KEY },
+                false => Operation::Ping,
+            };
+            let mut question = Request { id: 0, deadline_ms: 0, operation };
+            let is_back = match link.exchange(&mut question, Deadline::after(PROBE)).await {
+                Ok(Answer::Refused(_)) => !was_behind,
+                // Any reply shows that the server is available. A probe that had to connect first ends
+                // without a reply. That does no harm, because a server that accepts a connection counts as
+                // available, too.
+                answer => matches!(answer, Ok(Answer::Reply(_))),
+            };
+            if is_back {
+                shared.mark_back(&link);
+            }
+        });
+    }
+
+    /// Sends a request to a server, and returns the answer. If there is no connection to the server, opens
+    /// one just for this request. That connection is closed afterwards. Otherwise every client that only
+    /// watches would permanently take one of the leader's limited connections.
+    pub(crate) async fn ask_briefly(
+        self: &Arc<Self>,
+        server: &Arc<Link>,
+        question: &mut Request<'_>,
+        mut deadline: Deadline,
+    ) -> Result<Answer, Error> {
+        if server.why_unreachable().is_none() {
+            return server.exchange(question, deadline).await;
+        }
+        let brief = Arc::new(Link::new(server.address.clone(), server.at, self.settings.clone()));
+        let listener = Listener { shared: self.clone(), link: server.clone() };
+        let driven = async {
+            link::drive(brief.clone(), listener).await;
+            Ok(Answer::Closed)
+        };
+        let answered = async {
+            loop {
+                let answer = brief.exchange(question, deadline).await;
+                if !matches!(answer, Ok(Answer::Proceed(_))) {
+                    return answer;
+                }
+                deadline.refresh(); // There is a connection now.
+            }
+        };
+        future::or(answered, driven).await
+    }
+
+    /// Asks the leader which nodes the cluster has. If the leader does not answer, for example because it has
+    /// no room for another connection, asks all other servers.
+    pub(crate) async fn ask_for_nodes(self: &Arc<Self>) {
+        let informants = lock(&self.servers).route.informants();
+        for server in &informants {
+            if let Ok(welcome) = link::ask_for_welcome(server, &self.settings).await
+                && self.route(|route| route.learned(&welcome)) == Ok(true)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Returns the link to the leader. While no leader is known, returns the link to a server that may know
+    /// it.
+    pub(crate) fn leader_link(self: &Arc<Self>) -> Arc<Link> {
+        let servers = lock(&self.servers);
+        if let Some(link) = servers.links.get(servers.route.for_leader()) {
+            return link.clone();
+        }
+        drop(servers);
+        let at = self.route(|route| route.for_leader());
+        self.link_at(at)
+    }
+
+    /// Returns the error for a call that has run out of time without an answer from any server.
+    pub(crate) fn why_silent(self: &Arc<Self>) -> Error {
+        self.explain(self.leader_link().why_unreachable().map_or(Error::Deadline, Error::Unreachable))
+    }
+
+    /// Returns the error of a call that has run out of time. If a node has answered and only the leader is out
+    /// of reach, the error says that, and not what the last try has happened to meet.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        let explained = || {
+            let servers = lock(&self.servers);
+            let (at, answered) = (servers.route.leader_out_of_reach()?, servers.route.reached_node()?);
+            let (leader, link) = (servers.route.node(at)?, servers.links.get(at)?.clone());
+            drop(servers);
+            let why = link.why_unreachable()?;
+            let text = format!(
+                "node {answered} has answered, but the leader, node {leader}, {OUT_OF_REACH}: {why}; if that node \
+                 runs, correct its --advertise, or name an address that leads to it"
+            );
+            Some(Error::Unreachable(text.into()))
+        };
+        match error {
+            Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => {
+                explained().unwrap_or(error)
+            }
+            error => error,
+        }
+    }
+
+    /// Returns the link to a server that may answer reads, if `is_wanted` accepts the link. Servers that the
+    /// client avoids come last. They are not left out, because a client that only watches sends no probes,
+    /// and would never learn that they are available again.
+    pub(crate) fn readable_link(&self, is_wanted: impl Fn(&Link) -> bool) -> Option<Arc<Link>> {
+        let servers = lock(&self.servers);
+        let readers = servers.route.readers();
+        let mut links = readers.into_iter().filter_map(|at| servers.links.get(at));
+        links.find(|link| is_wanted(link)).cloned()
+    }
+
+    /// Returns the id of the client's cluster, if it has formed, and the addresses of its nodes.
+    #[cfg(feature = "cli")]
+    pub(crate) fn cluster(&self) -> (Option<ClusterId>, Vec<(NodeId, Arc<str>)>) {
+        let servers = lock(&self.servers);
+        (servers.route.cluster(), servers.route.nodes().collect())
+    }
+
+    /// Returns the number of known servers.
+    pub(crate) fn servers_known(&self) -> usize {
+        lock(&self.servers).route.addresses().count()
+    }
+
+    /// Notes that a server has refused a call. Returns whether calls now go to another server.
+    pub(crate) fn note_refusal(self: &Arc<Self>, link: &Arc<Link>, refusal: &Refusal) -> bool {
+        match refusal {
+            Refusal::NotLeader { leader } => {
+                let elsewhere = self.note(link, |route, at| route.not_leader(at, leader.as_ref()));
+                if leader.is_some() && self.note(link, Route::turns_back_to) == Some(true) {
+                    link.connect_again();
+                }
+                elsewhere.unwrap_or(true)
+            }
+            Refusal::NotReady(_) => self.note(link, Route::not_ready).unwrap_or(true),
+            Refusal::Stopping => {
+                self.avoid(link);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Notes that a node has reported its status. If it does not lead, calls for the leader now go to the
+    /// node that it names, or to another server that may know the leader.
+    pub(crate) fn note_status(self: &Arc<Self>, link: &Arc<Link>, status: &NodeStatus) {
+        let status = status.view();
+        if status.role != Role::Leader {
+            self.note_refusal(link, &Refusal::NotLeader { leader: status.leader });
+        }
+    }
+
+    /// Makes calls go to other servers, because the server of this link does not answer, or cannot help for
+    /// now. Reads go there again once the server has shown that it is available.
+    pub(crate) fn avoid(self: &Arc<Self>, link: &Arc<Link>) {
+        self.note(link, |route, at| route.avoid(at, Instant::now()));
+    }
+
+    /// Makes calls go to a server that may know a newer leader, because the leader of this link reaches no
+    /// quorum.
+    pub(crate) fn avoid_without_quorum(self: &Arc<Self>, link: &Arc<Link>) {
+        self.note(link, |route, at| route.avoid_without_quorum(at, Instant::now()));
+    }
+
+    /// Notes that a replica could not answer a read in time, because it has not applied what the client has
+    /// seen. Reads go to other replicas until it has caught up.
+    pub(crate) fn mark_behind(self: &Arc<Self>, link: &Arc<Link>) {
+        self.note(link, |route, at| route.mark_behind(at, Instant::now()));
+    }
+
+    /// Notes that a replica answers pings but has not answered a read in time. Reads go elsewhere until it
+    /// has caught up.
+    pub(crate) fn mark_slow(self: &Arc<Self>, link: &Arc<Link>) {
+        self.note(link, |route, at| route.mark_slow(at, Instant::now()));
+    }
+
+    /// Notes that a server is available again, so that reads go there.
+    pub(crate) fn mark_back(self: &Arc<Self>, link: &Arc<Link>) {
+        self.note(link, Route::mark_back);
+    }
+
+    /// Notes how long a read took.
+    pub(crate) fn measured(self: &Arc<Self>, link: &Arc<Link>, took: Duration) {
+        self.note(link, |route, at| route.measured(at, took, Instant::now()));
+    }
+
+    /// Returns an error if all servers have refused the client.
+    pub(crate) fn refused_by_all(&self) -> Option<Error> {
+        lock(&self.servers).route.refused_by_all()
+    }
+
+    /// Ends all calls with an error. This is needed when the [`Driver`](crate::Driver) was dropped, because
+    /// the tasks that would end the calls no longer run.
+    pub(crate) fn abandon(&self) {
+        let mut servers = lock(&self.servers);
+        servers.is_abandoned = true;
+        let links = servers.links.clone();
+        drop(servers);
+        links.iter().for_each(|link| link.abandon());
+        self.sessions.changed.tell_all();
+    }
+
+    /// Ends all links.
+    pub(crate) fn finish(&self) {
+        self.abandon();
+        let links = lock(&self.servers).links.clone();
+        links.iter().for_each(|link| link.finish());
+    }
+}
+
+/// Updates the client's list of servers when a connection to one server is made or lost.
+struct Listener {
+    shared: Arc<Shared>,
+    /// The link to the server in that list.
+    link: Arc<Link>,
+}
+
+impl link::Listener for Listener {
+    fn welcomed(&self, welcome: &Welcome) -> Result<(), HelloRefusal> {
+        self.shared.note(&self.link, |route, at| route.welcomed(at, welcome)).unwrap_or(Ok(()))
+    }
+
+    fn turned_away(&self) {
+        self.shared.note(&self.link, Route::turned_away);
+    }
+
+    fn lost(&self, refusal: Option<Error>) {
+        self.shared.note(&self.link, |route, at| route.lost(at, refusal, Instant::now()));
+    }
+}

@@ -1,0 +1,92 @@
+//! How a client shows who it is: by a token, or by a certificate.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Mutex;
+
+use quorate_protocol::response::Refusal;
+use quorate_protocol::user;
+use quorate_tls::{Owner, Session, Tls, TlsError};
+
+use crate::model::error::Error;
+use crate::model::lock::lock;
+
+/// A token, which should have the form `NAME.SECRET`. Its `Debug` output has only the name.
+#[derive(Clone)]
+pub(crate) struct AccessToken(String);
+
+impl AccessToken {
+    /// Creates a token from a text that may have spaces, line ends and a byte-order mark around it, for
+    /// example because it comes from a file.
+    pub(crate) fn new(text: &str) -> Self {
+        let surrounds = |letter: char| letter.is_whitespace() || letter == '\u{feff}';
+        Self(text.trim_matches(surrounds).into())
+    }
+
+    /// Checks the form of the token. The error does not contain the token.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if user::name_in_token(&self.0).is_some() {
+            return Ok(());
+        }
+        let why = "the token does not have the form NAME.SECRET: give it as 'quorate users add' or 'new-token' has \
+                   printed it";
+        Err(Error::Refused(Refusal::BadRequest(why.into())))
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
+impl fmt::Debug for AccessToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.…", user::name_in_token(&self.0).unwrap_or_default())
+    }
+}
+
+/// The directory with a client's certificates, and the certificates that were last loaded from it. They are
+/// read again for each connection, so a client needs no restart when their files are replaced.
+#[derive(Debug)]
+pub(crate) struct TlsFiles {
+    directory: PathBuf,
+    loaded: Mutex<Option<Tls>>,
+}
+
+impl TlsFiles {
+    pub(crate) fn new(directory: PathBuf) -> Self {
+        Self { directory, loaded: Mutex::default() }
+    }
+
+    /// Begins a TLS session with the certificates that are in the directory now. If they cannot be used, the
+    /// session uses the certificates that were loaded before, and the error is returned beside the session.
+    /// This function reads files, so it may block.
+    pub(crate) fn begin(&self) -> Result<(Session, Option<TlsError>), TlsError> {
+        let mut loaded = lock(&self.loaded);
+        if let Some(tls) = &*loaded {
+            let wrong = tls.reload().err();
+            return Ok((tls.connect()?, wrong));
+        }
+        let tls = loaded.insert(Tls::load(&self.directory, Owner::Client)?);
+        Ok((tls.connect()?, None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_taken_from_a_file_and_its_secret_is_never_shown() {
+        let secret = "Z".repeat(43);
+        let token = AccessToken::new(&format!("\u{feff} app.{secret}\r\n"));
+        assert_eq!(token.check(), Ok(()));
+        assert_eq!(token.as_bytes(), format!("app.{secret}").as_bytes());
+        assert_eq!(format!("{token:?}"), "app.…");
+        for wrong in [String::new(), secret.clone(), format!("app.{secret}Z"), format!("app {secret}")] {
+            let token = AccessToken::new(&wrong);
+            let error = token.check().unwrap_err().to_string();
+            assert!(error.contains("NAME.SECRET") && !error.contains("ZZZ"), "{error}");
+            assert_eq!(format!("{token:?}"), ".…");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! [`Settings`]: what all calls and connections of a client share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::credentials::{AccessToken, TlsFiles};
+
+/// The settings that a client's connections share.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    pub(crate) servers: Vec<String>,
+    pub(crate) discovers: bool,
+    pub(crate) cluster: String,
+    /// The access token that the client sends to each server to identify its user; none if it has no user.
+    pub(crate) token: Option<AccessToken>,
+    /// The certificates for connections with TLS. `None`: nothing is encrypted.
+    pub(crate) tls: Option<Arc<TlsFiles>>,
+    pub(crate) in_flight_max: usize,
+    pub(crate) when_full: WhenFull,
+    pub(crate) connect_timeout: Duration,
+    /// The longest pause between two tries of a call, and between two attempts to connect to a server.
+    pub(crate) pause_max: Duration,
+    /// The client regularly asks which nodes the cluster has, and pauses for one to two times this long in
+    /// between. This is also the shortest time between two requests for the leader's commit index, with which
+    /// a watch that receives nothing finds out whether its replica lags behind.
+    pub(crate) nodes_pause: Duration,
+    pub(crate) exactly_once: bool,
+    pub(crate) read_from: ReadFrom,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            servers: Vec::new(),
+            discovers: true,
+            cluster: String::new(),
+            token: None,
+            tls: None,
+            in_flight_max: 4096,
+            when_full: WhenFull::default(),
+            connect_timeout: Duration::from_secs(1),
+            pause_max: Duration::from_millis(200),
+            nodes_pause: Duration::from_secs(20),
+            exactly_once: true,
+            read_from: ReadFrom::default(),
+        }
+    }
+}
+
+/// Which replica answers a read that any replica may answer.
+///
+/// If a replica hangs or cannot be reached, the reads that discover this are delayed. After that, the replica
+/// gets no reads while another one can answer, until it has answered a probe of the client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ReadFrom {
+    /// The replica with the lowest measured latency.
+    #[default]
+    Nearest,
+    /// All replicas in turn.
+    Spread,
+}
+
+/// What a call does when the limit on calls in flight is reached.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum WhenFull {
+    /// The call waits until another call ends, but not longer than its deadline.
+    #[default]
+    Wait,
+    /// The call fails at once with [`Error::InFlight`](crate::Error::InFlight).
+    Refuse,
+}
