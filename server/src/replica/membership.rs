@@ -313,7 +313,9 @@ impl Membership {
     /// checkpoint may have replaced that entry, a later committed index, before any further change.
     pub(super) fn admitted_by(&self, commit: Index, member: Member) -> Index {
         let committed = self.last_committed(commit);
-        let is_own = |(at, change): &&(Index, Change)| *at <= committed && *change == Change::Admit(member);
+        // Before a committed configuration, a crash may have brought back an admission that was truncated.
+        let is_certain = |at: Index| at <= commit || at <= committed && !self.is_replaced_later(at);
+        let is_own = |(at, change): &&(Index, Change)| *change == Change::Admit(member) && is_certain(*at);
         match self.changes.iter().rev().find(is_own) {
             Some((at, _)) => *at,
             None if !self.has_at(0, member) => 0,

@@ -5,6 +5,8 @@ mod overtaken;
 use std::fs;
 use std::path::PathBuf;
 
+use quorate_protocol::peer::RequestVote;
+
 use super::bounds::{log_first, retaining, write_checkpoints};
 use super::disks::{take_checkpoint, write_some};
 use super::*;
@@ -386,4 +388,23 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
     assert!(!world.machine(3).node.checkpoints.is_taking() || !world.machine(3).checkpoints.is_empty());
     world.event(3, Event::Checkpoint(CheckpointEvent::WantsBlock));
     assert_whole(&mut world);
+}
+
+/// Candidates check no vote that names term 0 (R27).
+#[test]
+fn a_vote_names_a_term_also_if_a_checkpoint_has_replaced_the_entry() {
+    let mut world = with_a_follower_far_behind();
+    catch_up(&mut world);
+    for restarts in [false, true] {
+        if restarts {
+            world.restart(3);
+            world.meet(3, 2).unwrap();
+        }
+        let request = RequestVote { term: 9, pre_vote: true, hand_over: false, last_index: 0, last_term: 0 };
+        let message = PeerMessage::RequestVote(request);
+        world.event(3, Event::Message { from: member(2), message, postscript: None });
+        let (_, vote) = world.machine(2).inbox.pop_back().unwrap();
+        let Ok(Event::Message { postscript, .. }) = Event::message(member(3), &vote) else { panic!() };
+        assert!(matches!(postscript, Some(Postscript::Committed(1.., 1))), "{postscript:?}");
+    }
 }

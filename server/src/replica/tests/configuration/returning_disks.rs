@@ -391,3 +391,65 @@ fn a_promoted_learner_that_begins_with_a_checkpoint_does_not_vote_as_if_it_were_
         }
     }
 }
+
+#[test]
+fn an_admission_that_a_crash_has_brought_back_into_the_log_does_not_count_as_committed() {
+    let mut cluster = cluster(3, 3);
+    change(&mut cluster, &configuration(3, &[1, 2, 3], &[4]));
+    // Node 4 is to take the place of node 3. Only node 1 stores that.
+    (0..2).for_each(|_| _ = cluster.propose(b"value").unwrap());
+    let replacement = configure(&mut cluster, &configuration(2, &[1, 2, 4], &[3])).unwrap();
+    cluster.isolate(1);
+    cluster.isolate(4);
+    cluster.sync(1);
+
+    // Node 2 is elected with A, and admits B at an earlier index. Only these two store that.
+    cluster.now += LONG;
+    cluster.campaign(2);
+    (0..2).for_each(|_| exchange(&mut cluster, 2, 3));
+    let a = cluster.wipe(3);
+    link(&mut cluster, 2, 3);
+    cluster.settle();
+    link(&mut cluster, 1, 2);
+    exchange(&mut cluster, 2, 1);
+    assert_eq!(cluster.turn(2, |replica, now| replica.admit(now, node(3))), Ok(replacement - 1));
+    cut(&mut cluster, 1, 2);
+    cluster.settle();
+    cluster.crash(2);
+
+    // Node 1 is elected with A and node 4, and commits its change and a write.
+    let b = cluster.swap(3, a);
+    link(&mut cluster, 1, 4);
+    assert!(campaign_with_3(&mut cluster, 1).is_some());
+    write(&mut cluster);
+
+    // B notes that this change is committed, and crashes before its disk has cut the admission from the log.
+    cluster.swap(3, b);
+    link(&mut cluster, 1, 3);
+    (0..10).for_each(|_| exchange(&mut cluster, 1, 3));
+    assert!(cluster.replica(3).commit() >= replacement);
+    cluster.crash(3);
+    assert_eq!(cluster.replica(3).last(), replacement - 1);
+    cluster.isolate(1);
+    for _ in 0..2 {
+        assert_eq!(campaign_with_3(&mut cluster, 2), None, "node 2 leads without a committed write");
+    }
+}
+
+#[test]
+fn a_newcomer_names_no_term_for_its_admission_until_it_has_committed_that_far_since_its_restart() {
+    let named = |cluster: &mut Cluster| {
+        let request = RequestVote { term: 9, pre_vote: true, hand_over: false, last_index: 0, last_term: 0 };
+        cluster.receive(2, 3, &Message::Small(PeerMessage::RequestVote(request)));
+        let Some(Message::Ballot { committed, .. }) = cluster.link(3, 2).queue.pop_back() else { panic!() };
+        committed
+    };
+    let mut cluster = cluster(3, 2);
+    let (_, admission) = replace(&mut cluster);
+    pass(&mut cluster, 3);
+    cluster.crash(3);
+    cluster.connect_all();
+    assert_eq!(named(&mut cluster), (admission, 0));
+    pass(&mut cluster, 3);
+    assert_eq!(named(&mut cluster), (admission, 1));
+}
