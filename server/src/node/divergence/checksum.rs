@@ -73,9 +73,14 @@ impl Checksum {
         recent.or_else(|| self.marks.get(&index)).copied()
     }
 
+    /// The index after which entries can be compared.
+    pub(super) fn first(&self) -> Index {
+        self.marks.first_key_value().map_or(self.last, |(index, _)| *index)
+    }
+
     /// The checksum at the indexes that a replica most likely knows, too. `theirs` is what it has sent last.
     pub(super) fn samples(&self, theirs: &[(Index, u32)]) -> Vec<(Index, u32)> {
-        let first = self.marks.first_key_value().map_or(self.last, |(index, _)| *index);
+        let first = self.first();
         let within = |(index, _): &(Index, u32)| (*index).clamp(first, self.last);
         let (from, to) = (theirs.first().map_or(first, within), theirs.last().map_or(self.last, within));
         let indexes = [first, from, from.next_multiple_of(MARK_EVERY), to - to % MARK_EVERY, to, self.last];

@@ -116,7 +116,9 @@ impl Node {
         for to in self.connected.keys() {
             let samples = checksum.samples(others.get(to).map_or(&[], |its| &its.samples));
             // Another replica takes this node's side only if the two were found equal as far as the difference.
-            let disputed = others.get(to).and_then(|its| its.differs_at).unwrap_or(Index::MAX);
+            // If a checkpoint has replaced this node's data since, later comparisons say nothing about it.
+            let disputed = others.get(to).and_then(|its| its.differs_at);
+            let disputed = disputed.filter(|index| *index > checksum.first()).unwrap_or(Index::MAX);
             let is_equal = |its: &Comparison| its.differs_at.is_none() && its.compared >= disputed;
             let may_differ = |node: &NodeId| *node != own && !others.get(node).is_some_and(is_equal);
             let differs_from = replica.nodes().iter().filter(may_differ).collect();

@@ -3,6 +3,7 @@
 use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::peer::Append;
 
+use super::bounds::{retaining, write_checkpoints};
 use super::*;
 
 fn wait(world: &mut World, seconds: u32) {
@@ -179,4 +180,50 @@ fn a_sound_replica_is_not_outvoted_by_two_that_have_not_compared_with_each_other
     }
     wait(&mut world, 3);
     assert_eq!(verdict(&mut world, leader), Some((followers, false)));
+}
+
+#[test]
+fn a_replica_whose_data_a_checkpoint_has_replaced_does_not_help_to_outvote_its_sender() {
+    let mut world = retaining(0);
+    let link_3_to_leader = |world: &mut World| {
+        world.meet(1, 3).unwrap();
+        world.meet(3, 1).unwrap();
+        wait(world, 2);
+    };
+    world.isolate(3);
+    link_3_to_leader(&mut world);
+    for misled in [2, 3] {
+        mislead(&mut world, 1, &[misled]);
+        wait(&mut world, 2);
+    }
+    world.isolate(3);
+    write_checkpoints(&mut world, 3);
+    link_3_to_leader(&mut world);
+    // Node 3 has the data of node 1 now. It is equal to node 2 only in the entries after the checkpoint.
+    assert_eq!(value(&world.ask(3, get(Consistency::Local, "a"))).1.unwrap().1, "value");
+    world.meet_all();
+    wait(&mut world, 3);
+    assert_eq!(verdict(&mut world, 1), Some((vec![2, 3], false)));
+}
+
+#[test]
+fn a_replica_that_differs_is_named_at_once_and_outvoted_when_a_majority_hears_it() {
+    let mut world = World::formed(3, 2);
+    world.links.remove(&(3, 2));
+    mislead(&mut world, 1, &[3]);
+    wait(&mut world, 3);
+    assert_eq!(verdict(&mut world, 1), Some((vec![3], false)));
+    assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], false)));
+    world.meet(3, 2).unwrap();
+    wait(&mut world, 2);
+    assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
+}
+
+#[test]
+fn a_replica_that_differs_is_outvoted_although_a_member_of_the_majority_has_begun_its_checksum_later() {
+    let mut world = super::transfers::with_a_follower_far_behind();
+    super::transfers::catch_up(&mut world);
+    mislead(&mut world, 1, &[2]);
+    wait(&mut world, 3);
+    assert_eq!(verdict(&mut world, 2), Some((vec![1, 3], true)));
 }
