@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use quorate_protocol::peer::{Append, Inquire, PeerMessage, Position};
-use quorate_protocol::{Index, Leadership, Term};
+use quorate_protocol::entry::{self, MembershipChange, Payload};
+use quorate_protocol::peer::{Append, Inquire, PeerMessage, Position, RequestVote};
+use quorate_protocol::{Incarnation, Index, Leadership, Member, Term};
 
 use super::super::{Input, Message, Output, Recovered, Replica, Settings, Time};
-use super::{ELECTION_TIMEOUT, founders, member, settings, turn};
+use super::{ELECTION_TIMEOUT, durable, entries, founders, fresh, member, settings, turn};
 
 const TICK: Duration = Duration::from_millis(5);
 
@@ -101,4 +102,31 @@ fn what_nobody_has_is_given_up_and_then_it_asks_as_often_as_before() {
     assert_eq!(node.replica.held(), Some((1, 5)));
     let (waited, _) = node.until_it_asks();
     assert!(waited <= 2 * ELECTION_TIMEOUT + TICK, "{waited:?}");
+}
+
+/// The newcomer's answer does not count for the earlier directory here (R27). But only a leader of a later term
+/// can have committed an entry that contradicts the damaged log, and such a leader ends the repair.
+#[test]
+fn a_damaged_log_that_contradicts_a_newcomer_is_repaired_by_electing_it() {
+    let newcomer = Member { incarnation: Incarnation(103), ..member(3) };
+    let mut log = Vec::new();
+    entry::encode(1, 1, &Payload::Admit(newcomer), &mut log);
+    log.extend(entries(1, [2]));
+    let mut recovered = Recovered { held: Some((1, Index::MAX)), ..fresh(3) };
+    recovered.promise.term = 1;
+    recovered.members.set(1, Some(MembershipChange::Admit(newcomer)));
+    (1..=2).for_each(|index| recovered.terms.push(index, 1));
+    recovered.tail.push(1, 2, log.into());
+    let settings = Settings { leadership: Leadership::Elected, ..settings(2, 3, 2) };
+    let mut replica = Replica::new(settings, recovered);
+    assert_eq!(replica.unless_contradicted((2, 2)), 0);
+
+    let request = RequestVote { term: 3, pre_vote: false, hand_over: false, last_index: 2, last_term: 2 };
+    turn(&mut replica, TICK, Input::Message { from: newcomer, message: &PeerMessage::RequestVote(request) });
+    assert_eq!(replica.promised().voted_for, Some(newcomer.node));
+    let entries = &entries(2, [2]);
+    let append = Append { term: 3, previous_index: 1, previous_term: 1, commit: 2, round: 1, entries };
+    turn(&mut replica, TICK, Input::Message { from: newcomer, message: &PeerMessage::Append(append) });
+    turn(&mut replica, TICK, durable(1, 2, TICK, TICK));
+    assert_eq!(replica.held(), None);
 }
