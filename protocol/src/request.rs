@@ -348,7 +348,10 @@ impl Mutation<'_> {
 impl<'a> Write<'a> {
     /// Whether the write has a condition. The result of such a write is known only once it is committed.
     pub fn is_conditional(&self) -> bool {
-        self.mutations().iter().any(|mutation| matches!(mutation, Mutation::CompareAndSet { .. }))
+        self.mutations().iter().any(|mutation| match mutation {
+            Mutation::Set { .. } | Mutation::Delete { .. } => false,
+            Mutation::CompareAndSet { .. } => true,
+        })
     }
 
     /// The mutations in order.

@@ -40,12 +40,12 @@ use std::collections::VecDeque;
 
 use quorate_protocol::Index;
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::request::{Mutation, Write};
+use quorate_protocol::request::Write;
 use quorate_protocol::response::Obstacle;
 
 use super::Node;
 use crate::replica::{Replica, Time};
-use crate::store::{Growth, Store};
+use crate::store::{Growth, Store, mutation};
 
 /// A leader that has refused a write counts as full until the write would fit. But a write may be too large
 /// ever to fit. So the refusal is forgotten when the leader accepts other keys this long after it.
@@ -165,11 +165,7 @@ impl MemoryLimit {
 /// The most that a write can add to the store. This assumes that all its keys are new.
 pub(super) fn growth(write: &Write<'_>, is_in_session: bool) -> Growth {
     let result = if is_in_session { Growth::of_result() } else { Growth::default() };
-    let growths = write.mutations().iter().map(|mutation| match mutation {
-        Mutation::Set { key, value } | Mutation::CompareAndSet { key, value, .. } => Growth::of(key, value),
-        Mutation::Delete { .. } => Growth::default(),
-    });
-    growths.fold(result, Growth::and)
+    write.mutations().iter().map(mutation::growth).fold(result, Growth::and)
 }
 
 impl Node {

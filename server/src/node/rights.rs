@@ -5,8 +5,10 @@
 
 use std::borrow::Cow;
 
-use quorate_protocol::request::{Mutation, Operation};
+use quorate_protocol::request::Operation;
 use quorate_protocol::user::{self, ANONYMOUS, Right, User};
+
+use crate::store::mutation::{read_key, written_key};
 
 /// A refusal shows at most this many bytes of a key's prefix. A right for this shorter prefix covers the key,
 /// too.
@@ -44,11 +46,9 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         }
         Operation::Write { write, .. } => {
             let user = known(user)?;
-            write.mutations().iter().try_for_each(|mutation| match mutation {
-                Mutation::Set { key, .. } | Mutation::Delete { key } => may_write(user, key),
-                // If the condition does not hold, the answer tells the revision of the key. So the user must
-                // also be allowed to read it.
-                Mutation::CompareAndSet { key, .. } => may_write(user, key).and(may_read(user, key)),
+            write.mutations().iter().try_for_each(|mutation| {
+                written_key(mutation).map_or(Ok(()), |key| may_write(user, key))?;
+                read_key(mutation).map_or(Ok(()), |key| may_read(user, key))
             })
         }
         Operation::Status { .. } | Operation::Warnings => known(user).map(|_| ()),
@@ -171,7 +171,7 @@ pub(super) fn name(operation: &Operation<'_>) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::request::{Consistency, Expected, Range, RangeEnd, Write, WriteOptions};
+    use quorate_protocol::request::{Consistency, Expected, Mutation, Range, RangeEnd, Write, WriteOptions};
 
     use super::*;
 

@@ -22,11 +22,12 @@ use std::sync::Arc;
 
 use quorate_protocol::Index;
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::request::{Mutation, Write};
+use quorate_protocol::request::Write;
 use quorate_protocol::user::{self, User};
 
 use super::Node;
 use crate::replica::Replica;
+use crate::store::mutation::{user_after, written_key};
 
 /// The users after all entries of the log. This exists only while some entries that change users are not
 /// applied.
@@ -58,20 +59,17 @@ impl UsersInLog {
 
 /// Whether a write changes reserved keys, which hold the users.
 pub(super) fn changes_users(write: &Write<'_>) -> bool {
-    write.mutations().iter().any(|mutation| user::is_reserved(mutation.key()))
+    write.mutations().iter().filter_map(written_key).any(user::is_reserved)
 }
 
 /// Applies the write to `users`, assuming that all conditions of the write hold.
 pub(super) fn change(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
     for mutation in write.mutations() {
-        let Some(name) = user::name_of(mutation.key()) else { continue };
-        match mutation {
-            Mutation::Delete { .. } => users.remove(name),
-            Mutation::Set { value, .. } | Mutation::CompareAndSet { value, .. } => {
-                // A user whose record cannot be read has no rights.
-                let user = User::from_value(value).unwrap_or_default();
-                users.insert(name.to_owned(), Arc::new(user))
-            }
+        let Some(name) = written_key(mutation).and_then(user::name_of) else { continue };
+        // A user whose record cannot be read has no rights.
+        match user_after(mutation).unwrap_or_else(|_| Some(User::default())) {
+            Some(user) => users.insert(name.to_owned(), Arc::new(user)),
+            None => users.remove(name),
         };
     }
 }

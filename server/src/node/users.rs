@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_protocol::request::{Consistency, Mutation, Operation, Write, WriteOptions};
+use quorate_protocol::request::{Consistency, Operation, Write, WriteOptions};
 use quorate_protocol::response::{Outcome, Refusal, SessionError};
 use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
 use quorate_protocol::{Index, NodeId, SessionId, Term};
@@ -36,6 +36,7 @@ use super::user_changes::{UsersInLog, change};
 use super::{ClientId, Effects, Node};
 use crate::replica::{Replica, Time};
 use crate::store::Store;
+use crate::store::mutation::{user_after, written_key};
 
 /// What a client has shown when it connected.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -279,13 +280,12 @@ impl Users {
     /// an administrator then. This proves that at least one administrator can connect, even if the tokens of
     /// all others are lost. The error says what is wrong.
     fn check(&self, client: ClientId, write: &Write<'_>) -> Result<(), String> {
-        for mutation in write.mutations().iter().filter(|mutation| user::is_reserved(mutation.key())) {
-            if user::name_of(mutation.key()).is_none() {
+        for mutation in write.mutations() {
+            let Some(key) = written_key(mutation).filter(|key| user::is_reserved(key)) else { continue };
+            if user::name_of(key).is_none() {
                 return Err("keys that begin with \"\\0quorate\\0\" are reserved: use another key".into());
             }
-            if let Mutation::Set { value, .. } | Mutation::CompareAndSet { value, .. } = mutation {
-                User::from_value(value).map_err(|error| error.to_string())?;
-            }
+            user_after(mutation)?;
         }
         let mut users = self.users.clone();
         change(&mut users, write);

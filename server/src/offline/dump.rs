@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use quorate_protocol::entry::{Entry, Payload};
-use quorate_protocol::request::{Expected, Mutation, SessionSequence, Write as Change};
+use quorate_protocol::request::{SessionSequence, Write as Change};
 use quorate_protocol::response::WriteResult;
 use quorate_protocol::{ConfiguredMember, Index, SessionId};
 
@@ -19,7 +19,7 @@ use crate::checkpoint::{self, Item, Record};
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, LOG};
 use crate::disk::Disk;
 use crate::log::inspect::{LogBatch, LogBatchKind, LogItem, inspect};
-use crate::store::{Done, Session};
+use crate::store::{Done, Session, mutation};
 
 /// Selects what is printed.
 #[derive(Clone, Debug)]
@@ -213,10 +213,11 @@ fn describe(payload: &Payload<'_>, full: bool) -> String {
         }
         Payload::Write { session, write } => (session, write),
     };
-    let write = match write {
-        Change::One(mutation) => describe_mutation(mutation, full),
+    let describe = |one| mutation::describe(one, |bytes| quoted(bytes, full));
+    let write = match &write {
+        Change::One(one) => describe(one),
         Change::Batch(mutations) => {
-            let all: Vec<String> = mutations.iter().map(|one| describe_mutation(one, full)).collect();
+            let all: Vec<String> = mutations.iter().map(describe).collect();
             format!("batch of {}: {}", all.len(), all.join("; "))
         }
     };
@@ -224,20 +225,6 @@ fn describe(payload: &Payload<'_>, full: bool) -> String {
         None => write,
         Some(SessionSequence { session, sequence, .. }) => {
             format!("session {session}, write {sequence}: {write}")
-        }
-    }
-}
-
-fn describe_mutation(mutation: &Mutation<'_>, full: bool) -> String {
-    match mutation {
-        Mutation::Set { key, value } => format!("set {} = {}", quoted(key, full), quoted(value, full)),
-        Mutation::Delete { key } => format!("delete {}", quoted(key, full)),
-        Mutation::CompareAndSet { key, expected, value } => {
-            let condition = match expected {
-                Expected::Absent => "absent".into(),
-                Expected::Revision(revision) => format!("at revision {revision}"),
-            };
-            format!("set {} = {} if {condition}", quoted(key, full), quoted(value, full))
         }
     }
 }

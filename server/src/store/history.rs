@@ -26,7 +26,6 @@
 use std::collections::VecDeque;
 
 use quorate_protocol::Index;
-use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::response::{Change, NewValue};
 
 use super::table::touch;
@@ -96,17 +95,13 @@ impl History {
         self.bytes as u64
     }
 
-    /// The maximum size in bytes of a write's changes in the history.
-    pub(super) fn bytes_of(write: &Write<'_>) -> usize {
-        write.mutations().iter().map(record_bytes).sum()
+    /// The size of one change in bytes.
+    pub(super) fn record_bytes(key: &[u8], value_bytes: usize) -> usize {
+        HEADER_BYTES + key.len() + value_bytes
     }
 
-    /// Makes room for all changes that an entry can cause.
-    pub(super) fn make_room(&mut self, index: Index, write: &Write<'_>) {
-        if !self.is_kept() {
-            return;
-        }
-        let needed = Self::bytes_of(write);
+    /// Makes room for the changes of entry `index`, which take up to `needed` bytes.
+    pub(super) fn make_room(&mut self, index: Index, needed: usize) {
         match self.chunks.back() {
             Some(chunk) if chunk.bytes.len() - chunk.used >= needed => {}
             _ => self.add_chunk(index, needed),
@@ -206,16 +201,6 @@ impl History {
     }
 }
 
-/// The maximum size in bytes of one mutation's change in the history.
-fn record_bytes(mutation: &Mutation<'_>) -> usize {
-    match mutation {
-        Mutation::Set { key, value } | Mutation::CompareAndSet { key, value, .. } => {
-            HEADER_BYTES + key.len() + value.len()
-        }
-        Mutation::Delete { key } => HEADER_BYTES + key.len(),
-    }
-}
-
 /// Decodes the first change, and returns it with its size in bytes; `None` if `records` is empty.
 fn decode(records: &[u8]) -> Option<(Change<'_>, usize)> {
     let (header, rest) = records.split_first_chunk::<HEADER_BYTES>()?;
@@ -225,13 +210,13 @@ fn decode(records: &[u8]) -> Option<(Change<'_>, usize)> {
         (u32::from_le_bytes(*key_bytes), u32::from_le_bytes(value_bytes.try_into().ok()?));
     let (key, rest) = rest.split_at(key_bytes as usize);
     let value = (value_bytes != GONE).then(|| NewValue(&rest[..value_bytes as usize]));
-    let bytes = HEADER_BYTES + key.len() + value.map_or(0, |NewValue(value)| value.len());
+    let bytes = History::record_bytes(key, value.map_or(0, |NewValue(value)| value.len()));
     Some((Change { index: Index::from_le_bytes(*index), key, value }, bytes))
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::request::Expected;
+    use quorate_protocol::request::{Expected, Mutation, Write};
 
     use super::super::Store;
     use super::*;

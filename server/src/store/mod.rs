@@ -2,7 +2,7 @@
 //!
 //! Entries take effect only in [`Store::apply_entry`], in a running node as well as in recovery and in a
 //! restore. Applying is deterministic: the same entries give the same store and the same results on every
-//! replica.
+//! replica. The module `mutation` says what each kind of write does.
 //!
 //! A hash table holds the keys and values. A tree holds the keys again, in order. So a write to an existing
 //! key is one look-up, and only new and deleted keys change the tree. Nothing iterates over the hash table,
@@ -27,6 +27,7 @@
 mod allocation;
 mod history;
 mod memory;
+pub(crate) mod mutation;
 mod restoring;
 mod sessions;
 mod snapshot;
@@ -36,7 +37,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use quorate_protocol::entry::{EndedSession, Entry, Payload};
-use quorate_protocol::request::{Expected, Mutation, Range, RangeEnd, SessionSequence, Write};
+use quorate_protocol::request::{Range, RangeEnd, SessionSequence, Write};
 use quorate_protocol::response::{Item, SessionError, Versioned, WriteResult};
 use quorate_protocol::{Index, Member, MessageError, SessionId, parse, user};
 use smallvec::SmallVec;
@@ -177,7 +178,7 @@ impl Store {
             Effect::Write { write, hashes, .. } => Some((write, hashes)),
             _ => None,
         });
-        self.history.look_ahead(writes.clone().map(|(write, _)| History::bytes_of(write)).sum());
+        self.history.look_ahead(writes.clone().map(|(write, _)| self.history_bytes(write)).sum());
         self.map.look_ahead(writes.flat_map(|(_, hashes)| hashes.iter().copied()));
     }
 
@@ -234,37 +235,6 @@ impl Store {
     fn advance(&mut self, index: Index) {
         assert!(index > self.applied, "entry {index} is applied after entry {}", self.applied);
         self.applied = index;
-    }
-
-    /// Executes a write. `hashes` are the hashes of its keys.
-    fn execute(&mut self, index: Index, write: &Write<'_>, hashes: &Hashes) -> WriteResult {
-        let mutations = || write.mutations().iter().zip(hashes);
-        for (at, (mutation, hash)) in mutations().enumerate() {
-            self.look_ahead_in_batch(hashes, at);
-            if let Err(revision) = self.check(mutation, *hash) {
-                return WriteResult::ConditionFailed { mutation: at as u32, revision };
-            }
-        }
-        self.history.make_room(index, write);
-        let mut existed = 0;
-        for (mutation, hash) in mutations() {
-            if user::is_reserved(mutation.key()) {
-                self.reserved = index;
-            }
-            match mutation {
-                Mutation::Set { key, value } | Mutation::CompareAndSet { key, value, .. } => {
-                    existed += u32::from(self.put(*hash, key, index, value));
-                    self.history.record(index, key, Some(value));
-                }
-                Mutation::Delete { key } => {
-                    if self.remove(*hash, key) {
-                        existed += 1;
-                        self.history.record(index, key, None);
-                    }
-                }
-            }
-        }
-        WriteResult::Applied { existed }
     }
 
     /// Keeps a history of later changes, for clients that watch keys, in up to `bytes_max` bytes; 0 disables
@@ -363,24 +333,6 @@ impl Store {
             .map(|key| Item { key, versioned: self.map[key].versioned() })
     }
 
-    /// Prefetches the next [`AHEAD`] keys of a batch, if the mutation at `at` is the first of them.
-    /// [`Store::look_ahead`] reaches only the first keys of its entries.
-    fn look_ahead_in_batch(&self, hashes: &Hashes, at: usize) {
-        if hashes.len() > 1 && at.is_multiple_of(AHEAD) {
-            self.map.look_ahead(hashes[at..].iter().copied());
-        }
-    }
-
-    fn check(&self, mutation: &Mutation<'_>, hash: u64) -> Result<(), Option<Index>> {
-        let Mutation::CompareAndSet { key, expected, .. } = mutation else { return Ok(()) };
-        let present = self.map.get(hash, key).map(|stored| stored.revision);
-        let wanted = match expected {
-            Expected::Absent => None,
-            Expected::Revision(revision) => Some(*revision),
-        };
-        if present == wanted { Ok(()) } else { Err(present) }
-    }
-
     /// Sets a key. Returns whether it existed before.
     fn put(&mut self, hash: u64, key: &[u8], revision: Index, value: &[u8]) -> bool {
         let Some(stored) = self.map.get_mut(hash, key) else {
@@ -429,6 +381,8 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
+    use quorate_protocol::request::{Expected, Mutation};
+
     use super::*;
 
     fn set<'a>(key: &'a str, value: &'a str) -> Mutation<'a> {
