@@ -383,7 +383,7 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
     let node = &mut world.machine(3).node;
     node.checkpoints = Checkpoints::new(0, 0, 0, 0);
     assert!(node.checkpoints.applied(header.index, 1, 0));
-    node.store().begin_snapshot();
+    node.store.begin_snapshot();
     catch_up(&mut world);
     assert!(!world.machine(3).node.checkpoints.is_taking() || !world.machine(3).checkpoints.is_empty());
     world.event(3, Event::Checkpoint(CheckpointEvent::WantsBlock));
