@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
-use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::request::Request;
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{MessageError, frame, limits, parse};
 use quorate_tls::TlsError;
@@ -147,22 +147,16 @@ async fn requests(
         // The node stops reading from a client that does not read its answers, or that has too many requests
         // in flight.
         link.stream.wait_for_output(OUTPUT_BYTES_SOFT).await;
-        link.wait_for_room(in_flight_max).await;
+        link.in_flight.wait_until_below(in_flight_max).await;
         let mut error = None;
         let mut taken = 0;
         let take = |now, body: &[u8]| {
             taken += 1;
             bytes += body.len();
-            // The request counts as in flight before the node gets it, because the node may answer
-            // immediately, and the answer lowers the count.
-            link.in_flight.set(link.in_flight.get() + 1);
-            if let Err(reason) = request(event_loop, now, client, link, body) {
-                link.in_flight.set(link.in_flight.get() - 1);
-                error = Some(reason);
-            }
+            error = request(event_loop, now, client, link, body).err();
             error.is_none()
                 && taken < TURN_REQUESTS_MAX
-                && link.in_flight.get() < in_flight_max
+                && link.in_flight.is_below(in_flight_max)
                 && link.stream.waiting() <= OUTPUT_BYTES_SOFT
         };
         let received =
@@ -174,7 +168,7 @@ async fn requests(
         event_loop.inbox.wake();
         if let Some(reason) = error {
             // Earlier requests are answered before the connection ends.
-            future::or(link.wait_for_room(1), event_loop.reactor.sleep(LAST_ANSWERS)).await;
+            future::or(link.in_flight.wait_until_below(1), event_loop.reactor.sleep(LAST_ANSWERS)).await;
             bad_frame(event_loop, link, reason);
             return StreamError::Closed;
         }
@@ -199,11 +193,7 @@ fn request(
 ) -> Result<(), String> {
     match parse::<Request<'_>>(body) {
         Ok(request) => {
-            match request.operation {
-                Operation::Watch { .. } => link.begin_watch(request.id),
-                Operation::Cancel { request: watch } => drop(link.end_watch(watch)),
-                _ => {}
-            }
+            link.in_flight.received(&request);
             event_loop.handle(now, Event::Request { client, request });
         }
         Err(MessageError::Unknown) => super::extension::answer(event_loop, now, client, link, body),

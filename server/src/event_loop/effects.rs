@@ -11,6 +11,7 @@ use quorate_protocol::peer::{Append, POSTSCRIPT_VERSION, PeerMessage, Postscript
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term, frame};
 
+use super::in_flight::InFlight;
 use super::{DirectoryWriter, Inbox};
 use crate::checkpoint::{
     Block, BlockPace, CancelledCheckpoint, CheckpointError, CheckpointEvent, CheckpointHeader,
@@ -120,10 +121,7 @@ impl Effects for IoEffects {
     fn respond(&mut self, to: ClientId, response: &Response<'_>) {
         let Some(link) = self.clients.get(&to) else { return };
         link.stream.push(|out| frame::encode(response, out));
-        // A request is in flight until its last answer. A watch is not in flight, because it may never end.
-        if response.outcome.is_last() && !link.end_watch(response.id) {
-            link.leave_flight();
-        }
+        link.in_flight.answered(response);
         if !link.is_touched.replace(true) {
             self.touched.push(link.clone());
         }
@@ -283,11 +281,7 @@ pub(crate) struct ClientLink {
     /// The name in the client's certificate, and when the certificate expires, in seconds since 1970. `None`
     /// if the client has shown no certificate, or a node's certificate.
     pub(super) certificate: Option<(String, u64)>,
-    pub(super) in_flight: Cell<u32>,
-    /// The ids of the client's watch requests. Watches do not count towards the limit of requests in flight,
-    /// because a watch may never end.
-    watches: RefCell<Vec<u64>>,
-    answered: Signal,
+    pub(super) in_flight: InFlight,
     /// Whether this link is already in the list of links whose answers are sent at the end of the loop's
     /// turn.
     pub(crate) is_touched: Cell<bool>,
@@ -298,38 +292,8 @@ impl ClientLink {
         Self {
             certificate: stream.client_name().zip(stream.peer_expiry()),
             stream,
-            in_flight: Cell::new(0),
-            watches: RefCell::default(),
-            answered: Signal::new(),
+            in_flight: InFlight::default(),
             is_touched: Cell::new(false),
-        }
-    }
-
-    /// Stops counting a request as in flight.
-    pub(super) fn leave_flight(&self) {
-        self.in_flight.set(self.in_flight.get().saturating_sub(1));
-        self.answered.notify(usize::MAX);
-    }
-
-    /// Counts a request as a watch, and no longer as in flight.
-    pub(super) fn begin_watch(&self, request: u64) {
-        self.leave_flight();
-        self.watches.borrow_mut().push(request);
-    }
-
-    /// Ends the watch that `request` has begun. Returns whether there was one.
-    pub(super) fn end_watch(&self, request: u64) -> bool {
-        let mut watches = self.watches.borrow_mut();
-        let at = watches.iter().position(|watch| *watch == request);
-        at.map(|at| watches.swap_remove(at)).is_some()
-    }
-
-    pub(super) async fn wait_for_room(&self, in_flight_max: u32) {
-        while self.in_flight.get() >= in_flight_max {
-            let answered = self.answered.listen();
-            if self.in_flight.get() >= in_flight_max {
-                answered.await;
-            }
         }
     }
 }

@@ -6,10 +6,11 @@ use quorate_protocol::{frame, parse, parse_prefix};
 
 use super::EventLoop;
 use super::effects::ClientLink;
-use crate::node::{ClientId, Effects};
+use crate::node::ClientId;
 use crate::replica::Time;
 
 /// Answers a request that is no [`Request`](quorate_protocol::request::Request). `body` is its frame's body.
+/// The answer is sent at once, so the request is never in flight.
 pub(super) fn answer(event_loop: &EventLoop, now: Time, client: ClientId, link: &ClientLink, body: &[u8]) {
     let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
     let mut node = event_loop.node.borrow_mut();
@@ -19,15 +20,9 @@ pub(super) fn answer(event_loop: &EventLoop, now: Time, client: ClientId, link: 
             "it does not know this operation, or a value in the request is out of range".into(),
         )),
     };
-    match outcome {
-        Ok(outcome) => {
-            link.stream.push(|out| frame::encode(&extension::Response::new(id, outcome), out));
-            link.stream.flush(now);
-            link.leave_flight();
-        }
-        Err(refusal) => {
-            let response = Response { id, outcome: Outcome::Refused(refusal) };
-            event_loop.effects.borrow_mut().respond(client, &response);
-        }
-    }
+    link.stream.push(|out| match outcome {
+        Ok(outcome) => frame::encode(&extension::Response::new(id, outcome), out),
+        Err(refusal) => frame::encode(&Response { id, outcome: Outcome::Refused(refusal) }, out),
+    });
+    link.stream.flush(now);
 }

@@ -7,6 +7,7 @@
 //! They report through the [`Inbox`], which wakes the loop once for any number of reports.
 //!
 //! - `clients`: connections of clients, with requests and answers.
+//! - `in_flight`: counts the unanswered requests of a connection.
 //! - `strangers`: notices which connected clients belong to no user.
 //! - `peers`: connections between replicas. Each node connects to every other one and only sends on that
 //!   connection. It only receives on the connections that it has accepted.
@@ -14,7 +15,7 @@
 //! - `links`: keeps this node connected to the members, which may change.
 //! - `extension`: answers the operations that were added after release 0.1.1.
 //! - `effects`: carries out what the node asks for.
-//! - `expiry_log`: logs which clients have a certificate that expires soon.
+//! - `certificate_warnings`: logs which clients have a certificate that expires soon.
 //! - `pulse`, `figures`: show other threads that the loop runs, and the state of the node.
 //!
 //! # Invariants
@@ -23,13 +24,14 @@
 //! - Answers to clients are sent at the end of a turn, in one send per connection. Messages to replicas are
 //!   sent at once, unless they only carry a commit index.
 
+mod certificate_warnings;
 pub(crate) mod clients;
 pub(crate) mod dial;
 mod directory_writer;
 mod effects;
-mod expiry_log;
 mod extension;
 pub(crate) mod figures;
+mod in_flight;
 mod inbox;
 pub(crate) mod links;
 pub(crate) mod peers;
@@ -57,8 +59,8 @@ use crate::net::tls::TlsSettings;
 use crate::node::{Calls, ClientId, Credentials, Event, Node, NodeError};
 use crate::replica::Time;
 
+use certificate_warnings::CertificateWarnings;
 use effects::{ClientLink, IoEffects, MemberAddresses};
-use expiry_log::ExpiryLog;
 use stop_request::DRAIN_DEADLINE;
 
 pub(crate) use directory_writer::DirectoryWriter;
@@ -96,7 +98,7 @@ pub(crate) struct EventLoop {
     older: Cell<NodeSet>,
     /// Notified whenever another replica has connected to this one.
     replica_connected: event_listener::Event,
-    expiry_log: RefCell<ExpiryLog>,
+    certificate_warnings: RefCell<CertificateWarnings>,
     clock: Clock,
     pulse: Arc<Pulse>,
     pub(crate) reactor: Rc<Reactor>,
@@ -124,7 +126,7 @@ impl EventLoop {
             members,
             older: Cell::default(),
             replica_connected: event_listener::Event::new(),
-            expiry_log: RefCell::default(),
+            certificate_warnings: RefCell::default(),
             clock: Clock::start(),
             pulse,
             reactor,
@@ -196,15 +198,16 @@ impl EventLoop {
                 misled.into_iter().for_each(|node| self.remove_peer(node));
             }
             if ticks.is_multiple_of(EXPIRY_TICKS) {
-                self.log_expiries();
+                self.check_certificates();
             }
         }
     }
 
     /// Logs which connected clients have a certificate that expires soon. An application may stay connected for
     /// months, so its certificate must not be checked only when it connects.
-    fn log_expiries(&self) {
-        let (effects, mut log, now) = (self.effects.borrow(), self.expiry_log.borrow_mut(), self.now());
+    fn check_certificates(&self) {
+        let (effects, mut log, now) =
+            (self.effects.borrow(), self.certificate_warnings.borrow_mut(), self.now());
         for (name, expiry) in effects.clients.values().filter_map(|link| link.certificate.as_ref()) {
             log.check(name, *expiry, now);
         }
@@ -322,7 +325,7 @@ impl EventLoop {
 
     pub(crate) fn add_client(&self, client: ClientId, link: Rc<ClientLink>, credentials: Credentials) {
         if let Some((name, expiry)) = &link.certificate {
-            self.expiry_log.borrow_mut().check(name, *expiry, self.now());
+            self.certificate_warnings.borrow_mut().check(name, *expiry, self.now());
         }
         self.node.borrow_mut().client_connected(client, link.stream.remote, credentials);
         self.effects.borrow_mut().clients.insert(client, link);

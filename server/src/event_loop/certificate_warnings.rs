@@ -16,9 +16,9 @@ const CLIENTS_MAX: usize = 100;
 
 /// The clients about which a warning was logged within the last [`DAY`], each with the warning's time.
 #[derive(Debug, Default)]
-pub(super) struct ExpiryLog(BTreeMap<String, Time>);
+pub(super) struct CertificateWarnings(BTreeMap<String, Time>);
 
-impl ExpiryLog {
+impl CertificateWarnings {
     /// Logs a warning if a connected client's certificate expires soon. `expiry` is in seconds since 1970.
     pub(super) fn check(&mut self, client: &str, expiry: u64, now: Time) {
         let left = time_left(expiry);
@@ -47,8 +47,8 @@ mod tests {
 
     #[test]
     fn each_client_is_named_once_a_day_up_to_a_limit() {
-        let mut log = ExpiryLog::default();
-        let named = |log: &mut ExpiryLog, now| {
+        let mut log = CertificateWarnings::default();
+        let named = |log: &mut CertificateWarnings, now| {
             (0..2 * CLIENTS_MAX).filter(|client| log.is_due(&client.to_string(), now)).count()
         };
         assert_eq!(named(&mut log, Time::ZERO), CLIENTS_MAX);
