@@ -20,7 +20,7 @@
 use std::cell::Cell;
 use std::fmt;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -28,11 +28,10 @@ use futures_lite::future;
 use quorate_protocol::handshake::{HAS_USERS, Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, VERSION, limits, parse};
 use quorate_tls::TlsError;
-use smol::Async;
 
 use super::EventLoop;
 use crate::net::HELLO_DEADLINE;
-use crate::net::address::{Resolver, is_its_own, joined};
+use crate::net::address::{Resolver, connect, joined};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::tls::TlsSettings;
 use crate::node::{LinkFault, LinkState};
@@ -112,9 +111,6 @@ impl fmt::Display for Failures {
 enum AddressError {
     #[error("the replica cannot be reached: {0}")]
     Io(#[from] io::Error),
-    /// No process listens at the address, and the system has connected the socket to itself.
-    #[error("no replica listens")]
-    Itself,
     #[error("the connection failed: {0}")]
     Stream(#[from] StreamError),
     #[error("the replica did not answer in time")]
@@ -290,10 +286,7 @@ async fn introduce_with(
     tls: Option<&TlsSettings>,
     version: u16,
 ) -> Result<Link, AddressError> {
-    let socket = Async::<TcpStream>::connect(remote).await?;
-    if is_its_own(socket.get_ref())? {
-        return Err(AddressError::Itself);
-    }
+    let socket = connect(remote).await?;
     let session = tls.map(TlsSettings::connect).transpose().map_err(StreamError::from)?;
     let stream = Stream::new(&event_loop.reactor, socket)?.secured(session.map(Into::into));
     let stream = Rc::new(stream);

@@ -10,7 +10,7 @@ use quorate_protocol::handshake::{Hello, Role};
 use quorate_protocol::request::{Consistency, Mutation, Operation, Request, Token, Write, WriteOptions};
 use quorate_protocol::{Incarnation, Leadership, Quorums, frame, limits};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use smol::{Async, LocalExecutor};
+use smol::LocalExecutor;
 use socket2::SockRef;
 use tempfile::TempDir;
 
@@ -144,7 +144,7 @@ fn connected(
 ) -> (TcpStream, Rc<Stream>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-    let accepted = Async::new(listener.accept().unwrap().0).unwrap();
+    let accepted = listener.accept().unwrap().0.try_into().unwrap();
     let mut bytes = Vec::new();
     Hello { cluster: "test", authentication: &[], role: Role::Client }.encode(&mut bytes);
     for (id, operation) in (1..).zip(asked) {

@@ -3,14 +3,15 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::Shutdown;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use async_net::{TcpListener, TcpStream};
 use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt, future};
 use smol::channel::Receiver;
-use smol::{Async, LocalExecutor, Task, Timer};
+use smol::{LocalExecutor, Task, Timer};
 
 use super::pages::Pages;
 use super::request::{self, HEAD_BYTES_MAX};
@@ -35,7 +36,7 @@ struct Connection {
 }
 
 /// Serves HTTP requests until the channel `stopped` is closed.
-pub(super) fn run(listeners: &[Async<TcpListener>], pages: &Pages, stopped: &Receiver<Infallible>) {
+pub(super) fn run(listeners: &[TcpListener], pages: &Pages, stopped: &Receiver<Infallible>) {
     let executor = LocalExecutor::new();
     let serving = async {
         let mut open: Vec<Connection> = Vec::new();
@@ -56,7 +57,7 @@ pub(super) fn run(listeners: &[Async<TcpListener>], pages: &Pages, stopped: &Rec
 }
 
 /// Waits for a connection at any of the sockets.
-async fn accept(listeners: &[Async<TcpListener>]) -> Async<TcpStream> {
+async fn accept(listeners: &[TcpListener]) -> TcpStream {
     loop {
         let mut accepts: Vec<_> = listeners.iter().map(|listener| Box::pin(listener.accept())).collect();
         let first = future::poll_fn(|context| {
@@ -75,7 +76,7 @@ async fn accept(listeners: &[Async<TcpListener>]) -> Async<TcpStream> {
 }
 
 /// Serves a connection until it ends or its time is over.
-async fn serve(socket: Async<TcpStream>, pages: &Pages, waits_for_page: Rc<Cell<bool>>) {
+async fn serve(socket: TcpStream, pages: &Pages, waits_for_page: Rc<Cell<bool>>) {
     let late = async {
         Timer::after(DEADLINE).await;
         Err(io::ErrorKind::TimedOut.into())
@@ -86,7 +87,7 @@ async fn serve(socket: Async<TcpStream>, pages: &Pages, waits_for_page: Rc<Cell<
 }
 
 /// Reads a request, answers it, and waits until the client closes the connection.
-async fn answer(mut socket: Async<TcpStream>, pages: &Pages, waits_for_page: &Cell<bool>) -> io::Result<()> {
+async fn answer(mut socket: TcpStream, pages: &Pages, waits_for_page: &Cell<bool>) -> io::Result<()> {
     let mut buffer = [0; HEAD_BYTES_MAX];
     let mut filled = 0;
     let (response, with_body) = loop {
@@ -109,7 +110,7 @@ async fn answer(mut socket: Async<TcpStream>, pages: &Pages, waits_for_page: &Ce
     socket.write_all(&response.encode(with_body)).await?;
     // If the client still sends, for example the body of a refused request, closing the socket now would
     // reset the connection, and the client might lose the answer.
-    socket.get_ref().shutdown(Shutdown::Write)?;
+    socket.shutdown(Shutdown::Write)?;
     while socket.read(&mut buffer).await? > 0 {}
     Ok(())
 }

@@ -30,11 +30,10 @@ mod tests;
 
 use std::convert::Infallible;
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use smol::Async;
+use async_net::TcpListener;
 use smol::channel::{self, Sender};
 
 use crate::event_loop::Pulse;
@@ -55,7 +54,7 @@ impl HttpThread {
     /// Serves requests at these sockets; does nothing if there are none. Also returns the questions that the
     /// event loop must answer.
     pub(crate) fn start(
-        listeners: Vec<Async<TcpListener>>,
+        listeners: Vec<TcpListener>,
         tls: Option<TlsSettings>,
     ) -> io::Result<(Self, Inquiries)> {
         let (stop, stopped) = channel::bounded(1);

@@ -6,8 +6,10 @@
 
 use std::fmt;
 use std::io;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
+
+use async_net::TcpStream;
 
 /// At most this number of addresses are used for one host name.
 const ADDRESSES_MAX: usize = 16;
@@ -61,11 +63,19 @@ pub(crate) fn joined(several: &[impl ToString]) -> String {
     several.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
 }
 
-/// Whether a connection leads back to its own socket. The kernel chooses the local port. If no process
+/// Opens a connection to another node.
+pub(crate) async fn connect(remote: SocketAddr) -> io::Result<TcpStream> {
+    TcpStream::connect(remote).await.and_then(unless_its_own)
+}
+
+/// Refuses a connection that leads back to its own socket. The kernel chooses the local port. If no process
 /// listens on the target port of this machine, the kernel may choose that very port, and TCP then connects
 /// the socket to itself.
-pub(crate) fn is_its_own(stream: &TcpStream) -> io::Result<bool> {
-    Ok(stream.local_addr()? == stream.peer_addr()?)
+fn unless_its_own(stream: TcpStream) -> io::Result<TcpStream> {
+    match stream.local_addr()? == stream.peer_addr()? {
+        true => Err(io::ErrorKind::ConnectionRefused.into()),
+        false => Ok(stream),
+    }
 }
 
 #[cfg(test)]
@@ -85,12 +95,12 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_to_itself_is_known() {
+    fn a_connection_to_itself_is_refused() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&"127.0.0.1:0".parse::<SocketAddr>().unwrap().into()).unwrap();
         socket.connect(&socket.local_addr().unwrap()).unwrap();
-        assert!(is_its_own(&socket.into()).unwrap());
+        assert!(unless_its_own(std::net::TcpStream::from(socket).try_into().unwrap()).is_err());
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(!is_its_own(&TcpStream::connect(listener.local_addr().unwrap()).unwrap()).unwrap());
+        smol::block_on(connect(listener.local_addr().unwrap())).unwrap();
     }
 }

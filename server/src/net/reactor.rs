@@ -7,8 +7,8 @@
 //! events report when it becomes ready. On two cores this gave a tenth more writes, and reduced the median
 //! latency of one client by a tenth.
 //!
-//! Tasks still run on smol's executor. Signals, listeners and outgoing connections still use smol's reactor,
-//! because their latency does not matter.
+//! Tasks still run on smol's executor. Listening, dialling, HTTP and probes use async-net, and with it
+//! smol's reactor, because their latency does not matter. So do signals.
 //!
 //! Before the loop sleeps, it polls for a while and yields to other threads in between: see [`BusyPoll`].
 //! This keeps the core awake. A write passes through about seven threads, and each waits 0.1 ms for the one

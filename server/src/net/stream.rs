@@ -2,9 +2,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{self, SocketAddr};
 use std::rc::Rc;
+use std::sync::Arc;
 
+use async_net::TcpStream;
 use event_listener::Event;
 use futures_lite::future;
 use quorate_protocol::NodeId;
@@ -119,8 +121,10 @@ impl SharedBuffers {
 }
 
 impl Stream {
-    pub(crate) fn new(reactor: &Rc<Reactor>, socket: Async<TcpStream>) -> io::Result<Self> {
-        let socket = socket.into_inner()?;
+    /// Moves a socket from smol's reactor to the loop's own. The socket must have no clones.
+    pub(crate) fn new(reactor: &Rc<Reactor>, socket: TcpStream) -> io::Result<Self> {
+        let socket: Arc<Async<net::TcpStream>> = socket.into();
+        let socket = Arc::into_inner(socket).expect("a new socket has no clones").into_inner()?;
         configure(&socket)?;
         let socket = Socket::new(reactor, socket)?;
         let remote = socket.peer_addr()?;

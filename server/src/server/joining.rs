@@ -8,36 +8,27 @@
 //! it.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
-use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role};
-use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{Index, Members, NodeId, frame, parse};
-use quorate_tls::{Session, TlsError};
-use smol::Async;
+use quorate_protocol::request::Operation;
+use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::{Index, Members, NodeId};
+use smol::Timer;
 
+use super::probe::{Probe, ProbeError, within};
 use super::{ServerError, ServerSettings};
 use crate::clock::Clock;
 use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster};
 use crate::disk::Disk;
 use crate::event_loop::dial::{Complaints, NAME_DEADLINE};
 use crate::net::HELLO_DEADLINE;
-use crate::net::address::is_its_own;
-use crate::net::reactor::Reactor;
 use crate::net::tls::TlsSettings;
 use crate::node::RecoveryError;
 
 /// First and longest pause between two attempts to get the cluster's settings. The pause doubles each time.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
-
-/// The largest frame body that a member may answer with, in bytes. The longest list of members is far
-/// smaller.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// What a member has answered.
 #[derive(Debug)]
@@ -59,42 +50,25 @@ struct Stored {
 /// Why a member has not given the settings.
 #[derive(Debug, thiserror::Error)]
 enum AskError {
-    #[error("no member can be reached: {0}")]
-    Io(#[from] io::Error),
-    /// No process listens at the address, and the system has connected the socket to itself.
-    #[error("no member listens")]
-    Itself,
-    #[error("no member answered in time")]
-    Deadline,
-    #[error("the member refused the connection: {0}")]
-    Refused(HelloRefusal),
+    #[error(transparent)]
+    Probe(#[from] ProbeError),
     #[error("the member runs an older release, in which no node can join: upgrade it")]
     Older,
     #[error("the member does not say who the members are: {0}")]
     NoMembers(Refusal),
     #[error("the cluster is changing its members now")]
     Changing,
-    /// The member has closed the connection without an answer.
-    #[error("the program that answers has closed the connection: its log may say why")]
-    Closed,
-    #[error("the program that answers is no member of a cluster: correct the address")]
-    Malformed,
-    #[error("the connection cannot be encrypted: {0}")]
-    Tls(#[from] TlsError),
 }
 
 /// Adds the cluster's settings to those of a replica that joins the cluster ([`ServerSettings::join`]). If
 /// the data directory is new, this waits until a member of the cluster has answered. For a replica that does
 /// not join, the settings stay as they are.
-pub(super) async fn complete(
-    mut settings: ServerSettings,
-    reactor: &Reactor,
-) -> Result<ServerSettings, ServerError> {
+pub(super) async fn complete(mut settings: ServerSettings) -> Result<ServerSettings, ServerError> {
     let Some(address) = settings.join.clone() else { return Ok(settings) };
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
     if !smol::unblock(move || has_identity(&*disk, &data)).await {
         (settings.started)();
-        let answer = ask_until_answered(&settings, &address, reactor).await;
+        let answer = ask_until_answered(&settings, &address).await;
         create(&settings, answer).await?;
     }
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
@@ -206,33 +180,32 @@ fn take_lease(settings: &mut ServerSettings, joined: Duration) {
 
 /// Asks for the settings at `address` until there is an answer. Logs each new reason for a failure at once,
 /// and the same reason again only rarely.
-async fn ask_until_answered(settings: &ServerSettings, address: &str, reactor: &Reactor) -> Answer {
+async fn ask_until_answered(settings: &ServerSettings, address: &str) -> Answer {
     let (clock, mut complaints, mut pause) = (Clock::start(), Complaints::default(), ASK_AGAIN.0);
     loop {
-        match ask(settings, address, reactor).await {
+        match ask(settings, address).await {
             Ok(answer) => return answer,
             Err(reason) if complaints.is_due(clock.elapsed(), &reason) => {
                 tracing::warn!("cannot join the cluster of {address} yet, trying again: {reason}");
             }
             Err(_) => {}
         }
-        reactor.sleep(pause).await;
+        Timer::after(pause).await;
         pause = (pause * 2).min(ASK_AGAIN.1);
     }
 }
 
 /// Resolves `address`, a `HOST:PORT`, and asks for the cluster's settings at each resulting IP address until
 /// one answers. The error says what is wrong at each of them.
-async fn ask(settings: &ServerSettings, address: &str, reactor: &Reactor) -> Result<Answer, String> {
+async fn ask(settings: &ServerSettings, address: &str) -> Result<Answer, String> {
     let (resolver, name) = (settings.resolver.clone(), address.to_owned());
     let looking_up = smol::unblock(move || resolver.resolve(&name));
-    let found = within(NAME_DEADLINE, reactor, looking_up).await;
+    let found = within(NAME_DEADLINE, looking_up).await;
     let found = found.ok_or("looking up the host name took too long")?;
     let found = found.map_err(|error| format!("the host name cannot be looked up: {error}"))?;
     let mut failures = Vec::new();
     for remote in found {
-        let asking = ask_at(remote, settings.tls.as_ref());
-        match within(HELLO_DEADLINE, reactor, asking).await.unwrap_or(Err(AskError::Deadline)) {
+        match ask_at(remote, settings.tls.as_ref()).await {
             Ok(answer) => return Ok(answer),
             Err(error) => failures.push(format!("at {remote} {error}")),
         }
@@ -240,110 +213,22 @@ async fn ask(settings: &ServerSettings, address: &str, reactor: &Reactor) -> Res
     Err(failures.join("; "))
 }
 
-/// The result of `work`; `None` if it takes longer than `deadline`.
-async fn within<T>(deadline: Duration, reactor: &Reactor, work: impl Future<Output = T>) -> Option<T> {
-    let late = async {
-        reactor.sleep(deadline).await;
-        None
-    };
-    future::or(async { Some(work.await) }, late).await
-}
-
-/// Asks for the settings at one address. If TLS is optional, the connection is encrypted only if the member
-/// uses TLS.
 async fn ask_at(remote: SocketAddr, tls: Option<&TlsSettings>) -> Result<Answer, AskError> {
-    match ask_with(remote, tls).await {
-        Err(AskError::Tls(TlsError::NotTls)) if tls.is_some_and(|tls| tls.is_optional) => {
-            ask_with(remote, None).await
-        }
-        other => other,
-    }
+    let mut probe = Probe::connect(remote, tls, HELLO_DEADLINE).await?;
+    let members = probe.ask(Operation::Members, members_of).await??;
+    Ok(Answer { cluster: probe.welcome.cluster, members })
 }
 
-async fn ask_with(remote: SocketAddr, tls: Option<&TlsSettings>) -> Result<Answer, AskError> {
-    let socket = Async::<TcpStream>::connect(remote).await?;
-    if is_its_own(socket.get_ref())? {
-        return Err(AskError::Itself);
+/// The members in this answer, if a node can join them now.
+fn members_of(outcome: Outcome<'_>) -> Result<Members, AskError> {
+    match outcome {
+        Outcome::Members(members) if members.settled => Ok(*members),
+        // A change of the members that is in progress may still be undone. So the new node asks again later.
+        Outcome::Members(_) => Err(AskError::Changing),
+        Outcome::Refused(Refusal::Unsupported(_)) => Err(AskError::Older),
+        Outcome::Refused(refusal) => Err(AskError::NoMembers(refusal)),
+        _ => Err(ProbeError::Malformed.into()),
     }
-    let session = tls.map(TlsSettings::connect).transpose()?;
-    let mut connection = Connection { socket, session, received: Vec::new() };
-    let hello = Hello { cluster: "", authentication: &[], role: Role::Client };
-    let cluster = cluster_of(&connection.exchange(|out| hello.encode(out)).await?)?;
-    let request = Request { id: 1, deadline_ms: 0, operation: Operation::Members };
-    let members = members_of(&connection.exchange(|out| frame::encode(&request, out)).await?)?;
-    Ok(Answer { cluster, members })
-}
-
-struct Connection {
-    socket: Async<TcpStream>,
-    /// `None` without TLS.
-    session: Option<Session>,
-    received: Vec<u8>,
-}
-
-impl Connection {
-    /// Sends a message, and returns the body of the answer.
-    async fn exchange(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> Result<Vec<u8>, AskError> {
-        let mut bytes = Vec::new();
-        encode(&mut bytes);
-        self.send(bytes).await?;
-        loop {
-            let frame = frame::decode(&self.received, ANSWER_BYTES_MAX).map_err(|_| AskError::Malformed)?;
-            if let Some(frame) = frame {
-                let (body, bytes) = (frame.body.to_vec(), frame.bytes);
-                self.received.drain(..bytes);
-                return Ok(body);
-            }
-            let mut buffer = [0; 4 << 10];
-            match self.socket.read(&mut buffer).await? {
-                0 => return Err(AskError::Closed),
-                read => self.receive(&mut buffer[..read]).await?,
-            }
-        }
-    }
-
-    async fn send(&mut self, mut bytes: Vec<u8>) -> io::Result<()> {
-        if let Some(session) = &mut self.session {
-            let mut encrypted = Vec::new();
-            session.send(&bytes, &mut encrypted)?;
-            bytes = encrypted;
-        }
-        self.socket.write_all(&bytes).await
-    }
-
-    async fn receive(&mut self, bytes: &mut [u8]) -> Result<(), AskError> {
-        let Some(session) = &mut self.session else {
-            self.received.extend_from_slice(bytes);
-            return Ok(());
-        };
-        let decrypted = session.receive(bytes, &mut self.received);
-        // This sends what TLS itself has to say: the next message of its handshake, or the reason for an
-        // error.
-        let sent = self.send(Vec::new()).await;
-        decrypted?;
-        Ok(sent?)
-    }
-}
-
-/// Reads the cluster's name from `reply`, a member's answer to the first message on a connection.
-fn cluster_of(reply: &[u8]) -> Result<String, AskError> {
-    match parse(reply) {
-        Ok(Reply::Welcome(welcome)) => Ok(welcome.cluster),
-        Ok(Reply::Refused(refusal)) => Err(AskError::Refused(refusal)),
-        Err(_) => Err(AskError::Malformed),
-    }
-}
-
-/// The members in this response, if a node can join them now.
-fn members_of(response: &[u8]) -> Result<Members, AskError> {
-    let members = match parse::<Response<'_>>(response).map(|response| response.outcome) {
-        Ok(Outcome::Members(members)) => *members,
-        Ok(Outcome::Refused(Refusal::Unsupported(_))) => return Err(AskError::Older),
-        Ok(Outcome::Refused(refusal)) => return Err(AskError::NoMembers(refusal)),
-        _ => return Err(AskError::Malformed),
-    };
-    // While a change of the members is in progress, it may still be undone. So the new node asks again later.
-    if members.settled { Ok(members) } else { Err(AskError::Changing) }
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::iter;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{self, SocketAddr};
 
+use async_net::TcpListener;
 use smol::Async;
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -18,16 +19,19 @@ const BACKLOG: u32 = 1024;
 /// until one is free at every address.
 const PORTS_MAX: usize = 16;
 
+/// A socket in the form that the public fields of [`Listeners`] have. It becomes a [`TcpListener`] for use.
+type Listener = Async<net::TcpListener>;
+
 /// The sockets at which a replica listens: one for each address of the given names.
 pub struct Listeners {
     /// The first socket for clients. It has a loopback address only if all sockets for clients have one,
     /// because other machines cannot reach such an address.
-    pub clients: Async<TcpListener>,
+    pub clients: Async<net::TcpListener>,
     /// The first socket for the other replicas; `None` if this replica does not listen for any.
-    pub peers: Option<Async<TcpListener>>,
-    more_for_clients: Vec<Async<TcpListener>>,
-    more_for_peers: Vec<Async<TcpListener>>,
-    for_http: Vec<Async<TcpListener>>,
+    pub peers: Option<Async<net::TcpListener>>,
+    more_for_clients: Vec<Listener>,
+    more_for_peers: Vec<Listener>,
+    for_http: Vec<Listener>,
     /// Why a cluster of one does not listen for other replicas, although it was asked to.
     peers_error: Option<ServerError>,
 }
@@ -124,8 +128,8 @@ impl Listeners {
     }
 
     /// Takes all sockets for HTTP requests out of this value.
-    pub(crate) fn take_http(&mut self) -> Vec<Async<TcpListener>> {
-        std::mem::take(&mut self.for_http)
+    pub(crate) fn take_http(&mut self) -> Vec<TcpListener> {
+        self.for_http.drain(..).map(Into::into).collect()
     }
 
     /// All addresses for replicas.
@@ -134,9 +138,10 @@ impl Listeners {
     }
 
     /// All sockets for clients, and all sockets for replicas.
-    pub(crate) fn into_sockets(self) -> (Vec<Async<TcpListener>>, Vec<Async<TcpListener>>) {
+    pub(crate) fn into_sockets(self) -> (Vec<TcpListener>, Vec<TcpListener>) {
         let clients = iter::once(self.clients).chain(self.more_for_clients);
-        (clients.collect(), self.peers.into_iter().chain(self.more_for_peers).collect())
+        let peers = self.peers.into_iter().chain(self.more_for_peers);
+        (clients.map(Into::into).collect(), peers.map(Into::into).collect())
     }
 }
 
@@ -151,9 +156,7 @@ fn backlog_hint(waiting_max: Option<u32>) -> Option<String> {
     })
 }
 
-fn local_addresses<'a>(
-    listeners: impl IntoIterator<Item = &'a Async<TcpListener>>,
-) -> io::Result<Vec<SocketAddr>> {
+fn local_addresses<'a>(listeners: impl IntoIterator<Item = &'a Listener>) -> io::Result<Vec<SocketAddr>> {
     listeners.into_iter().map(|listener| listener.get_ref().local_addr()).collect()
 }
 
@@ -169,7 +172,7 @@ fn reachable_first(addresses: &mut [SocketAddr]) {
 }
 
 /// Listens at all addresses of `name` that belong to this machine. Fails if there is none.
-fn listen(name: &str, resolver: &Resolver) -> Result<Vec<Async<TcpListener>>, ServerError> {
+fn listen(name: &str, resolver: &Resolver) -> Result<Vec<Listener>, ServerError> {
     let mut addresses = resolver.resolve(name).map_err(refused(name))?;
     reachable_first(&mut addresses);
     let is_port_free = addresses.iter().all(|address| address.port() == 0);
@@ -184,8 +187,8 @@ fn listen(name: &str, resolver: &Resolver) -> Result<Vec<Async<TcpListener>>, Se
     }
 }
 
-fn listen_on_one_port(name: &str, addresses: &[SocketAddr]) -> Result<Vec<Async<TcpListener>>, ServerError> {
-    let mut listeners: Vec<Async<TcpListener>> = Vec::new();
+fn listen_on_one_port(name: &str, addresses: &[SocketAddr]) -> Result<Vec<Listener>, ServerError> {
+    let mut listeners: Vec<Listener> = Vec::new();
     let mut not_here = None;
     for address in addresses {
         let mut address = *address;
@@ -227,7 +230,7 @@ pub(super) fn advice(error: &io::Error) -> &'static str {
 
 /// Listens at one address. If there are several (`is_one_of_several`), an IPv6 socket accepts no IPv4
 /// connections, because another socket does.
-fn listen_at(address: SocketAddr, is_one_of_several: bool) -> io::Result<Async<TcpListener>> {
+fn listen_at(address: SocketAddr, is_one_of_several: bool) -> io::Result<Listener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() && is_one_of_several {
@@ -258,7 +261,8 @@ mod tests {
         let listeners = Listeners::bind_resolved("node:0", Some("node:0"), &hosts).unwrap();
         assert_ne!(listeners.client_address().unwrap(), listeners.peer_address().unwrap().unwrap());
         let (clients, peers) = listeners.into_sockets();
-        for addresses in [&clients, &peers].map(|sockets| local_addresses(sockets).unwrap()) {
+        for sockets in [&clients, &peers] {
+            let addresses: Vec<_> = sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
             let [first, second] = addresses[..] else { panic!("{addresses:?}") };
             assert_eq!((first.port(), second.ip().to_string()), (second.port(), "127.0.1.1".to_owned()));
             addresses.iter().for_each(|address| drop(TcpStream::connect(address).unwrap()));
@@ -278,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_cluster_of_one_starts_although_it_cannot_listen_for_replicas() {
-        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        let other = net::TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = other.local_addr().unwrap().to_string();
         let bind = || Listeners::bind_alone("127.0.0.1:0", Some(&taken), &Resolver::default()).unwrap();
         assert_eq!(bind().peer_address().unwrap(), None);
@@ -312,7 +316,7 @@ mod tests {
 
     #[test]
     fn an_address_that_another_program_has_is_an_error() {
-        let other = TcpListener::bind("127.0.1.1:0").unwrap();
+        let other = net::TcpListener::bind("127.0.1.1:0").unwrap();
         let taken = other.local_addr().unwrap();
         let name = format!("node:{}", taken.port());
         let error = Listeners::bind_resolved(&name, None, &hosts(&["127.0.0.1", "127.0.1.1"])).err().unwrap();

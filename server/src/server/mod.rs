@@ -4,25 +4,28 @@
 //! - `joining`: a new replica takes its settings from the cluster that it joins.
 //! - `members`: who the members are when a replica starts.
 //! - `listeners`: the sockets for clients and for the other replicas.
+//! - `probe`: a small client, for the questions that the server has to other nodes.
 
 mod extended_settings;
 mod joining;
 mod listeners;
 mod members;
+pub(crate) mod probe;
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_net::{TcpListener, TcpStream};
 use futures_lite::future;
 use quorate_protocol::{Durability, NodeId, NodeSet};
-use smol::{Async, LocalExecutor, Task};
+use smol::{LocalExecutor, Task};
 use thiserror::Error;
 
 use crate::checkpoint;
@@ -269,7 +272,7 @@ async fn serve(
     let keep_current = |tls| spawn(Box::pin(tls::keep_current(tls, reactor.clone())));
     let keeping_current = settings.tls.clone().map(keep_current);
     let mut killed = pin!(killed);
-    let joining = joining::complete(settings, &reactor);
+    let joining = joining::complete(settings);
     let Some(settings) = unless(killed.as_mut(), stop_request.wait(), joining).await else { return Ok(()) };
     let mut settings = settings?;
     // If the replica is told to stop during its recovery, it soon gives the recovery up. The next start
@@ -527,7 +530,7 @@ enum ListenerKind {
 async fn accept(
     executor: Rc<LocalExecutor<'static>>,
     event_loop: Rc<EventLoop>,
-    listener: Async<TcpListener>,
+    listener: TcpListener,
     kind: ListenerKind,
     tls: Option<TlsSettings>,
 ) {
@@ -556,7 +559,7 @@ async fn accept(
 /// Creates the stream of an accepted connection, with TLS if the replica has certificates.
 fn begin(
     reactor: &Rc<Reactor>,
-    socket: Async<TcpStream>,
+    socket: TcpStream,
     kind: ListenerKind,
     tls: Option<&TlsSettings>,
 ) -> io::Result<Stream> {

@@ -62,7 +62,6 @@
 //! cluster.
 
 mod node;
-mod probe;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -78,7 +77,7 @@ use thiserror::Error;
 use self::node::{Port, TestNode, load_tls};
 use crate::directory::DirectorySettings;
 use crate::node::NodeSettings;
-use crate::server::{ServerError, ServerSettings, TlsError};
+use crate::server::{ServerError, ServerSettings, TlsError, probe};
 
 /// The default time limit for each call on a test cluster.
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(10);
@@ -551,7 +550,7 @@ impl TestCluster {
 }
 
 fn ask(node: &TestNode, consistency: Consistency) -> Result<Token, String> {
-    let answer = probe::read(node.clients.address, node.tls(), consistency);
+    let answer = smol::block_on(probe::read(node.clients.address, node.tls(), consistency));
     answer.map_err(|reason| format!("node {}: {reason}", node.id()))
 }
 

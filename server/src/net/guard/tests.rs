@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 
 use quorate_protocol::limits::REQUEST_BYTES_MAX;
-use smol::{Async, LocalExecutor};
+use smol::LocalExecutor;
 
 use super::*;
 use crate::net::reactor::Reactor;
@@ -20,7 +20,7 @@ impl Client {
     fn connect(reactor: &Rc<Reactor>, guard: &Rc<Guard>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let stream = Stream::new(reactor, Async::new(listener.accept().unwrap().0).unwrap()).unwrap();
+        let stream = Stream::new(reactor, listener.accept().unwrap().0.try_into().unwrap()).unwrap();
         let permit = guard.enter(Port::Clients, &Rc::new(stream), Time::ZERO);
         Self { socket, receiver: Receiver::new(SharedBuffers::new()), permit }
     }

@@ -1,7 +1,7 @@
 //! Tests connections over loopback, with a clock that only the test moves.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use futures_lite::future;
@@ -16,7 +16,7 @@ fn connected(reactor: &Rc<Reactor>) -> (TcpStream, Stream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (accepted, _) = listener.accept().unwrap();
-    (other, Stream::new(reactor, Async::new(accepted).unwrap()).unwrap())
+    (other, Stream::new(reactor, accepted.try_into().unwrap()).unwrap())
 }
 
 #[test]

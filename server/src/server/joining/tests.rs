@@ -32,26 +32,19 @@ fn members() -> Members {
     }
 }
 
-/// The members that a new node takes from this answer, or the reason why it takes none.
-fn taken(outcome: Outcome<'_>) -> Result<Members, AskError> {
-    let mut framed = Vec::new();
-    frame::encode(&Response { id: 1, outcome }, &mut framed);
-    members_of(&framed[frame::HEADER_BYTES..])
-}
-
 #[test]
 fn a_node_does_not_join_while_the_members_change() {
-    assert_eq!(taken(Outcome::Members(Box::new(members()))).unwrap(), members());
+    assert_eq!(members_of(Outcome::Members(Box::new(members()))).unwrap(), members());
     let changing = Members { settled: false, ..members() };
-    assert!(matches!(taken(Outcome::Members(Box::new(changing))), Err(AskError::Changing)));
+    assert!(matches!(members_of(Outcome::Members(Box::new(changing))), Err(AskError::Changing)));
 }
 
 #[test]
 fn other_answers_say_what_to_do() {
-    let refused = |refusal| taken(Outcome::Refused(refusal)).unwrap_err().to_string();
+    let refused = |refusal| members_of(Outcome::Refused(refusal)).unwrap_err().to_string();
     assert!(refused(Refusal::Unsupported("unknown".into())).contains("upgrade it"));
     assert!(refused(Refusal::NotReady("the cluster has not formed".into())).contains("has not formed"));
-    assert!(matches!(taken(Outcome::Pong), Err(AskError::Malformed)));
+    assert!(matches!(members_of(Outcome::Pong), Err(AskError::Probe(ProbeError::Malformed))));
 }
 
 /// The settings of node `node` for a directory of a cluster that has one replica.
