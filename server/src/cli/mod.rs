@@ -4,6 +4,7 @@
 //! - `settings`: all settings, with help, defaults and validation.
 //! - `configuration`: settings from a file.
 //! - `serve`: runs a replica as a process.
+//! - `local`: runs a cluster of such processes on this machine.
 //! - `signals`: the signals that stop a replica, or backups by schedule.
 //! - `notify`: tells systemd when a replica has started.
 //! - `log_filter`, `log_output`: select log lines, and write them to standard error.
@@ -17,6 +18,8 @@
 #[cfg(feature = "tls")]
 mod certificates;
 mod configuration;
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
+mod local;
 mod log_filter;
 mod log_output;
 mod notify;
@@ -76,9 +79,11 @@ struct Command {
 }
 
 const AFTER_HELP: &str = "\
-Three replicas on one machine; a write is acknowledged when two have stored it.
-Start each in a terminal of its own, with --id 1, 2 and 3, --data node-1, node-2
-and node-3, and --listen 127.0.0.1:7401, 7402 and 7403:
+Three replicas on this machine; a write is acknowledged when two have stored it:
+
+  quorate-server local --replicas 3 --quorum 2
+
+The first of them by hand; the others differ in --id, --data and --listen:
 
   quorate-server --id 1 --data node-1 --listen 127.0.0.1:7401 --quorum 2 \\
       --replica 1=127.0.0.1:7501 --replica 2=127.0.0.1:7502 \\
@@ -120,6 +125,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// Like [`run`], but stores the data on `disk`. This is for programs that run a replica in their own process.
 pub fn run_with_disk(arguments: impl IntoIterator<Item = OsString>, disk: Arc<dyn Disk>) -> ExitCode {
     message::exit_on_panic(PROGRAM);
+    #[cfg(any(feature = "tools", not(feature = "replica-only")))]
+    local::end_with_parent();
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let (command, configuration, mut remarks) = match read(&arguments) {
         Ok(read) => read,

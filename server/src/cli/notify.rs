@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{env, io};
 
 /// systemd names its socket in this variable.
-const SOCKET: &str = "NOTIFY_SOCKET";
+pub(super) const SOCKET: &str = "NOTIFY_SOCKET";
 
 /// The longest time to wait for room in the socket. It is short, because the event loop stands still
 /// meanwhile.

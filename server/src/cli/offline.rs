@@ -1,4 +1,4 @@
-//! The command line of the offline tools. `report` turns their results into text.
+//! The subcommands, above all the offline tools. `report` turns their results into text.
 
 use std::io::{self, BufRead, BufWriter, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ use serde::Serialize;
 #[cfg(feature = "tls")]
 use super::certificates::{self, Certificates};
 use super::configuration::Configuration;
+use super::local::{self, Local};
 use super::reference::Reference;
 use super::report::{
     describe_check, describe_doubt, describe_manifest, describe_restored, describe_skipped, fit,
@@ -28,6 +29,13 @@ use crate::offline::{self, Backup, Checked, Doubt, DumpSettings, Lacking, Offlin
 /// The tools that the program can run instead of a replica.
 #[derive(Subcommand, Debug)]
 pub(super) enum Tool {
+    /// Run a whole cluster on this machine, to try Quorate or to develop with it
+    ///
+    /// Starts one process for each node, listening only at 127.0.0.1, and says how to reach them once the
+    /// cluster takes writes. A node that ends is reported, and the others go on. Ctrl-C stops all nodes. The
+    /// next start goes on with their data.
+    #[command(after_help = local::AFTER_HELP)]
+    Local(Local),
     /// Verify a data directory or a backup, offline: what it holds, what is wrong and where
     ///
     /// Reads everything and changes nothing: identity, both copies of the vote, every checkpoint down to the
@@ -256,6 +264,7 @@ pub(super) fn run(
         remarks.iter().for_each(|remark| message::say(PROGRAM, remark));
     }
     let done = match tool {
+        Tool::Local(cluster) => Ok(local::run(&cluster)),
         Tool::Check(check) => run_check(&check, &**disk),
         Tool::Dump(dump) => run_dump(&dump, &**disk),
         Tool::Backup(backup) => run_backup(&backup, disk),

@@ -215,7 +215,7 @@ enum DurabilityName {
 /// The value of a setting that is a whole number. If parsing fails, the error tells the operator what to
 /// change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Number<T = u32>(T);
+pub(super) struct Number<T = u32>(pub(super) T);
 
 impl Number {
     fn ms(time: Duration) -> Self {
@@ -535,7 +535,7 @@ impl MachineSettings {
 
 /// Three quarters of the machine's memory. The rest is for connections, for entries that followers still
 /// need, and for the kernel's cache.
-fn default_memory_bytes_max() -> u64 {
+pub(super) fn default_memory_bytes_max() -> u64 {
     machine::memory_bytes().map_or(u64::MAX, |bytes| bytes / 4 * 3)
 }
 

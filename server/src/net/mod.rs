@@ -1,6 +1,7 @@
 //! Sockets, and the bytes that pass through them. [`event_loop`](crate::event_loop) interprets these bytes.
 //!
 //! - `address`: host names and their addresses.
+//! - `port`: reserves ports for a cluster on this machine.
 //! - `stream`: the bytes of one connection in both directions, with their limits.
 //! - `reactor`: reports which sockets are ready.
 //! - `guard`: limits connections in number, time and memory.
@@ -20,6 +21,7 @@
 pub(crate) mod address;
 mod busy_poll;
 pub(crate) mod guard;
+pub(crate) mod port;
 pub(crate) mod reactor;
 pub(crate) mod stream;
 pub(crate) mod tls;

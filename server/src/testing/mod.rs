@@ -74,8 +74,9 @@ use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, QuorumError, Quo
 use tempfile::TempDir;
 use thiserror::Error;
 
-use self::node::{Port, TestNode, load_tls};
+use self::node::{TestNode, free_port, load_tls};
 use crate::directory::DirectorySettings;
+use crate::net::port::Port;
 use crate::node::NodeSettings;
 use crate::server::{ServerError, ServerSettings, TlsError, probe};
 
@@ -272,7 +273,7 @@ impl TestClusterBuilder {
     ) -> Result<BTreeMap<NodeId, TestNode>, TestError> {
         let ids = (1..=quorums.replicas()).map(|id| NodeId::try_from(id).expect("there are at most 15"));
         let peers: BTreeMap<NodeId, Port> =
-            ids.clone().map(|node| Ok((node, Port::take()?))).collect::<Result<_, ServerError>>()?;
+            ids.clone().map(|node| Ok((node, free_port()?))).collect::<Result<_, ServerError>>()?;
         let addresses: BTreeMap<NodeId, String> =
             peers.iter().map(|(node, port)| (*node, port.address.to_string())).collect();
         peers
@@ -284,7 +285,7 @@ impl TestClusterBuilder {
                 settings.peers.remove(&node);
                 settings.tls = load_tls(self.tls.as_deref(), node)?;
                 change(&mut settings);
-                Ok((node, TestNode::new(settings, Port::take()?, port)))
+                Ok((node, TestNode::new(settings, free_port()?, port)))
             })
             .collect()
     }
@@ -418,7 +419,7 @@ impl TestCluster {
         let any = self.going().next().or_else(|| self.nodes.values().next()).expect("a cluster has a node");
         let tls = load_tls(self.tls.as_deref(), node)?;
         let settings = any.settings_of_new(node, tls, self.directory());
-        let mut joining = TestNode::new(settings, Port::take()?, Port::take()?);
+        let mut joining = TestNode::new(settings, free_port()?, free_port()?);
         joining.start()?;
         self.nodes.insert(node, joining);
         Ok(())

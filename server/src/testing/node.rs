@@ -1,7 +1,6 @@
 //! One node of a test cluster: its directory and ports, which stay the same, and its thread while it runs.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::{self, JoinHandle};
@@ -9,42 +8,18 @@ use std::time::{Duration, Instant};
 
 use quorate_protocol::NodeId;
 use smol::channel::{self, Receiver, Sender};
-use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{POLL_PAUSE, TestError};
 use crate::disk::{Cut, CutDisk};
+use crate::net::port::Port;
 use crate::server::{self, Listeners, ServerError, ServerSettings, TlsError, TlsSettings};
 
 /// The interval at which a node checks whether its certificates were replaced. It is short, so that no test
 /// has to wait long.
 const LOOK_FOR_CERTIFICATES: Duration = Duration::from_millis(20);
 
-/// A port of 127.0.0.1 that is reserved for this cluster, even while no node listens on it.
-///
-/// The system also uses its free ports for outgoing connections. Without the reservation, such a connection
-/// could take the port of a dead node. Even a client's attempt to reach the dead node could use this port at
-/// both ends, and connect the client to itself.
-pub(super) struct Port {
-    pub(super) address: SocketAddr,
-    /// A socket that is bound to the port but never listens. It keeps the port reserved, and connections are
-    /// refused while the node is down. Both this socket and the node's listener have `SO_REUSEADDR`, so both
-    /// can be bound to the port.
-    _reservation: Socket,
-}
-
-impl Port {
-    /// Reserves a free port.
-    pub(super) fn take() -> Result<Self, ServerError> {
-        let any = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-        let reserve = || {
-            let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))?;
-            socket.set_reuse_address(true)?;
-            socket.bind(&any.into())?;
-            let address = socket.local_addr()?.as_socket().unwrap_or(any);
-            Ok(Self { address, _reservation: socket })
-        };
-        reserve().map_err(|error| ServerError::Listen { address: any.to_string(), error })
-    }
+pub(super) fn free_port() -> Result<Port, ServerError> {
+    Port::reserve(0).map_err(|error| ServerError::Listen { address: "127.0.0.1:0".into(), error })
 }
 
 /// An order for a running node.

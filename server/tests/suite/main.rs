@@ -14,6 +14,7 @@ mod faithless;
 mod hostile;
 mod http;
 mod lag;
+mod local;
 mod members;
 mod offline;
 mod recover;

@@ -72,8 +72,13 @@ impl Server {
     /// Starts a server with its standard error redirected to `errors`. `log` is the file from which the test
     /// can read this output.
     pub(crate) fn start_with(mut command: Command, errors: impl Into<Stdio>, log: &Path) -> Self {
-        let child = command.stderr(errors).stdout(Stdio::null()).spawn().unwrap();
-        Self { child, log: log.to_owned() }
+        command.stderr(errors).stdout(Stdio::null());
+        Self::spawn(command, log)
+    }
+
+    /// Starts a command whose output is redirected already.
+    pub(crate) fn spawn(mut command: Command, log: &Path) -> Self {
+        Self { child: command.spawn().unwrap(), log: log.to_owned() }
     }
 
     pub(crate) fn id(&self) -> u32 {

@@ -1,0 +1,193 @@
+//! `quorate-server local`: a cluster on this machine, whose nodes are processes of this program.
+//!
+//! This file decides which cluster to run, and where.
+//!
+//! - `supervisor`: starts the nodes, and tells what happens to them.
+//! - `process`: one node's process, with its files.
+//!
+//! # Invariants
+//!
+//! - The nodes listen only at 127.0.0.1, and take no setting from the environment.
+//! - No node outlives this process, however it ends.
+
+mod process;
+mod supervisor;
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, CommandFactory};
+use quorate_command_line::arguments;
+use quorate_protocol::{NodeId, Quorums, limits};
+
+use super::log_output::{Failure, LogOutput, run_with_log};
+use super::settings::{Number, default_memory_bytes_max};
+use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING};
+use crate::directory::DirectoryErrorKind::NotForUs;
+use crate::directory::{self, DirectoryLock, IDENTITY, Identity};
+use crate::disk::RealDisk;
+use crate::net::port::Port;
+use process::NodeProcess;
+
+pub(super) use process::end_with_parent;
+
+const REPLICAS: u8 = 3;
+
+/// A node's port for replicas is this much higher than its port for clients.
+const PEER_PORT_OFFSET: u16 = 100;
+
+pub(super) const AFTER_HELP: &str = "\
+DIR has the data of node 1 in node-1, and its log in node-1.log. While the
+processes run, node-1.pid, leader.pid and local.pid have their ids:
+
+  kill -9 $(cat cluster/leader.pid)     kills the leader
+  kill -USR1 $(cat cluster/local.pid)   starts the dead nodes again
+
+If no node is dead, SIGUSR1 applies to one that ends within 5 seconds.
+The nodes take no settings from QUORATE_ variables, and share the memory that
+one node would use by default.
+
+Exit codes:
+  0  stopped on request
+  1  failed
+  2  wrong use, or a port is in use
+  3  the directory is in use, or has another cluster
+  4  a node's data is damaged";
+
+#[derive(Args, Debug)]
+pub(super) struct Local {
+    /// The number of nodes, from 1 to 15 [default: as in the kept data, or 3]
+    #[arg(long, value_name = "M")]
+    replicas: Option<Number<u8>>,
+    /// How many nodes must hold a write before it is acknowledged [default: as in the kept data, or a
+    /// majority]
+    #[arg(long, value_name = "N")]
+    quorum: Option<Number<u8>>,
+    /// The directory for the data and the logs of all nodes
+    #[arg(long, value_name = "DIR", default_value = "cluster")]
+    data: PathBuf,
+    /// The port for the clients of node 1. The other nodes take the next ones, and the ports for replicas are
+    /// 100 higher. 0: any free ports
+    #[arg(long, value_name = "PORT", default_value = "7401")]
+    port: Number<u16>,
+}
+
+/// The number of replicas and the quorum of a cluster.
+#[derive(Clone, Copy)]
+struct Size {
+    /// Those with which the cluster began. They are the settings of the nodes.
+    founded: Quorums,
+    /// Those after all changes by `quorate members` and `quorate quorum`.
+    current: Quorums,
+}
+
+/// Runs the cluster until this process is told to stop.
+pub(super) fn run(local: &Local) -> ExitCode {
+    run_with_log(|log| {
+        let size = local.size()?;
+        let _lock = lock(&local.data)?;
+        let nodes = local.nodes(size.founded)?;
+        remark_on_variables(log);
+        if size.current.replicas() > size.founded.replicas() {
+            log.say("this cluster has nodes that were added by hand: start them by hand, too");
+        }
+        supervisor::run(nodes, size.current, &local.data, log)
+    })
+}
+
+impl Local {
+    /// The size of the cluster whose data was kept, or else that of a new one.
+    fn size(&self) -> Result<Size, Failure> {
+        if let Some(dirt) = arguments::dirt("--data", self.data.as_os_str()) {
+            return Err((dirt, EXIT_WRONG_SETTING));
+        }
+        let [replicas, quorum] = [self.replicas, self.quorum].map(|given| given.map(|number| number.0));
+        let kept = ids(limits::REPLICAS_MAX).find_map(|node| kept_size(&self.data_of(node)));
+        let m = replicas.or(kept.map(|kept| kept.founded.replicas())).unwrap_or(REPLICAS);
+        let Some(kept) = kept else {
+            let new = Quorums::new(m, quorum.unwrap_or(m / 2 + 1));
+            let new = new.map_err(|error| (error.to_string(), EXIT_WRONG_SETTING))?;
+            return Ok(Size { founded: new, current: new });
+        };
+        let (kept_m, kept_n) = (kept.founded.replicas(), kept.current.quorum());
+        if m == kept_m && quorum.is_none_or(|n| n == kept_n) {
+            return Ok(kept);
+        }
+        let why = format!(
+            "{} has the data of a cluster with --replicas {kept_m} --quorum {kept_n}: leave out both flags to go \
+             on with it, or give --data another directory",
+            self.data.display()
+        );
+        Err((why, NotForUs.exit_code()))
+    }
+
+    /// The nodes with their ports and settings. They do not run yet.
+    fn nodes(&self, quorums: Quorums) -> Result<Vec<NodeProcess>, Failure> {
+        // The path is taken only once. After an upgrade, a node that starts again runs the new program.
+        let program = env::current_exe();
+        let program =
+            program.map_err(|error| (format!("cannot find this program: {error}"), EXIT_FAILURE))?;
+        let nodes = ids(quorums.replicas());
+        let (clients, peers) = (self.reserve(quorums, 0)?, self.reserve(quorums, PEER_PORT_OFFSET)?);
+        let memory_mib = (default_memory_bytes_max() >> 20) / u64::from(quorums.replicas());
+        let mut shared = vec![
+            format!("--quorum={}", quorums.quorum()),
+            format!("--memory-mib={}", memory_mib.clamp(1, u32::MAX.into())),
+        ];
+        shared.extend(nodes.clone().zip(&peers).map(|(id, port)| format!("--replica={id}={}", port.address)));
+        let process = |(node, ports)| NodeProcess::new(&program, node, &self.data_of(node), ports, &shared);
+        Ok(nodes.zip(clients.into_iter().zip(peers)).map(process).collect())
+    }
+
+    /// Reserves a port for each node, beginning `offset` above `--port`.
+    fn reserve(&self, quorums: Quorums, offset: u16) -> Result<Vec<Port>, Failure> {
+        let wrong =
+            |why| (format!("{why}: give --port another port, or 0 for free ones"), EXIT_WRONG_SETTING);
+        let (first, replicas) = (self.port.0, u16::from(quorums.replicas()));
+        if first.checked_add(PEER_PORT_OFFSET + replicas - 1).is_none() {
+            return Err(wrong("the nodes would need a port above 65535".to_owned()));
+        }
+        let reserve = |port| {
+            Port::reserve(port).map_err(|error| wrong(format!("cannot listen on 127.0.0.1:{port}: {error}")))
+        };
+        (0..replicas).map(|at| reserve(if first == 0 { 0 } else { first + offset + at })).collect()
+    }
+
+    fn data_of(&self, node: NodeId) -> PathBuf {
+        self.data.join(format!("node-{node}"))
+    }
+}
+
+fn ids(replicas: u8) -> impl Iterator<Item = NodeId> + Clone {
+    (1..=replicas).filter_map(|id| NodeId::try_from(id).ok())
+}
+
+/// The size that a node's directory has stored. If the directory is damaged, the node will say so.
+fn kept_size(data: &Path) -> Option<Size> {
+    let identity = Identity::load(&RealDisk, data).ok()?;
+    let members = directory::load_members(&RealDisk, data).ok().flatten();
+    Some(Size { founded: identity.quorums, current: identity.current_quorums(members.as_ref()) })
+}
+
+/// Creates the cluster's directory, and keeps a second `local` out of it.
+fn lock(data: &Path) -> Result<DirectoryLock, Failure> {
+    if data.join(IDENTITY).exists() {
+        let why = format!("{} has the data of a single node: give --data another directory", data.display());
+        return Err((why, NotForUs.exit_code()));
+    }
+    directory::create_durably(&RealDisk, data)
+        .and_then(|()| DirectoryLock::take_for(&RealDisk, data, "quorate-server local"))
+        .map_err(|error| (error.to_string(), error.kind().exit_code()))
+}
+
+/// Names the variables that a single node would obey.
+fn remark_on_variables(log: &LogOutput) {
+    let command = Command::command();
+    let variables = command.get_arguments().filter_map(|flag| flag.get_env());
+    let set = variables.filter(|name| env::var_os(name).is_some_and(|value| !value.is_empty()));
+    let names: Vec<_> = set.map(|name| name.to_string_lossy()).collect();
+    if !names.is_empty() {
+        log.say(&format!("the nodes of a local cluster ignore {}", names.join(", ")));
+    }
+}

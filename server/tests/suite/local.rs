@@ -1,0 +1,131 @@
+//! Tests of `quorate-server local`, a cluster of processes on this machine.
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+
+use quorate_client::Client;
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::support::{PATIENCE, PROGRAM, Server, command, wait_for};
+
+fn local(directory: &Path, arguments: &str) -> Command {
+    let mut command = command(PROGRAM);
+    command.arg("local").args(arguments.split(' ')).current_dir(directory);
+    command
+}
+
+/// Starts a cluster. Returns its process, what it has printed, and a client of the addresses in that text.
+fn start(mut command: Command, directory: &Path) -> (Server, String, Client) {
+    let log = directory.join("output");
+    let output = File::create(&log).unwrap();
+    command.stdout(output.try_clone().unwrap()).stderr(output);
+    let mut local = Server::spawn(command, &log);
+    let printed = wait_for("the overview", || {
+        local.assert_running();
+        Some(local.log()).filter(|printed| printed.contains("Ctrl-C"))
+    });
+    let servers = printed.lines().find_map(|line| line.strip_prefix("export QUORATE_SERVERS=")).unwrap();
+    let client = Client::builder().servers(servers.split(',')).deadline(PATIENCE).connect().unwrap();
+    (local, printed, client)
+}
+
+fn pid(directory: &Path, name: &str) -> i32 {
+    let file = directory.join(format!("cluster/{name}.pid"));
+    wait_for("a process id", || fs::read_to_string(&file).ok()?.trim().parse().ok())
+}
+
+fn signal(pid: i32, signal: Signal) {
+    kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
+}
+
+/// The number of running processes whose working directory this is.
+fn processes_in(directory: &Path) -> usize {
+    let directory = directory.canonicalize().unwrap();
+    let processes = fs::read_dir("/proc").unwrap().flatten();
+    processes
+        .filter(|process| process.path().join("cwd").read_link().is_ok_and(|its| its == directory))
+        .count()
+}
+
+/// Expects that a start fails with one sentence, and leaves no process.
+fn assert_refused(mut command: Command, code: i32, sentence: &str) {
+    let directory = command.get_current_dir().unwrap().to_owned();
+    let before = processes_in(&directory);
+    let output = command.output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(said.contains(sentence) && said.lines().count() == 1, "{command:?}: {said}");
+    assert_eq!((output.status.code(), processes_in(&directory)), (Some(code), before), "{said}");
+}
+
+#[test]
+fn a_local_cluster_outlives_its_leader_keeps_its_data_and_leaves_no_process() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let mut command = local(directory, "--port 0");
+    command.env("QUORATE_LEADER", "9");
+    let (mut first, printed, client) = start(command, directory);
+    first.wait_logged("the nodes of a local cluster ignore QUORATE_LEADER");
+    assert!(
+        printed.contains("when 2 of 3 nodes hold it") && printed.contains("cluster/node-3.log"),
+        "{printed}"
+    );
+    smol::block_on(client.set("greeting", "hello")).unwrap();
+    assert_refused(local(directory, "--port 0"), 3, &format!("cluster is in use by pid {}", first.id()));
+
+    let killed = pid(directory, "leader");
+    signal(killed, Signal::KILL);
+    first.wait_logged(&format!("has ended (signal: 9 (SIGKILL)): 'kill -USR1 {}'", first.id()));
+    smol::block_on(client.set("greeting", "hello again")).unwrap();
+    wait_for("another leader", || (pid(directory, "leader") != killed).then_some(()));
+    first.wait_logged(" leads\n");
+    signal(pid(directory, "local"), Signal::USR1);
+    first.wait_logged("starts again, as process");
+    assert_eq!(processes_in(directory), 4);
+
+    signal(pid(directory, "node-1"), Signal::STOP);
+    first.signal(Signal::INT);
+    assert_eq!((first.wait_end().code(), processes_in(directory)), (Some(0), 0), "{}", first.log());
+    let mut files = fs::read_dir(directory.join("cluster")).unwrap().flatten();
+    assert!(files.all(|file| file.path().extension().is_none_or(|extension| extension != "pid")));
+
+    for other in ["--port 0 --replicas 5", "--port 0 --quorum 3"] {
+        assert_refused(local(directory, other), 3, "has the data of a cluster with --replicas 3 --quorum 2");
+    }
+    assert_refused(local(directory, "--port 0 --data cluster/node-1"), 3, "the data of a single node");
+    let (second, _, client) = start(local(directory, "--port 0 --replicas 3 --quorum 2"), directory);
+    assert_eq!(smol::block_on(client.get("greeting")).unwrap().value.unwrap().value, b"hello again");
+    signal(pid(directory, "node-1"), Signal::STOP);
+    second.signal(Signal::KILL);
+    wait_for("the end of all nodes", || (processes_in(directory) == 0).then_some(()));
+}
+
+#[test]
+fn a_local_cluster_that_cannot_start_says_why_and_leaves_no_process() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap();
+    fs::write(directory.join("file"), "").unwrap();
+    fs::create_dir_all(directory.join("used/node-2/photos")).unwrap();
+    for (arguments, code, sentence) in [
+        ("--port 0 --replicas 0", 2, "1 to 15 replicas, not 0"),
+        ("--port 0 --replicas 100", 2, "1 to 15 replicas, not 100"),
+        ("--port 0 --quorum 4", 2, "a quorum of 4 is impossible with 3 replicas"),
+        ("--port 65500", 2, "would need a port above 65535"),
+        (&format!("--port {}", taken.port()), 2, &format!("cannot listen on {taken}")),
+        ("--port 0 --data file/cluster", 1, "cannot create file/cluster"),
+        ("--port 0 --data used", 3, "node 2 has ended (used/node-2 is not empty"),
+    ] {
+        assert_refused(local(directory, arguments), code, sentence);
+    }
+    let mut unprinted = local(directory, "--port 0 --replicas 1");
+    unprinted.stdout(File::options().write(true).open("/dev/full").unwrap());
+    assert_refused(unprinted, 1, "cannot print how to reach the cluster");
+
+    let (mut alone, printed, _) = start(local(directory, "--port 0"), directory);
+    assert!(printed.contains("1 of 1"), "the kept data decides: {printed}");
+    alone.signal(Signal::TERM);
+    assert_eq!((alone.wait_end().code(), processes_in(directory)), (Some(0), 0));
+}
