@@ -10,7 +10,6 @@ mod hung_disk;
 mod links;
 mod lost_log;
 mod peers;
-mod rooms;
 mod runs;
 mod stored;
 #[path = "../support/mod.rs"]

@@ -13,6 +13,7 @@ mod environment;
 mod faithless;
 mod hostile;
 mod http;
+mod imports;
 mod lag;
 mod local;
 mod members;
