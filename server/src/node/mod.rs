@@ -13,47 +13,81 @@
 //!   order.
 //! - After [`Node::finish_turn`] has returned an error there are no more turns, and every request is refused.
 
+#[path = "writes/ack_level.rs"]
 mod ack_level;
+#[path = "writes/acknowledge.rs"]
 mod acknowledge;
+#[path = "administration/addresses.rs"]
 mod addresses;
+#[path = "access/audit.rs"]
 mod audit;
+#[path = "metrics/batches.rs"]
 mod batches;
+#[path = "metrics/calls.rs"]
 mod calls;
+#[path = "storage/checkpoints.rs"]
 mod checkpoints;
+#[path = "administration/configuring.rs"]
 mod configuring;
+#[path = "storage/disk_watch.rs"]
 mod disk_watch;
+#[path = "members/divergence.rs"]
 mod divergence;
+#[path = "writes/durable_positions.rs"]
 mod durable_positions;
 mod effects;
 mod events;
+#[path = "members/formation.rs"]
 mod formation;
+#[path = "reads/freshness.rs"]
 mod freshness;
 mod health;
+#[path = "metrics/histograms.rs"]
 mod histograms;
+#[path = "members/introductions.rs"]
 mod introductions;
+#[path = "administration/admission.rs"]
 mod joining;
+#[path = "metrics/lag/mod.rs"]
 mod lag;
+#[path = "members/links.rs"]
 mod links;
+#[path = "storage/memory.rs"]
 mod memory;
+#[path = "metrics/notes.rs"]
 mod notes;
+#[path = "reads/range.rs"]
 mod range;
 mod reads;
+#[path = "storage/recovery/mod.rs"]
 mod recovery;
+#[path = "members/removal.rs"]
 mod removal;
+#[path = "running/requests.rs"]
 mod requests;
+#[path = "storage/retention.rs"]
 mod retention;
+#[path = "access/rights.rs"]
 mod rights;
+#[path = "access/session_owners.rs"]
 mod session_owners;
+#[path = "writes/sessions.rs"]
 mod sessions;
 mod settings;
+#[path = "metrics/slow_calls.rs"]
 mod slow_calls;
 #[cfg(test)]
 mod tests;
+#[path = "metrics/times.rs"]
 mod times;
 mod transfer_worker;
+#[path = "storage/transfers.rs"]
 mod transfers;
+#[path = "access/user_changes.rs"]
 mod user_changes;
+#[path = "access/mod.rs"]
 mod users;
+#[path = "reads/watches.rs"]
 mod watches;
 
 use std::collections::BTreeMap;

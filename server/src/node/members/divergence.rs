@@ -7,6 +7,7 @@
 //! voting members that agree among themselves, and its data directory records that. It goes on sending its
 //! checksum, so that the others can name it.
 
+#[path = "../storage/checksum.rs"]
 mod checksum;
 
 use std::collections::BTreeMap;
