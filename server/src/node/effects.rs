@@ -13,7 +13,8 @@ use crate::log::LogCommand;
 use crate::replica::{Membership, Promise, ReadFor};
 use crate::store::{EndedSnapshot, Store};
 
-use super::{Calls, TransferCommand};
+use super::metrics::Calls;
+use super::transfer_worker::TransferCommand;
 
 /// The number of a client connection. No two connections of a node have the same number.
 pub type ClientId = u64;

@@ -7,7 +7,8 @@ use quorate_protocol::request::Request;
 use quorate_protocol::{Member, MessageError, NodeId};
 use thiserror::Error;
 
-use super::{ClientId, TransferEvent};
+use super::effects::ClientId;
+use super::transfer_worker::TransferEvent;
 use crate::checkpoint::{CheckpointError, CheckpointEvent};
 use crate::directory::DirectoryError;
 use crate::log::{LogError, LogEvent};

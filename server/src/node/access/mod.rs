@@ -11,7 +11,7 @@
 //! there.
 //!
 //! After a restart or an election, the log may have changes of users that are not applied yet. The module
-//! [`user_changes`](super::user_changes) says what they mean until then.
+//! [`user_changes`] says what they mean until then.
 //!
 //! # Invariants
 //!
@@ -19,111 +19,33 @@
 //! - At most one change of users is in the log and not applied. So each change is checked against the users
 //!   that it finds when it is applied.
 
+mod audit;
+mod credentials;
+mod rights;
+mod session_owners;
+mod user_changes;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_protocol::request::{Consistency, Operation, Write, WriteOptions};
-use quorate_protocol::response::{Outcome, Refusal, SessionError};
-use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
+use quorate_protocol::request::{Consistency, Operation};
+use quorate_protocol::response::{Refusal, SessionError};
+use quorate_protocol::user::{self, ANONYMOUS, User};
 use quorate_protocol::{Index, NodeId, SessionId, Term};
 
-use super::ack_level::AckLevel;
-use super::audit::{AuditLog, Cause, shown, user_change};
-use super::rights::{self, MissingRight};
-use super::session_owners::SessionOwners;
-use super::user_changes::{UsersInLog, change};
-use super::{ClientId, Effects, Node};
+use super::effects::ClientId;
+use super::members::Members;
+use super::storage::Storage;
 use crate::replica::{Replica, Time};
 use crate::store::Store;
-use crate::store::mutation::{user_after, written_key};
+use audit::{AuditLog, Cause};
+use rights::MissingRight;
+use session_owners::SessionOwners;
+use user_changes::{Change, UsersInLog};
 
-/// What a client has shown when it connected.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Credentials {
-    /// The client has neither a token nor a certificate, so it belongs to the user [`ANONYMOUS`].
-    #[default]
-    None,
-    /// The name in the client's certificate, which was checked. The client has no token.
-    Certificate(String),
-    /// The client has sent something that cannot be a token.
-    Malformed,
-    /// The name in the client's token, and the hash of the token.
-    Token { name: String, hash: blake3::Hash },
-}
-
-impl Credentials {
-    /// Reads the field `authentication` of a hello.
-    pub(crate) fn new(authentication: &[u8]) -> Self {
-        if authentication.is_empty() {
-            return Self::None;
-        }
-        match str::from_utf8(authentication).ok().and_then(user::name_in_token) {
-            Some(name) => Self::Token { name: name.into(), hash: blake3::hash(authentication) },
-            None => Self::Malformed,
-        }
-    }
-
-    /// Adds the name in the client's certificate, if the client has shown one. The name counts only if the
-    /// client has sent no token.
-    pub(crate) fn or_certificate(self, name: Option<String>) -> Self {
-        match (self, name) {
-            (Self::None, Some(name)) => Self::Certificate(name),
-            (shown, _) => shown,
-        }
-    }
-
-    /// The name of the user that the client claims to be.
-    fn name(&self) -> &str {
-        match self {
-            Self::None => ANONYMOUS,
-            Self::Malformed => "",
-            Self::Certificate(name) | Self::Token { name, .. } => name,
-        }
-    }
-
-    /// The user that these credentials belong to.
-    fn find(&self, users: &BTreeMap<String, Arc<User>>) -> Option<Arc<User>> {
-        let user = users.get(self.name()).or_else(|| match self {
-            // If no user has the name in the certificate, the client has the rights of `ANONYMOUS`. It would
-            // also have them without its certificate.
-            Self::Certificate(_) => users.get(ANONYMOUS),
-            _ => None,
-        })?;
-        let is_valid = match self {
-            Self::None | Self::Certificate(_) => true,
-            Self::Malformed => false,
-            // This comparison takes the same time for all hashes. So its duration tells a client nothing
-            // about a valid token.
-            Self::Token { hash, .. } => user.tokens.iter().any(|token| hash == token),
-        };
-        is_valid.then(|| user.clone())
-    }
-
-    /// Tells a client that belongs to no user what to do.
-    fn unknown(&self) -> String {
-        match self {
-            Self::None => {
-                "this cluster takes only clients with a token or the certificate of a client: an administrator can \
-                 make a token with 'quorate users add NAME'"
-                    .into()
-            }
-            Self::Certificate(name) => format!(
-                "the client has the certificate of \"{name}\", but there is no such user: an administrator can add it \
-                 with 'quorate users add {name} --no-token'"
-            ),
-            Self::Malformed => {
-                "the client's token is not complete, or has other characters: give it as 'quorate users' has printed it, \
-                 NAME.SECRET"
-                    .into()
-            }
-            Self::Token { name, .. } => format!(
-                "the token of user \"{name}\" is not valid: an administrator can make a new one with 'quorate users \
-                 new-token {name}', or add the user if there is none"
-            ),
-        }
-    }
-}
+pub(crate) use credentials::Credentials;
+pub(super) use user_changes::changes_users;
 
 /// A client that is connected.
 #[derive(Debug, Default)]
@@ -134,30 +56,20 @@ struct Client {
     user: Option<Arc<User>>,
 }
 
-/// A change of users that this leader has appended.
-#[derive(Debug)]
-struct Change {
-    term: Term,
-    index: Index,
-    /// The name and the address of the client that has asked for the change.
-    by: String,
-    remote: String,
-}
-
 /// All users, and the clients that are connected.
 #[derive(Debug, Default)]
-pub(super) struct Users {
+pub(super) struct Access {
     /// The users in this node's data.
-    pub(super) users: BTreeMap<String, Arc<User>>,
+    users: BTreeMap<String, Arc<User>>,
     /// The users after all entries of this node's log, if some changes of users are not applied.
-    pub(super) in_log: Option<UsersInLog>,
+    in_log: Option<UsersInLog>,
     /// The leader and the term for which this node has last searched its log for changes of users. `None` if
     /// it must search again at the end of the current turn of the event loop.
-    pub(super) searched_for: Option<(Option<NodeId>, Term)>,
+    searched_for: Option<(Option<NodeId>, Term)>,
     /// Whether another node has said that the cluster has users. This matters only until this node has caught
     /// up for the first time since it started, so it is never reset. After catching up, the node relies on
     /// its own data and log.
-    exist_elsewhere: bool,
+    pub(super) exist_elsewhere: bool,
     clients: BTreeMap<ClientId, Client>,
     /// The last change that this node has appended as a leader.
     change: Option<Change>,
@@ -165,15 +77,22 @@ pub(super) struct Users {
     audit: AuditLog,
 }
 
-impl Users {
+impl Access {
+    /// Starts with the users in the store.
+    pub(super) fn new(store: &Store) -> Self {
+        let mut access = Self::default();
+        access.read(store);
+        access
+    }
+
     /// Whether there are users in this node's data, or changes of users in its log.
-    fn are_known(&self) -> bool {
+    pub(super) fn has_users(&self) -> bool {
         !self.users.is_empty() || self.in_log.is_some()
     }
 
     /// Whether the cluster has users, but this node knows none of them.
-    pub(super) fn are_missing(&self) -> bool {
-        self.exist_elsewhere && !self.are_known()
+    pub(super) fn lacks_users(&self) -> bool {
+        self.exist_elsewhere && !self.has_users()
     }
 
     /// Whether all requests with these credentials are refused for lack of a user. `user` is the one that they
@@ -200,7 +119,7 @@ impl Users {
     }
 
     /// Reads all users from the store. Returns the users from before.
-    pub(super) fn read(&mut self, store: &Store) -> BTreeMap<String, Arc<User>> {
+    fn read(&mut self, store: &Store) -> BTreeMap<String, Arc<User>> {
         let records = store.scan(&user::USERS_RANGE);
         let users = records.filter_map(|record| {
             let name = user::name_of(record.key)?;
@@ -276,102 +195,35 @@ impl Users {
         true
     }
 
-    /// Checks whether the users would be valid after a write. The client that sends the write must still be
-    /// an administrator then. This proves that at least one administrator can connect, even if the tokens of
-    /// all others are lost. The error says what is wrong.
-    fn check(&self, client: ClientId, write: &Write<'_>) -> Result<(), String> {
-        for mutation in write.mutations() {
-            let Some(key) = written_key(mutation).filter(|key| user::is_reserved(key)) else { continue };
-            if user::name_of(key).is_none() {
-                return Err("keys that begin with \"\\0quorate\\0\" are reserved: use another key".into());
-            }
-            user_after(mutation)?;
-        }
-        let mut users = self.users.clone();
-        change(&mut users, write);
-        if users.len() > USERS_MAX {
-            return Err(format!("a cluster has at most {USERS_MAX} users: remove one first"));
-        }
-        if !users.is_empty() && !users.iter().any(|(name, user)| can_administer(name, user)) {
-            let why = "no administrator would be left who has a token: first let another user with a token \
-                       administer, with 'quorate users allow NAME --admin'";
-            return Err(why.into());
-        }
-        let sender = match self.clients.get(&client) {
-            Some(client) => client.credentials.find(&users),
-            None => Credentials::None.find(&users),
-        };
-        if users.is_empty() || sender.is_some_and(|user| user.administers()) {
-            return Ok(());
-        }
-        let why = match self.users.is_empty() {
-            true => {
-                "the client that adds the first user has to stay an administrator: run 'quorate users add NAME \
-                 --admin' without a token"
-            }
-            false => {
-                "after this change, this client could not administer the cluster: make the change with \
-                 'quorate --token-file FILE' and the token of an administrator who remains one"
-            }
-        };
-        Err(why.into())
-    }
-}
-
-/// Whether a client can surely connect as this user, and then do everything. A certificate is not enough: it
-/// may have expired, or the cluster may not use TLS.
-fn can_administer(name: &str, user: &User) -> bool {
-    user.administers() && (name == ANONYMOUS || !user.tokens.is_empty())
-}
-
-impl Node {
     /// Registers a client that has connected, with what it has shown in its hello. A client that is not
     /// registered belongs to the user [`ANONYMOUS`].
-    pub(crate) fn client_connected(
+    pub(super) fn client_connected(
         &mut self,
         client: ClientId,
         remote: SocketAddr,
         credentials: Credentials,
     ) {
-        let user = credentials.find(&self.users.users);
-        self.users.clients.insert(client, Client { remote: Some(remote), credentials, user });
+        let user = credentials.find(&self.users);
+        self.clients.insert(client, Client { remote: Some(remote), credentials, user });
     }
 
     /// Whether the cluster has users, and a client with these credentials belongs to none that this node knows.
-    pub(crate) fn is_stranger(&self, now: Time, credentials: &Credentials) -> bool {
-        self.awaits_users(now) || self.users.lack(credentials, credentials.find(&self.users.users).as_deref())
+    pub(super) fn is_stranger(&self, credentials: &Credentials) -> bool {
+        self.lack(credentials, credentials.find(&self.users).as_deref())
     }
 
     /// Each connected client, and whether it is a [stranger](Self::is_stranger).
-    pub(crate) fn judge_clients(&self, now: Time) -> impl Iterator<Item = (ClientId, bool)> {
-        let awaits_users = self.awaits_users(now);
-        self.users.clients.iter().map(move |(id, Client { credentials, user, .. })| {
-            (*id, awaits_users || self.users.lack(credentials, user.as_deref()))
-        })
-    }
-
-    /// Whether the cluster has users, and this node must catch up before it knows any.
-    fn awaits_users(&self, now: Time) -> bool {
-        self.users.are_missing() && self.behind(now).is_none()
+    pub(super) fn judge_clients(&self) -> impl Iterator<Item = (ClientId, bool)> {
+        self.clients.iter().map(|(id, its)| (*id, self.lack(&its.credentials, its.user.as_deref())))
     }
 
     /// Whether these credentials prove that a client is an administrator. The rights of [`ANONYMOUS`] do not
     /// count, because every client can have them.
-    pub(crate) fn is_administrator(&self, credentials: &Credentials) -> bool {
-        let (name, users) = (credentials.name(), &self.users.users);
+    pub(super) fn is_administrator(&self, credentials: &Credentials) -> bool {
+        let name = credentials.name();
         name != ANONYMOUS
-            && users.contains_key(name)
-            && credentials.find(users).is_some_and(|user| user.administers())
-    }
-
-    /// Whether there are users in this node's data, or changes of users in its log.
-    pub(crate) fn has_users(&self) -> bool {
-        self.users.are_known()
-    }
-
-    /// Records that another node has said that the cluster has users.
-    pub(crate) fn note_users(&mut self) {
-        self.users.exist_elsewhere = true;
+            && self.users.contains_key(name)
+            && credentials.find(&self.users).is_some_and(|user| user.administers())
     }
 
     /// Refuses a request that the client's user may not make. A new leader also refuses changes until it
@@ -383,23 +235,24 @@ impl Node {
         now: Time,
         client: ClientId,
         operation: &Operation<'_>,
+        replica: &Replica,
+        members: &Members,
+        storage: &Storage,
     ) -> Result<(), Refusal> {
-        if self.has_users() { self.judge(now, client, operation) } else { Ok(()) }
-    }
-
-    fn judge(&mut self, now: Time, client: ClientId, operation: &Operation<'_>) -> Result<(), Refusal> {
-        self.check_user(client, operation)?;
-        self.check_settled(now, operation)?;
-        self.check_session(client, operation)
-    }
-
-    /// Logs who has asked for a change of the leader, the members or n that this node has just begun. A cluster
-    /// without users has no audit lines.
-    pub(super) fn audit_change(&mut self, client: ClientId, operation: &Operation<'_>) {
-        if self.has_users()
-            && let Some(Client { credentials, remote, .. }) = self.users.clients.get(&client)
+        if !self.has_users() {
+            return Ok(());
+        }
+        self.check_user(client, operation, replica, members)?;
+        // If the disk is full or stalled, a later check refuses the change and names that reason.
+        if storage.disk.obstacle().is_none() {
+            check_settled(now, operation, replica)?;
+        }
+        // Only the leader checks sessions. Other nodes refuse these requests anyway, and name the leader.
+        match replica.is_leader()
+            && self.disturbs_session(client, operation, &storage.store, replica.applied())
         {
-            self.users.audit.changing(credentials.name(), operation, *remote);
+            true => Err(SessionError::Expired.into()),
+            false => Ok(()),
         }
     }
 
@@ -409,143 +262,88 @@ impl Node {
         &mut self,
         client: ClientId,
         operation: &Operation<'_>,
+        replica: &Replica,
+        members: &Members,
     ) -> Result<(), Refusal> {
-        if self.has_users() { self.check_user(client, operation) } else { Ok(()) }
+        if self.has_users() { self.check_user(client, operation, replica, members) } else { Ok(()) }
     }
 
-    fn check_user(&mut self, client: ClientId, operation: &Operation<'_>) -> Result<(), Refusal> {
-        let Some(why) = self.users.refuse(client, operation) else { return Ok(()) };
-        let follows = self.replica.as_ref().is_some_and(|replica| !replica.is_leader());
-        if follows && needs_leader(operation) {
-            return Err(Refusal::NotLeader { leader: self.leader_hint() });
-        }
-        let is_current = self.replica.as_ref().is_some_and(Replica::has_applied_earlier_terms);
-        // No other node can answer a request for the status of this node, so this refusal is final.
-        let is_about_this_node = matches!(operation, Operation::Status { .. } | Operation::Warnings);
-        Err(match is_current || is_about_this_node {
-            true => Refusal::BadRequest(why),
-            false => {
-                Refusal::NotReady(format!("it may lack the latest changes of users, and without them {why}"))
-            }
+    fn check_user(
+        &mut self,
+        client: ClientId,
+        operation: &Operation<'_>,
+        replica: &Replica,
+        members: &Members,
+    ) -> Result<(), Refusal> {
+        let Some(why) = self.refuse(client, operation) else { return Ok(()) };
+        Err(match !replica.is_leader() && needs_leader(operation) {
+            true => Refusal::NotLeader { leader: members.leader_hint(replica) },
+            false => refusal(why, operation, replica.has_applied_earlier_terms()),
         })
     }
 
-    /// Refuses writes and other changes until this new leader has applied all entries of earlier leaders,
-    /// because those may change the rights of users. A leader that reaches too few nodes to commit anything
-    /// is an exception: it judges requests by the users in its log. It must accept a change of the quorum or
-    /// the members, because only such a change makes commits possible again.
-    fn check_settled(&self, now: Time, operation: &Operation<'_>) -> Result<(), Refusal> {
-        let waits = |replica: &Replica| !replica.has_applied_earlier_terms() && replica.leads_quorum(now);
-        // If the disk is full or stalled, a later check refuses the change and names that reason.
-        let can_append = self.disk_watch.obstacle().is_none();
-        match is_change(operation) && can_append && self.replica.as_ref().is_some_and(waits) {
-            true => Err(Refusal::NotReady(
-                "it has just become the leader, and does not know yet whether the rights of users have \
-                 changed: try again"
-                    .into(),
-            )),
-            false => Ok(()),
-        }
+    /// Like [`check_rights`](Self::check_rights), before the cluster has formed. A backup may have brought users.
+    pub(super) fn check_while_forming(
+        &mut self,
+        client: ClientId,
+        operation: &Operation<'_>,
+    ) -> Result<(), Refusal> {
+        self.refuse(client, operation).map_or(Ok(()), |why| Err(refusal(why, operation, false)))
     }
 
-    /// Refuses a request that uses or ends another user's session. The answer says that the session has
-    /// expired.
-    fn check_session(&mut self, client: ClientId, operation: &Operation<'_>) -> Result<(), Refusal> {
-        // Only the leader checks this. Other nodes refuse these requests anyway, and name the leader.
-        let Some(leader) = self.replica.as_ref().filter(|replica| replica.is_leader()) else { return Ok(()) };
-        match self.users.disturbs_session(client, operation, &self.store, leader.applied()) {
-            true => Err(SessionError::Expired.into()),
-            false => Ok(()),
+    /// Logs who has asked for a change of the leader, the members or n that this node has just begun. A cluster
+    /// without users has no audit lines.
+    pub(super) fn audit_change(&mut self, client: ClientId, operation: &Operation<'_>) {
+        if self.has_users()
+            && let Some(Client { credentials, remote, .. }) = self.clients.get(&client)
+        {
+            self.audit.changing(credentials.name(), operation, *remote);
         }
     }
 
     /// Records which client has asked for a session that is being opened, if there are users.
-    pub(super) fn session_opened(&mut self, client: ClientId, session: SessionId) {
-        if self.has_users() {
-            let client = self.users.clients.get(&client);
-            let name = client.map_or(ANONYMOUS, |client| client.credentials.name());
-            let applied = self.replica.as_ref().map_or(0, Replica::applied);
-            self.users.owners.opened(session, name, &self.store, applied);
-        }
-    }
-
-    /// Appends a write that changes users. Refuses it if the users would not be valid afterwards.
-    pub(super) fn write_users(
+    pub(super) fn session_opened(
         &mut self,
-        now: Time,
         client: ClientId,
-        options: &WriteOptions,
-        write: &Write<'_>,
-    ) -> Result<(Index, AckLevel), Refusal> {
-        // If this node does not lead, or reaches no quorum, `self.write` refuses the write without these
-        // checks.
-        if let Some(leader) = self.replica.as_ref().filter(|replica| replica.leads_quorum(now)) {
-            let is_pending =
-                |change: &Change| change.term == leader.term() && change.index > leader.applied();
-            if !leader.has_applied_earlier_terms() || self.users.change.as_ref().is_some_and(is_pending) {
-                return Err(Refusal::NotReady(
-                    "an earlier change of users is not complete: try again".into(),
-                ));
-            }
-            self.users.check(client, write).map_err(Refusal::BadRequest)?;
-            let older = self.older_than(quorate_protocol::CONFIGURATION_VERSION).next();
-            if let Some(node) = older.filter(|_| !self.has_users()) {
-                return Err(Refusal::NotReady(format!(
-                    "node {node} runs an older release, which ignores the rights of users: upgrade it first"
-                )));
-            }
+        session: SessionId,
+        store: &Store,
+        applied: Index,
+    ) {
+        if self.has_users() {
+            let name = self.clients.get(&client).map_or(ANONYMOUS, |client| client.credentials.name());
+            self.owners.opened(session, name, store, applied);
         }
-        let (index, ack_level) = self.write(now, options, write)?;
-        let term = self.replica.as_ref().map_or(0, Replica::term);
-        let client = self.users.clients.get(&client);
-        let by = client.map_or(ANONYMOUS, |client| client.credentials.name()).to_owned();
-        let remote = shown(client.and_then(|client| client.remote));
-        self.users.change = Some(Change { term, index, by, remote });
-        Ok((index, ack_level))
     }
+}
 
-    /// Reads the users again after an entry may have changed them. Logs each change, and ends the watches
-    /// whose users have lost the right to read.
-    pub(super) fn users_changed(&mut self, index: Index, effects: &mut impl Effects) {
-        let earlier = self.users.read(&self.store);
-        let term = self.replica.as_ref().and_then(|replica| replica.terms().term(index));
-        let is_it = |change: &&Change| change.index == index && Some(change.term) == term;
-        let change = self.users.change.as_ref().filter(is_it);
-        let (by, remote) = (change.map(|its| its.by.as_str()), change.map(|its| its.remote.as_str()));
-        let (users, nothing) = (&self.users.users, Arc::default());
-        for user in users.keys().chain(earlier.keys().filter(|name| !users.contains_key(*name))) {
-            let (what, before, after) = match (earlier.get(user), users.get(user)) {
-                (before, after) if before == after => continue,
-                (Some(before), Some(after)) => ("changed", before, after),
-                (Some(before), None) => ("removed", before, &nothing),
-                (None, after) => ("added", &nothing, after.unwrap_or(&nothing)),
-            };
-            tracing::info!(user, change = user_change(before, after), by, remote, index, "a user was {what}");
+/// The refusal of an operation for lack of a right. It is final if this node knows the present users.
+fn refusal(why: String, operation: &Operation<'_>, is_current: bool) -> Refusal {
+    match is_current || is_about_this_node(operation) {
+        true => Refusal::BadRequest(why),
+        false => {
+            Refusal::NotReady(format!("it may lack the latest changes of users, and without them {why}"))
         }
-        self.end_forbidden_watches(effects);
     }
+}
 
-    /// Reads the users again after a checkpoint has replaced the store.
-    pub(super) fn users_replaced(&mut self, effects: &mut impl Effects) {
-        self.users.read(&self.store);
-        self.find_users_in_log();
-        self.end_forbidden_watches(effects);
+/// Refuses writes and other changes until this new leader has applied all entries of earlier leaders, because
+/// those may change the rights of users. A leader that reaches too few nodes to commit anything is an
+/// exception: it judges requests by the users in its log. It must accept a change of the quorum or the
+/// members, because only such a change makes commits possible again.
+fn check_settled(now: Time, operation: &Operation<'_>, replica: &Replica) -> Result<(), Refusal> {
+    match is_change(operation) && !replica.has_applied_earlier_terms() && replica.leads_quorum(now) {
+        true => Err(Refusal::NotReady(
+            "it has just become the leader, and does not know yet whether the rights of users have changed: try \
+             again"
+                .into(),
+        )),
+        false => Ok(()),
     }
+}
 
-    /// Ends the watches of ranges that their users may not read any more.
-    fn end_forbidden_watches(&mut self, effects: &mut impl Effects) {
-        let mut watches = std::mem::take(&mut self.watches);
-        watches.retain(|requester, range| {
-            match self.check_rights(requester.client, &Operation::Watch { range, after: None }) {
-                Ok(()) => true,
-                Err(refusal) => {
-                    requester.tell(Outcome::Refused(refusal), effects);
-                    false
-                }
-            }
-        });
-        self.watches = watches;
-    }
+/// Whether no other node can answer an operation.
+pub(super) fn is_about_this_node(operation: &Operation<'_>) -> bool {
+    matches!(operation, Operation::Status { .. } | Operation::Warnings)
 }
 
 /// Whether an operation changes something in the cluster.

@@ -1,4 +1,4 @@
-//! Finds the changes to users that a write makes, and those in log entries that this node has not applied.
+//! Changes of users: which ones a leader accepts, and what those mean that this node has not applied yet.
 //!
 //! After a restart or an election, a node does not know which of the last entries in its log are committed
 //! (R17). A change of users among them may have been acknowledged. While too few nodes are left to commit
@@ -20,13 +20,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::Index;
-use quorate_protocol::entry::{self, Payload};
+use quorate_protocol::entry::{self, Entry, Payload};
 use quorate_protocol::request::Write;
-use quorate_protocol::user::{self, User};
+use quorate_protocol::response::Refusal;
+use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
+use quorate_protocol::{CONFIGURATION_VERSION, Index, Term};
 
-use super::Node;
+use super::audit::{shown, user_change};
+use super::{Access, Credentials};
+use crate::node::effects::ClientId;
+use crate::node::members::Members;
 use crate::replica::Replica;
+use crate::store::Store;
 use crate::store::mutation::{user_after, written_key};
 
 /// The users after all entries of the log. This exists only while some entries that change users are not
@@ -58,12 +63,12 @@ impl UsersInLog {
 }
 
 /// Whether a write changes reserved keys, which hold the users.
-pub(super) fn changes_users(write: &Write<'_>) -> bool {
+pub(crate) fn changes_users(write: &Write<'_>) -> bool {
     write.mutations().iter().filter_map(written_key).any(user::is_reserved)
 }
 
 /// Applies the write to `users`, assuming that all conditions of the write hold.
-pub(super) fn change(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
+fn change(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
     for mutation in write.mutations() {
         let Some(name) = written_key(mutation).and_then(user::name_of) else { continue };
         // A user whose record cannot be read has no rights.
@@ -74,25 +79,134 @@ pub(super) fn change(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>)
     }
 }
 
-impl Node {
+/// A change of users that this leader has appended.
+#[derive(Debug)]
+pub(super) struct Change {
+    term: Term,
+    index: Index,
+    /// The name and the address of the client that has asked for the change.
+    by: String,
+    remote: String,
+}
+
+impl Access {
     /// Looks again for changes of users that are in the log and not applied. The current turn of the event
     /// loop may still append or apply some, so the search is [repeated](Self::update_users_in_log) at its
     /// end.
-    pub(super) fn find_users_in_log(&mut self) {
-        let replica = self.replica.as_ref();
-        self.users.in_log = replica.and_then(|replica| UsersInLog::find(replica, &self.users.users));
-        self.users.searched_for = None;
+    pub(crate) fn find_users_in_log(&mut self, replica: &Replica) {
+        self.in_log = UsersInLog::find(replica, &self.users);
+        self.searched_for = None;
     }
 
     /// Called at the end of each turn of the event loop. Looks for changes of users in the log if that is
     /// due, and forgets them once they are all applied.
-    pub(super) fn update_users_in_log(&mut self) {
-        let Some(replica) = &self.replica else { return };
-        let (applied, current) = (replica.applied(), Some((replica.leader(), replica.term())));
-        if self.users.searched_for != current {
-            self.find_users_in_log();
-            self.users.searched_for = current;
+    pub(crate) fn update_users_in_log(&mut self, replica: &Replica) {
+        let current = Some((replica.leader(), replica.term()));
+        if self.searched_for != current {
+            self.find_users_in_log(replica);
+            self.searched_for = current;
         }
-        self.users.in_log.take_if(|in_log| in_log.changed_at <= applied);
+        self.in_log.take_if(|in_log| in_log.changed_at <= replica.applied());
     }
+
+    /// Refuses a write that changes users if they would not be valid afterwards. Only for a leader that reaches
+    /// a quorum: any other node refuses the write anyway.
+    pub(crate) fn check_change(
+        &self,
+        client: ClientId,
+        write: &Write<'_>,
+        leader: &Replica,
+        members: &Members,
+    ) -> Result<(), Refusal> {
+        let is_pending = |change: &Change| change.term == leader.term() && change.index > leader.applied();
+        if !leader.has_applied_earlier_terms() || self.change.as_ref().is_some_and(is_pending) {
+            return Err(Refusal::NotReady("an earlier change of users is not complete: try again".into()));
+        }
+        self.check_users_after(client, write).map_err(Refusal::BadRequest)?;
+        match members.links.older_than(CONFIGURATION_VERSION).next().filter(|_| !self.has_users()) {
+            Some(node) => Err(Refusal::NotReady(format!(
+                "node {node} runs an older release, which ignores the rights of users: upgrade it first"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks whether the users would be valid after a write. The client that sends the write must still be
+    /// an administrator then. This proves that at least one administrator can connect, even if the tokens of
+    /// all others are lost. The error says what is wrong.
+    fn check_users_after(&self, client: ClientId, write: &Write<'_>) -> Result<(), String> {
+        for mutation in write.mutations() {
+            let Some(key) = written_key(mutation).filter(|key| user::is_reserved(key)) else { continue };
+            if user::name_of(key).is_none() {
+                return Err("keys that begin with \"\\0quorate\\0\" are reserved: use another key".into());
+            }
+            user_after(mutation)?;
+        }
+        let mut users = self.users.clone();
+        change(&mut users, write);
+        if users.len() > USERS_MAX {
+            return Err(format!("a cluster has at most {USERS_MAX} users: remove one first"));
+        }
+        if !users.is_empty() && !users.iter().any(|(name, user)| can_administer(name, user)) {
+            let why = "no administrator would be left who has a token: first let another user with a token \
+                       administer, with 'quorate users allow NAME --admin'";
+            return Err(why.into());
+        }
+        let sender = match self.clients.get(&client) {
+            Some(client) => client.credentials.find(&users),
+            None => Credentials::None.find(&users),
+        };
+        if users.is_empty() || sender.is_some_and(|user| user.administers()) {
+            return Ok(());
+        }
+        let why = match self.users.is_empty() {
+            true => {
+                "the client that adds the first user has to stay an administrator: run 'quorate users add NAME \
+                 --admin' without a token"
+            }
+            false => {
+                "after this change, this client could not administer the cluster: make the change with \
+                 'quorate --token-file FILE' and the token of an administrator who remains one"
+            }
+        };
+        Err(why.into())
+    }
+
+    /// Records that this leader has appended a client's change of users.
+    pub(crate) fn change_appended(&mut self, client: ClientId, term: Term, index: Index) {
+        let client = self.clients.get(&client);
+        let by = client.map_or(ANONYMOUS, |client| client.credentials.name()).to_owned();
+        let remote = shown(client.and_then(|client| client.remote));
+        self.change = Some(Change { term, index, by, remote });
+    }
+
+    /// Reads the users again after an entry may have changed them, and logs each change.
+    pub(crate) fn users_changed(&mut self, entry: &Entry<'_>, store: &Store) {
+        let earlier = self.read(store);
+        let index = entry.index;
+        let change = self.change.as_ref().filter(|change| (change.term, change.index) == (entry.term, index));
+        let (by, remote) = (change.map(|its| its.by.as_str()), change.map(|its| its.remote.as_str()));
+        let (users, nothing) = (&self.users, Arc::default());
+        for user in users.keys().chain(earlier.keys().filter(|name| !users.contains_key(*name))) {
+            let (what, before, after) = match (earlier.get(user), users.get(user)) {
+                (before, after) if before == after => continue,
+                (Some(before), Some(after)) => ("changed", before, after),
+                (Some(before), None) => ("removed", before, &nothing),
+                (None, after) => ("added", &nothing, after.unwrap_or(&nothing)),
+            };
+            tracing::info!(user, change = user_change(before, after), by, remote, index, "a user was {what}");
+        }
+    }
+
+    /// Reads the users again after a checkpoint has replaced the store.
+    pub(crate) fn store_replaced(&mut self, store: &Store, replica: &Replica) {
+        self.read(store);
+        self.find_users_in_log(replica);
+    }
+}
+
+/// Whether a client can surely connect as this user, and then do everything. A certificate is not enough: it
+/// may have expired, or the cluster may not use TLS.
+fn can_administer(name: &str, user: &User) -> bool {
+    user.administers() && (name == ANONYMOUS || !user.tokens.is_empty())
 }

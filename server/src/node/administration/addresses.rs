@@ -10,12 +10,14 @@
 use std::time::Duration;
 
 use quorate_protocol::request::Operation;
-use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::response::Refusal;
 use quorate_protocol::{ConfigurationChange, Index, Leadership, NodeId};
 
-use super::configuring::Configuring;
-use super::requests::Requester;
-use super::{Effects, LinkState, Node};
+use super::configuring::{Changes, configuration_at, not_leader};
+use crate::node::base::Turn;
+use crate::node::effects::Effects;
+use crate::node::members::{LinkState, Members};
+use crate::node::requester::Requester;
 use crate::replica::Time;
 
 /// The longest trial. The member may start meanwhile.
@@ -38,105 +40,89 @@ pub(super) struct Trial {
     until: Time,
 }
 
-impl Node {
+impl Changes {
     /// Begins to try the address that `change` gives to a member. Returns `false` if there is nothing to try.
     pub(super) fn begin_trial(
         &mut self,
-        now: Time,
+        turn: &mut Turn<'_>,
         requester: Requester,
         change: &ConfigurationChange,
         effects: &mut impl Effects,
     ) -> Result<bool, Refusal> {
         let ConfigurationChange::SetAddress { node, address } = change.clone() else { return Ok(false) };
-        let identity = self.formation.identity();
-        let is_elected = identity.leadership == Leadership::Elected;
-        let Some(replica) = self.replica.as_ref().filter(|its| is_elected && its.is_leader()) else {
+        let (now, election_timeout) = (turn.now, turn.base.settings.election_timeout);
+        let identity = turn.base.members.identity();
+        if identity.leadership != Leadership::Elected || !turn.replica.is_leader() {
             return Ok(false);
-        };
-        let current = self.configuration_at(replica, Index::MAX)?;
+        }
+        let current = configuration_at(turn, Index::MAX)?;
         let Some(member) = current.member(node) else { return Ok(false) };
         let is_recorded = member.address == address;
         if node == identity.node {
             let is_alone = current.voters().all(|(voter, _)| voter == node);
-            return if is_recorded || is_alone { Ok(false) } else { Err(self.let_another_try(now)) };
+            return if is_recorded || is_alone { Ok(false) } else { Err(let_another_try(turn)) };
         }
-        let is_heard =
-            self.follower(node).is_some_and(|its| its.is_heard(now, self.settings.election_timeout));
-        let mut worked_at = match self.link(node) {
+        let is_heard = turn.replica.follower(node).is_some_and(|its| its.is_heard(now, election_timeout));
+        let mut worked_at = match turn.base.members.links.attempts.get(&node) {
             Some(LinkState::Up { address, .. }) if is_heard => Some(address.clone()),
             _ => None,
         };
         // The leader has one link to each member, so the newest request gets it.
-        for earlier in &mut self.configuring {
-            if let Configuring::Trial(its) = earlier
-                && its.node == node
-            {
-                worked_at = worked_at.or_else(|| its.worked_at.clone());
-                if its.address != address {
-                    its.until = now;
-                }
+        for earlier in self.trials.iter_mut().filter(|its| its.node == node) {
+            worked_at = worked_at.or_else(|| earlier.worked_at.clone());
+            if earlier.address != address {
+                earlier.until = now;
             }
         }
-        let longest =
-            if worked_at.is_some() { DETOUR_TIMEOUTS * self.settings.election_timeout } else { TRIAL_MAX };
-        let trial = Trial { requester, node, address, is_recorded, worked_at, until: now + longest };
-        self.configuring.push(Configuring::Trial(trial));
-        self.connect(effects);
+        let longest = if worked_at.is_some() { DETOUR_TIMEOUTS * election_timeout } else { TRIAL_MAX };
+        self.trials.push(Trial { requester, node, address, is_recorded, worked_at, until: now + longest });
+        self.connect(&turn.base.members, effects);
         Ok(true)
     }
 
-    /// Begins a leadership transfer. The client then asks the next leader, which tries this node's address.
-    fn let_another_try(&mut self, now: Time) -> Refusal {
-        let transfer = self.replica.as_mut().and_then(|replica| replica.hand_over(now, None).err());
-        let state = transfer.map_or("it is transferring its leadership".into(), |error| error.to_string());
-        Refusal::NotReady(format!("another node has to lead, and to reach it at the new address; {state}"))
-    }
-
     /// Ends the trials that have a result.
-    pub(super) fn end_trials(&mut self, now: Time, effects: &mut impl Effects) {
-        let mut has_ended = false;
-        for mut waiting in std::mem::take(&mut self.configuring) {
-            if let Configuring::Trial(trial) = &mut waiting
-                && let Some(result) = self.result_of(now, trial)
+    pub(super) fn end_trials(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+        let count = self.trials.len();
+        for mut trial in std::mem::take(&mut self.trials) {
+            let Some(result) = self.result_of(turn, &mut trial) else {
+                self.trials.push(trial);
+                continue;
+            };
+            // A link that has worked stays as it was, also if the log has an older address.
+            let address = if result.is_ok() { Some(trial.address) } else { trial.worked_at };
+            if let (Some(known), Some(address)) = (turn.base.members.addresses.get_mut(&trial.node), address)
             {
-                has_ended = true;
-                // A link that has worked stays as it was, also if the log has an older address.
-                let address = if result.is_ok() { Some(&trial.address) } else { trial.worked_at.as_ref() };
-                if let (Some(known), Some(address)) = (self.member_addresses.get_mut(&trial.node), address) {
-                    known.clone_from(address);
-                }
-                if let Err(refusal) = result {
-                    trial.requester.tell(Outcome::Refused(refusal), effects);
-                }
-            } else {
-                self.configuring.push(waiting);
+                *known = address;
+            }
+            if let Err(refusal) = result {
+                trial.requester.refuse(refusal, effects);
             }
         }
-        if has_ended {
-            self.connect(effects);
+        if self.trials.len() < count {
+            self.connect(&turn.base.members, effects);
         }
     }
 
     /// Begins the change if the member has answered at the address. `None` if the trial continues.
-    fn result_of(&mut self, now: Time, trial: &mut Trial) -> Option<Result<(), Refusal>> {
+    fn result_of(&mut self, turn: &mut Turn<'_>, trial: &mut Trial) -> Option<Result<(), Refusal>> {
         let Trial { requester, node, ref address, is_recorded, ref worked_at, ref mut until } = *trial;
-        if self.is_stopping {
+        if turn.base.is_stopping {
             return Some(Err(Refusal::Stopping));
         }
-        if self.led.is_none() {
-            return Some(Err(Refusal::NotLeader { leader: self.leader_hint() }));
+        if !turn.replica.is_leader() {
+            return Some(Err(not_leader(turn)));
         }
-        let is_over = now >= *until || requester.is_overdue(now);
+        let is_over = turn.now >= *until || requester.is_overdue(turn.now);
         let not_reached = |why: &str| format!("the leader does not reach node {node} at {address} ({why})");
         let unchanged = |why| Refusal::BadRequest(format!("{}, so nothing was changed", not_reached(why)));
-        let refusal = match self.link(node) {
+        let refusal = match turn.base.members.links.attempts.get(&node) {
             Some(LinkState::Up { address: at, .. }) if at == address => {
                 let change = ConfigurationChange::SetAddress { node, address: address.clone() };
                 // The client may have lost its rights meanwhile.
-                let begun = self.check_rights(requester.client, &Operation::Configure(change.clone()));
-                let begun = begun.and_then(|()| self.begin_change(now, requester, &change));
+                let begun = turn.check_rights(requester.client, &Operation::Configure(change.clone()));
+                let begun = begun.and_then(|()| self.begin(turn, requester, &change));
                 // The change may need this member, which counts only once it has answered on the new link.
-                *until = (*until).min(now + self.settings.election_timeout);
+                *until = (*until).min(turn.now + turn.base.settings.election_timeout);
                 return Some(begun).filter(|begun| is_over || !matches!(begun, Err(Refusal::NotReady(_))));
             }
             Some(LinkState::Up { address: at, .. }) if is_recorded => {
@@ -155,13 +141,18 @@ impl Node {
     }
 
     /// Connects this node to the members: at the addresses that it tries, and otherwise at those that it knows.
-    pub(super) fn connect(&self, effects: &mut impl Effects) {
-        let mut addresses = self.member_addresses.clone();
-        for waiting in &self.configuring {
-            if let Configuring::Trial(Trial { node, address, .. }) = waiting {
-                addresses.entry(*node).and_modify(|known| known.clone_from(address));
-            }
+    pub(crate) fn connect(&self, members: &Members, effects: &mut impl Effects) {
+        let mut addresses = members.addresses.clone();
+        for Trial { node, address, .. } in &self.trials {
+            addresses.entry(*node).and_modify(|known| known.clone_from(address));
         }
         effects.connect_to(&addresses);
     }
+}
+
+/// Begins a leadership transfer. The client then asks the next leader, which tries this node's address.
+fn let_another_try(turn: &mut Turn<'_>) -> Refusal {
+    let transfer = turn.replica.hand_over(turn.now, None).err();
+    let state = transfer.map_or("it is transferring its leadership".into(), |error| error.to_string());
+    Refusal::NotReady(format!("another node has to lead, and to reach it at the new address; {state}"))
 }

@@ -1,43 +1,90 @@
-//! Answers requests to admit a replica as a voting member. When the admission is committed, the answer still
-//! waits until the replica knows that it was admitted.
+//! Admits a replica with a new data directory as a voting member, in place of its earlier incarnation (R27).
 //!
-//! A new replica votes once it knows that its admission is committed (R27). Until then, the cluster tolerates
-//! no more failures than before. An operator who is told "admitted" too early could stop another node and
-//! lose the quorum.
+//! The request waits like a write until its entry is applied. The answer then still waits, because the replica
+//! votes only once it knows that its admission is committed. Until then, the cluster tolerates no more failures
+//! than before. An operator who is told "admitted" too early could stop another node and lose the quorum.
 
-use quorate_protocol::response::Outcome;
-use quorate_protocol::{Index, NodeId};
+use quorate_protocol::peer::POSTSCRIPT_VERSION;
+use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::{Index, Member, NodeId};
 
-use super::requests::Requester;
-use super::{Effects, Node};
-use crate::replica::Time;
+use super::check_disk;
+use crate::node::base::Turn;
+use crate::node::effects::{ClientId, Effects};
+use crate::node::requester::Requester;
+use crate::replica::AdmitError;
 
-/// The admission of a replica as a voting member. It is committed, but the client that asked for it still
-/// waits for the answer.
-#[derive(Debug)]
-pub(super) struct Joining {
-    pub(super) requester: Requester,
-    pub(super) node: NodeId,
-    /// The index of the log entry that admits the replica.
-    pub(super) index: Index,
-    /// The answer to the client. This node sends the answer when the new replica has applied the entry that
-    /// admits it, or at the deadline. If this node stops or no longer leads, it sends the answer at once,
-    /// because it then learns nothing more about the replica.
-    pub(super) outcome: Outcome<'static>,
+/// Appends the entry that admits a replica, and returns its index.
+pub(crate) fn admit(turn: &mut Turn<'_>, node: NodeId) -> Result<Index, Refusal> {
+    // The votes of an older release do not say that the admission is committed, so an election could lack one.
+    let is_newcomer = turn.replica.follower(node).is_some_and(|its| !its.voting);
+    if is_newcomer && turn.base.members.links.older_than(POSTSCRIPT_VERSION).any(|older| older == node) {
+        return Err(Refusal::NotReady(format!("node {node} runs an older release: upgrade it first")));
+    }
+    check_disk(turn)?;
+    turn.replica.admit(turn.now, node).map_err(|error| match error {
+        AdmitError::NotLeader => turn.not_leader(),
+        AdmitError::Unknown(_) | AdmitError::Learner(_) | AdmitError::Leads(_) | AdmitError::IsMember(_) => {
+            Refusal::BadRequest(error.to_string())
+        }
+        AdmitError::NotCaughtUp(_) | AdmitError::Busy | AdmitError::NoQuorum { .. } => {
+            Refusal::NotReady(error.to_string())
+        }
+    })
 }
 
-impl Node {
-    pub(super) fn answer_joining(&mut self, now: Time, effects: &mut impl Effects) {
-        let learns = self.led.is_some() && !self.is_stopping;
-        let mut joining = std::mem::take(&mut self.joining);
-        joining.retain(|its| {
-            let knows = self.follower(its.node).is_some_and(|progress| progress.applied >= its.index);
-            let waits = learns && !knows && !its.requester.is_overdue(now);
-            if !waits {
-                its.requester.tell(its.outcome.clone(), effects);
-            }
-            waits
-        });
-        self.joining = joining;
+/// Admits each replica with a replaced data directory that has caught up, if the settings allow that.
+pub(crate) fn admit_caught_up(turn: &mut Turn<'_>) {
+    if !turn.base.settings.admits_replaced {
+        return;
+    }
+    let learners = turn.replica.followers().filter(|(_, progress)| progress.connected && !progress.voting);
+    for node in learners.map(|(node, _)| node).collect::<Vec<_>>() {
+        let _ = admit(turn, node); // If the replica is not ready yet, a later tick tries again.
+    }
+}
+
+/// The admissions that are committed, and whose clients still wait.
+#[derive(Debug, Default)]
+pub(crate) struct Admissions(Vec<Admission>);
+
+#[derive(Debug)]
+struct Admission {
+    requester: Requester,
+    node: NodeId,
+    /// The index of the log entry that admits the replica.
+    index: Index,
+    outcome: Outcome<'static>,
+}
+
+impl Admissions {
+    /// Called when the entry at `index` has admitted a replica. `asked` is the client that waits, with its answer.
+    pub(crate) fn applied(
+        &mut self,
+        member: Member,
+        index: Index,
+        asked: Option<(Requester, Outcome<'static>)>,
+    ) {
+        let Member { node, incarnation } = member;
+        tracing::info!(%node, %incarnation, index, "a node is a voting member again, with its new data directory");
+        self.0.extend(asked.map(|(requester, outcome)| Admission { requester, node, index, outcome }));
+    }
+
+    /// Answers when the new replica has applied the entry that admits it, or at the deadline. If this node stops
+    /// or no longer leads, it answers at once, because it then learns nothing more about the replica.
+    pub(crate) fn answer_due(&mut self, turn: &Turn<'_>, effects: &mut impl Effects) {
+        let is_due = |its: &mut Admission| {
+            let knows = turn.replica.follower(its.node).is_some_and(|progress| progress.applied >= its.index);
+            knows || !turn.goes_on_leading() || its.requester.is_overdue(turn.now)
+        };
+        self.0.extract_if(.., is_due).for_each(|its| its.requester.tell(its.outcome, effects));
+    }
+
+    pub(crate) fn forget(&mut self, client: ClientId) {
+        self.0.retain(|its| its.requester.client != client);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }

@@ -7,9 +7,6 @@
 //! voting members that agree among themselves, and its data directory records that. It goes on sending its
 //! checksum, so that the others can name it.
 
-#[path = "../storage/checksum.rs"]
-mod checksum;
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -17,10 +14,10 @@ use std::time::Duration;
 use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet};
 
-use super::{Effects, Node};
-use crate::replica::Time;
-
-pub(super) use checksum::Checksum;
+use super::Members;
+use crate::node::effects::Effects;
+use crate::node::storage::Checksum;
+use crate::replica::{Replica, Time};
 
 /// A replica sends its checksum at this interval.
 const COMPARE_EVERY: Duration = Duration::from_millis(500);
@@ -53,17 +50,16 @@ impl fmt::Display for Divergence {
                  cluster"
             }
             false => {
-                ": once all members run, the node that differs from a majority stops serving, and says how to \
-                 repair it. If there is no majority, compare their data with 'quorate-server dump'"
+                ": start all members. A node that differs from a majority then usually stops serving, and says \
+                 how to repair it. If none stops, compare their data with 'quorate-server dump'"
             }
         })
     }
 }
 
-/// This node's checksum, and how it compares with those of the other replicas.
-#[derive(Debug)]
+/// How this node's checksum compares with those of the other replicas.
+#[derive(Debug, Default)]
 pub(super) struct Comparisons {
-    pub(super) checksum: Checksum,
     others: BTreeMap<NodeId, Comparison>,
     sent: Time,
 }
@@ -82,10 +78,6 @@ struct Comparison {
 }
 
 impl Comparisons {
-    pub(super) fn new(checksum: Checksum) -> Self {
-        Self { checksum, others: BTreeMap::new(), sent: Time::ZERO }
-    }
-
     /// The replicas that differ from this one, each with an index up to which it does.
     fn differing(&self) -> impl Iterator<Item = (Member, Index)> {
         let member = |node: &NodeId, its: &Comparison| Member { node: *node, incarnation: its.incarnation };
@@ -93,28 +85,32 @@ impl Comparisons {
     }
 }
 
-impl Node {
+impl Members {
     /// How this node's applied entries differ from those of other replicas; `None` if no difference is known.
-    pub(crate) fn divergence(&self) -> Option<Divergence> {
-        let is_outvoted = self.replica.as_ref()?.has_withdrawn();
+    pub(crate) fn divergence(&self, replica: &Replica) -> Option<Divergence> {
+        let is_outvoted = replica.has_withdrawn();
         let index = self.comparisons.differing().map(|(_, index)| index).max();
         let nodes = self.comparisons.differing().map(|(member, _)| member.node).collect();
         (is_outvoted || index.is_some()).then(|| Divergence { index: index.unwrap_or(0), nodes, is_outvoted })
     }
 
     /// Sends this node's checksum to the other replicas, if that is due.
-    pub(super) fn send_checksums(&mut self, now: Time, effects: &mut impl Effects) {
-        let (Some(replica), Some(cluster)) = (&self.replica, self.formation.identity().cluster_id()) else {
-            return;
-        };
-        if now.saturating_sub(self.comparisons.sent) < COMPARE_EVERY || self.is_failing() {
+    pub(crate) fn send_checksums(
+        &mut self,
+        now: Time,
+        checksum: &Checksum,
+        replica: &Replica,
+        effects: &mut impl Effects,
+    ) {
+        let Some(cluster) = self.identity().cluster_id() else { return };
+        if now.saturating_sub(self.comparisons.sent) < COMPARE_EVERY {
             return;
         }
-        let own = self.formation.identity().node;
-        let Comparisons { checksum, others, sent } = &mut self.comparisons;
+        let own = self.identity().node;
+        let Comparisons { others, sent } = &mut self.comparisons;
         *sent = now;
         others.retain(|node, _| replica.nodes().contains(*node));
-        for to in self.connected.keys() {
+        for to in self.links.connected.keys() {
             let samples = checksum.samples(others.get(to).map_or(&[], |its| &its.samples));
             // Another replica takes this node's side only if the two were found equal as far as the difference.
             // If a checkpoint has replaced this node's data since, later comparisons say nothing about it.
@@ -132,17 +128,19 @@ impl Node {
     }
 
     /// Compares a replica's checksum with that of this node. That replica `differs_from` these nodes, or may.
-    pub(super) fn compare(
+    pub(crate) fn compare(
         &mut self,
         from: Member,
         samples: Vec<(Index, u32)>,
         differs_from: NodeSet,
+        checksum: &Checksum,
+        replica: &mut Replica,
         effects: &mut impl Effects,
     ) {
-        let Some(replica) = self.replica.as_mut().filter(|its| its.nodes().contains(from.node)) else {
+        if !replica.nodes().contains(from.node) {
             return;
-        };
-        let Comparisons { checksum, others, .. } = &mut self.comparisons;
+        }
+        let others = &mut self.comparisons.others;
         let known = others.get(&from.node).filter(|its| its.incarnation == from.incarnation);
         let known = known.and_then(|its| its.differs_at);
         let differs_at = known.or_else(|| checksum.first_difference(&samples));
@@ -172,12 +170,12 @@ impl Node {
             }
         }
         if withdraws || known.is_none() {
-            self.log_divergence();
+            self.log_divergence(replica);
         }
     }
 
-    pub(super) fn log_divergence(&self) {
-        if let Some(divergence) = self.divergence() {
+    pub(crate) fn log_divergence(&self, replica: &Replica) {
+        if let Some(divergence) = self.divergence(replica) {
             tracing::error!("{divergence}");
         }
     }

@@ -23,7 +23,7 @@ use crate::mutant::{Mutant, is_on};
 
 /// What a node knows about the replicas with which it forms a cluster.
 #[derive(Debug)]
-pub(super) struct Formation {
+pub(crate) struct Formation {
     nodes: NodeSet,
     identity: Identity,
     advertise: String,
@@ -74,7 +74,7 @@ impl Formation {
 
     /// The nodes that are allowed to connect: the members of the cluster, and nodes that might be members
     /// although this node's log does not name them.
-    pub(super) fn nodes(&self) -> NodeSet {
+    pub(crate) fn nodes(&self) -> NodeSet {
         self.nodes
     }
 
@@ -83,18 +83,18 @@ impl Formation {
     }
 
     /// This node's current identity. If [`meet`](Self::meet) changes it, the node must write it to disk.
-    pub(super) fn identity(&self) -> &Identity {
+    pub(crate) fn identity(&self) -> &Identity {
         &self.identity
     }
 
     /// Whether the cluster has formed: all replicas have stored the same members.
-    pub(super) fn is_formed(&self) -> bool {
+    pub(crate) fn is_formed(&self) -> bool {
         self.identity.formed
     }
 
     /// The replicas that keep the cluster from forming: this node has not met them, or they have not stored
     /// the members yet. Operators see this list.
-    pub(super) fn missing(&self) -> NodeSet {
+    pub(crate) fn missing(&self) -> NodeSet {
         let is_here = |node: &NodeId| match self.identity.members.is_empty() {
             true => self.met.contains_key(node),
             false => self.stored.contains(*node),
@@ -113,7 +113,7 @@ impl Formation {
     }
 
     /// How this node introduces itself.
-    pub(super) fn introduction(&self) -> ReplicaIdentity {
+    pub(crate) fn introduction(&self) -> ReplicaIdentity {
         ReplicaIdentity {
             node: self.identity.node,
             incarnation: self.identity.incarnation,
@@ -186,7 +186,7 @@ impl Formation {
 
     /// Records that replica `node` has stored the list of members of `cluster`. Returns whether this changes
     /// the identity of this node, which the caller must then store.
-    pub(super) fn stored_by(&mut self, node: NodeId, cluster: ClusterId) -> bool {
+    pub(crate) fn stored_by(&mut self, node: NodeId, cluster: ClusterId) -> bool {
         if self.identity.cluster_id() != Some(cluster) {
             return false;
         }
@@ -200,13 +200,13 @@ impl Formation {
 
     /// Learns from another replica's introduction whether the cluster has formed. Returns whether this node's
     /// identity has changed and must be stored.
-    pub(super) fn is_told_by(&mut self, peer: &ReplicaIdentity) -> bool {
+    pub(crate) fn is_told_by(&mut self, peer: &ReplicaIdentity) -> bool {
         self.is_of_formed_cluster(peer) && self.is_formed_elsewhere()
     }
 
     /// Called when a replica has sent a message other than `PeerMessage::Stored`. Such a message shows that
     /// the cluster has formed. Returns whether this node's identity has changed and must be stored.
-    pub(super) fn is_shown_by(&mut self, node: NodeId) -> bool {
+    pub(crate) fn is_shown_by(&mut self, node: NodeId) -> bool {
         self.stored.contains(node) && self.is_formed_elsewhere()
     }
 

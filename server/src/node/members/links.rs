@@ -1,9 +1,18 @@
 //! What this node knows about its links to the other members.
 
-use quorate_protocol::{Incarnation, NodeId};
+use std::collections::BTreeMap;
 
-use super::Node;
-use crate::mutant::{Mutant, is_on};
+use quorate_protocol::health::{Problem, ProblemKind};
+use quorate_protocol::{Incarnation, Member, NodeId, NodeSet};
+
+use crate::replica::{Replica, Time};
+
+/// When a member stops or starts, its two connections do not end or begin at the same moment. If its machine
+/// is lost, they may end 20 s apart. So a link that has worked may work only one way for this long.
+const ONE_WAY_PATIENCE: Time = Time::from_secs(30);
+
+/// Within this time after its start, all members that run have tried to connect to a node.
+const MET_WITHIN: Time = Time::from_secs(5);
 
 /// How the last attempt to connect to a member has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,43 +34,125 @@ pub(crate) enum LinkFault {
     NotMember,
 }
 
-impl Node {
-    /// How the last attempt to connect to a member has ended; `None` during the first one.
-    pub(crate) fn link(&self, to: NodeId) -> Option<&LinkState> {
-        self.links.get(&to)
-    }
+/// Both connections between this node and each other replica.
+#[derive(Debug, Default)]
+pub(crate) struct Links {
+    /// The replicas to which this node has a connection for sending.
+    pub(crate) connected: BTreeMap<NodeId, Incarnation>,
+    /// The replicas that have a connection for sending to this node.
+    pub(crate) accepted: BTreeMap<NodeId, Incarnation>,
+    /// How this node's last attempt to connect to each member has ended. Nothing during the first one.
+    pub(crate) attempts: BTreeMap<NodeId, LinkState>,
+    /// The protocol version with which each replica has last connected.
+    pub(crate) versions: BTreeMap<NodeId, u16>,
+    /// For each member: the last time at which its link worked both ways, or neither way.
+    symmetric_at: BTreeMap<NodeId, Time>,
+}
 
-    /// Records how an attempt to connect to a member has ended. `None` forgets the last one.
-    pub(crate) fn note_link(&mut self, to: NodeId, state: Option<LinkState>) {
-        match state {
-            Some(state) => self.links.insert(to, state),
-            None => self.links.remove(&to),
-        };
-    }
-
-    /// The data directory of `node` that has a connection for sending to this node.
-    pub(crate) fn accepted_from(&self, node: NodeId) -> Option<Incarnation> {
-        self.accepted.get(&node).copied()
-    }
-
-    /// Records the protocol version that a replica speaks.
-    pub fn note_version(&mut self, node: NodeId, version: u16) {
-        self.versions.insert(node, version);
-    }
-
+impl Links {
     /// The connected replicas that speak an earlier protocol version than this one.
-    pub(super) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
         let is_older = move |node: &NodeId| self.versions.get(node).is_some_and(|its| *its < version);
         self.connected.keys().copied().filter(is_older)
     }
 
-    /// Whether a hello for the node `wanted` is for this one (R26). Hellos of older releases name no node.
-    pub(crate) fn is_wanted(&self, wanted: Option<NodeId>) -> bool {
-        Self::is_hello_for(self.formation.identity().node, wanted)
+    /// Whether a replica with the member's node number, but with another data directory, is connected.
+    pub(super) fn has_rival(&self, member: Member) -> bool {
+        let mut linked =
+            [&self.connected, &self.accepted].into_iter().filter_map(|its| its.get(&member.node));
+        linked.any(|incarnation| *incarnation != member.incarnation)
     }
 
-    /// Like [`is_wanted`](Self::is_wanted), for the node with the number `own`.
-    pub(crate) fn is_hello_for(own: NodeId, wanted: Option<NodeId>) -> bool {
-        wanted.is_none_or(|wanted| wanted == own) || is_on(Mutant::HelloForAnyNode)
+    /// The nodes to which this node must connect again. For each of these node numbers, two replicas with
+    /// different data directories exist. The one that is the voting member has connected to this node, but
+    /// this node's outgoing connection leads to the other one. This happens if the voting member was admitted
+    /// after both connections were made.
+    pub(crate) fn misled(&self, replica: &Replica) -> Vec<NodeId> {
+        let is_misled =
+            |member: &Member| replica.members().has(*member) && replica.is_linked_to_another(*member);
+        members(&self.accepted).filter(is_misled).map(|member| member.node).collect()
     }
+
+    /// The replicas to which this node can send.
+    pub(crate) fn outgoing(&self) -> impl Iterator<Item = Member> {
+        members(&self.connected)
+    }
+
+    /// Called at each heartbeat interval, to follow the links to the `others`.
+    pub(crate) fn watch(&mut self, now: Time, others: NodeSet) {
+        for node in others.iter() {
+            if self.ways(node) == 2 || self.ways(node) == 0 && now >= MET_WITHIN {
+                self.symmetric_at.insert(node, now);
+            }
+        }
+    }
+
+    /// Those of the `others` that run, but whose links with this follower work only one way. Empty unless this
+    /// node could not be elected in place of its leader without these links. So a member that is down, or one
+    /// with broken links among many good ones, makes no other node unready, and the leader stays ready.
+    pub(crate) fn needed(&self, now: Time, replica: &Replica, others: NodeSet) -> NodeSet {
+        let voters = || others.iter().filter(|node| replica.members().incarnation(*node).is_some());
+        let helpers = voters().filter(|node| Some(*node) != replica.leader() && self.ways(*node) == 2);
+        if replica.is_leader() || 1 + helpers.count() >= replica.quorums().election_quorum().into() {
+            return NodeSet::default();
+        }
+        let has_lasted = |node: &NodeId| {
+            self.symmetric_at.get(node).is_none_or(|at| now.saturating_sub(*at) >= ONE_WAY_PATIENCE)
+        };
+        voters().filter(|node| self.ways(*node) == 1 && has_lasted(node)).collect()
+    }
+
+    /// How many of the two connections between this node and a member are open.
+    fn ways(&self, node: NodeId) -> u8 {
+        u8::from(self.reached(node).is_some()) + u8::from(self.accepted.contains_key(&node))
+    }
+
+    /// The data directory that has answered this node's last attempt to connect to a member.
+    pub(crate) fn reached(&self, node: NodeId) -> Option<Member> {
+        match self.attempts.get(&node)? {
+            LinkState::Up { incarnation, .. } => Some(Member { node, incarnation: *incarnation }),
+            LinkState::Down { .. } => None,
+        }
+    }
+
+    /// The words with which one of these members has refused this node as no member. Only the last attempt
+    /// counts: at an earlier one, the member may have lacked the entry that added this node.
+    pub(crate) fn disowned_by(&self, nodes: NodeSet) -> Option<&str> {
+        nodes.iter().find_map(|node| match self.attempts.get(&node)? {
+            LinkState::Down { fault: LinkFault::NotMember, why, .. } => Some(why.as_str()),
+            _ => None,
+        })
+    }
+
+    /// What is wrong with the link to a member; `None` if it works both ways.
+    pub(crate) fn problem(&self, node: NodeId) -> Option<Problem> {
+        let (kind, text) = match self.attempts.get(&node) {
+            Some(LinkState::Up { incarnation, .. }) if self.accepted.get(&node) == Some(incarnation) => {
+                return None;
+            }
+            Some(LinkState::Up { .. }) => (
+                ProblemKind::NotHeard,
+                format!("node {node} runs, but has not connected to this node: its log says why"),
+            ),
+            Some(LinkState::Down { fault: LinkFault::NotReached, address, why }) => (
+                ProblemKind::NotReached,
+                format!("this node cannot connect to node {node} ({address}): {why}"),
+            ),
+            Some(LinkState::Down { why, .. }) => {
+                (ProblemKind::Refused, format!("this node and node {node} refuse each other: {why}"))
+            }
+            None => (ProblemKind::NotReached, format!("this node is still connecting to node {node}")),
+        };
+        Some(Problem::new(kind, [node], text))
+    }
+
+    /// Says that one of the `others` and this node refuse each other, and why; `None` if there is none.
+    pub(super) fn refusal(&self, others: NodeSet) -> Option<String> {
+        let mut problems = others.iter().filter_map(|node| self.problem(node));
+        problems.find(|problem| problem.kind == ProblemKind::Refused).map(|problem| problem.text)
+    }
+}
+
+fn members(links: &BTreeMap<NodeId, Incarnation>) -> impl Iterator<Item = Member> {
+    links.iter().map(|(node, incarnation)| Member { node: *node, incarnation: *incarnation })
 }

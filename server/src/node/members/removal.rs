@@ -9,66 +9,52 @@
 //! the node may be a new member, and the entry that added it may not have reached its own log or the refusing
 //! member yet.
 
-use super::{Effects, LinkFault, LinkState, Node};
+use quorate_protocol::handshake::ReplicaIdentity;
 
-/// What this node knows about its own removal.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Removal {
-    /// Whether this node is missing in the last configuration that is known to be committed. An uncommitted
-    /// configuration does not count, because it may be truncated.
-    is_in_log: bool,
-}
+use super::{Members, nodes_and_leader};
+use crate::replica::Replica;
 
-impl Node {
+impl Members {
     /// Whether this node knows all members, or will learn them from its leader's log entries.
-    pub(super) fn knows_members(&self) -> bool {
-        let Some(replica) = &self.replica else { return false };
+    fn knows_members(&self, replica: &Replica) -> bool {
         let follows_member = replica.leader().is_some_and(|leader| replica.nodes().contains(leader));
-        replica.is_leader() || follows_member && !self.removal.is_in_log
+        replica.is_leader() || follows_member && !self.is_removed_in_log
     }
 
-    /// Closes the connections of nodes that are no members. This node has [accepted](Self::accept_unknown)
-    /// them only because it knew no leader. When such a node connects again, it is refused, and so learns
-    /// that it was removed.
-    pub(super) fn refuse_unknown(&mut self, effects: &mut impl Effects) {
-        let Some(replica) = &self.replica else { return };
-        let mut members = replica.nodes();
-        replica.leader().into_iter().for_each(|leader| members.insert(leader));
+    /// Accepts connections from a replica that is not a known member, but only if this node may lack the log
+    /// entry that added the replica. Without this exception, a node that was down could never follow a leader
+    /// that was added meanwhile.
+    pub(super) fn accept_unknown(&mut self, peer: &ReplicaIdentity, replica: &Replica) {
+        if !self.knows_members(replica) {
+            self.formation.accept(peer);
+        }
+    }
+
+    /// Whether this node has [accepted](Self::accept_unknown) a replica that has turned out to be no member.
+    /// Its connections must then be closed. When it connects again, it is refused, and so learns that it was
+    /// removed.
+    pub(crate) fn has_accepted_stranger(&self, replica: &Replica) -> bool {
         let accepted = self.formation.nodes();
-        if accepted.common(members).len() < accepted.len() && self.knows_members() {
-            self.members_changed(effects);
-        }
+        accepted.common(nodes_and_leader(replica)).len() < accepted.len() && self.knows_members(replica)
     }
 
-    /// Finds out whether the log still names this node as a member. Called whenever the members have changed.
-    pub(super) fn notice_removal(&mut self) {
-        let Some(replica) = &self.replica else { return };
-        let (members, own) = (replica.members(), self.formation.identity().node);
+    /// Finds out whether the log still names this node as a member, whenever the members have changed. Returns
+    /// whether this node has only now learned that it was removed.
+    pub(crate) fn notice_removal(&mut self, replica: &Replica) -> bool {
+        let members = replica.members();
         let committed = members.configuration_at(members.last_committed(replica.commit()));
-        self.removal.is_in_log = committed.is_some_and(|its| !its.nodes().contains(own));
-    }
-
-    /// Calls [`notice_removal`](Self::notice_removal). If this node has only now learned that it was removed,
-    /// tells the operator.
-    pub(super) fn announce_removal(&mut self) {
-        let was_in_log = self.removal.is_in_log;
-        self.notice_removal();
-        if self.removal.is_in_log && !was_in_log {
-            tracing::info!(
-                "this node was removed from the cluster: stop it once the command that removed it has succeeded"
-            );
-        }
+        let is_removed = committed.is_some_and(|its| !its.nodes().contains(self.identity().node));
+        !std::mem::replace(&mut self.is_removed_in_log, is_removed) && is_removed
     }
 
     /// Whether this node is no member of the cluster, as far as it can tell.
-    pub(super) fn is_removed(&self) -> bool {
-        let Some(replica) = self.replica.as_ref().filter(|replica| replica.leader().is_none()) else {
-            return false;
-        };
-        // Only the last attempt counts: at an earlier one, the member may have lacked the entry that added this
-        // node.
-        let refuses =
-            |node| matches!(self.link(node), Some(LinkState::Down { fault: LinkFault::NotMember, .. }));
-        self.removal.is_in_log || replica.nodes().iter().any(refuses)
+    pub(crate) fn is_removed(&self, replica: &Replica) -> bool {
+        replica.leader().is_none()
+            && (self.is_removed_in_log || self.links.disowned_by(replica.nodes()).is_some())
+    }
+
+    /// Whether this node will get no further entries, so that its clients must go on at another node.
+    pub(crate) fn is_left_behind(&self, replica: &Replica) -> bool {
+        self.is_removed(replica) || replica.has_withdrawn()
     }
 }

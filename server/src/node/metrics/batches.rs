@@ -7,7 +7,7 @@ use crate::log::Durable;
 
 /// Histograms of the batches written since the node started, with one value per batch.
 #[derive(Debug)]
-pub(super) struct Batches {
+pub(crate) struct Batches {
     sync_us: Histogram<u64>,
     entries: Histogram<u64>,
     bytes: Histogram<u64>,
@@ -15,10 +15,10 @@ pub(super) struct Batches {
 
 /// The serialised histograms. They stay empty unless a client asks for them.
 #[derive(Default)]
-pub(super) struct BatchesSerialised {
-    pub(super) sync_us: Vec<u8>,
-    pub(super) entries: Vec<u8>,
-    pub(super) bytes: Vec<u8>,
+pub(crate) struct BatchesSerialised {
+    pub(crate) sync_us: Vec<u8>,
+    pub(crate) entries: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 impl Batches {
@@ -31,7 +31,7 @@ impl Batches {
     }
 
     /// Records a batch: how long its write and sync took, and how many entries and bytes it contained.
-    pub(super) fn written(&mut self, batch: &Durable) {
+    pub(crate) fn written(&mut self, batch: &Durable) {
         self.sync_us.saturating_record(micros(batch.sync));
         self.entries.saturating_record(batch.entries);
         self.bytes.saturating_record(batch.bytes);

@@ -8,7 +8,6 @@ use hdrhistogram::Histogram;
 use quorate_protocol::Index;
 use quorate_protocol::response::{Outcome, Refusal, WriteResult};
 
-use super::Node;
 use super::histograms::{self, micros};
 use super::slow_calls::{Call, CallKind, SlowCalls};
 use crate::replica::Time;
@@ -85,13 +84,6 @@ impl CallFigures {
     }
 }
 
-impl Node {
-    /// Requests that take at least this time are logged as slow; zero if none are logged.
-    pub(crate) fn slow_call(&self) -> Time {
-        self.settings.slow_call
-    }
-}
-
 impl Calls {
     /// Begins to count at zero. Requests that take at least `slow` are logged, unless `slow` is zero.
     pub(crate) fn new(slow: Time) -> Self {
@@ -107,13 +99,13 @@ impl Calls {
     }
 
     /// Sets the current time. The node calls this before it handles an event.
-    pub(super) fn begin_event(&mut self, now: Time) {
+    pub(crate) fn begin_event(&mut self, now: Time) {
         self.now = now;
     }
 
     /// Called in each turn of the event loop, before this node answers requests. `durable` is the last
     /// durable entry of this node's log, and `committed` is the last committed one.
-    pub(super) fn begin_answers(&mut self, now: Time, durable: Index, committed: Index) {
+    pub(crate) fn begin_answers(&mut self, now: Time, durable: Index, committed: Index) {
         self.now = now;
         if let Some(slow) = &mut self.slow {
             slow.note_progress(now, durable, committed);
@@ -121,7 +113,7 @@ impl Calls {
     }
 
     /// Records an answer. Only the last answer to a request counts.
-    pub(super) fn answered(&mut self, call: &Call, outcome: &Outcome<'_>) {
+    pub(crate) fn answered(&mut self, call: &Call, outcome: &Outcome<'_>) {
         if !outcome.is_last() {
             return;
         }

@@ -16,13 +16,13 @@ const REMEMBERED_MAX: usize = 16;
 
 /// The messages about elections that were logged recently.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(crate) struct Notes {
     said: Vec<(Time, String)>,
 }
 
 impl Notes {
     /// Logs a message, unless an equal one was logged recently.
-    pub(super) fn say(&mut self, now: Time, node: NodeId, term: Term, note: String) {
+    pub(crate) fn say(&mut self, now: Time, node: NodeId, term: Term, note: String) {
         if self.is_new(now, &note) {
             tracing::info!(%node, term, "{note}");
             self.said.push((now, note));

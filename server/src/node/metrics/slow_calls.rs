@@ -18,7 +18,7 @@ const PERIOD: Time = Time::from_secs(1);
 
 /// What must be known about a request to count it in the metrics, and to log it if it is slow.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Call {
+pub(crate) struct Call {
     pub(super) kind: CallKind,
     pub(super) arrived: Time,
 }
@@ -62,7 +62,7 @@ struct Lines {
 
 impl Call {
     /// Describes a request that arrives now.
-    pub(super) fn new(operation: &Operation<'_>, now: Time) -> Self {
+    pub(crate) fn new(operation: &Operation<'_>, now: Time) -> Self {
         let kind = match operation {
             Operation::Write { .. } => CallKind::Write,
             Operation::Get { consistency, .. } | Operation::Scan { consistency, .. } => match consistency {

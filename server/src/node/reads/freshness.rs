@@ -6,7 +6,7 @@
 //!
 //! # Rights
 //!
-//! The [users](super::users) are a part of the data, so a node that lacks entries may not know which rights
+//! The [users](crate::node::access) are a part of the data, so a node that lacks entries may not know which rights
 //! were taken away. So in a cluster with users, a node that has just started refuses local reads, session
 //! reads and watches. It answers them once it has everything that its leader had committed when the node
 //! first heard it. If the node hears no leader for [`SILENCE_TIMEOUTS`], it goes by the users in its own
@@ -32,8 +32,8 @@ use std::collections::VecDeque;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, NodeId};
 
-use super::Node;
-use crate::replica::{Recovered, Time};
+use crate::node::base::Turn;
+use crate::replica::{Recovered, Replica, Time};
 
 /// The least time between two messages that this node remembers. So the measured age of its data may be wrong
 /// by this much.
@@ -45,11 +45,11 @@ const REMEMBERED_MAX: usize = 64;
 
 /// How long a node that has not caught up since it started waits for a message of a leader, in election
 /// timeouts. Within this time, the other nodes usually connect to it, and elect a leader if there is none.
-pub(super) const SILENCE_TIMEOUTS: u32 = 6;
+pub(crate) const SILENCE_TIMEOUTS: u32 = 6;
 
 /// What a follower remembers of its leader's messages.
 #[derive(Debug, Default)]
-pub(super) struct Freshness {
+pub(crate) struct Freshness {
     /// Whether this node had any data when it started. Otherwise its disk may be new.
     had_data: bool,
     /// Whether this node's log was damaged, and not repaired yet when this node started. The node may then
@@ -89,7 +89,7 @@ impl Freshness {
     /// Records that a part of a message has arrived. This shows that there is a leader, because only leaders
     /// send messages that take long to arrive. The sender counts even if this node knows no leader: a long
     /// message holds up the heartbeats, so after some seconds this node forgets who leads.
-    pub(super) fn hear_part(&mut self, now: Time) {
+    pub(crate) fn hear_part(&mut self, now: Time) {
         self.quiet_since = Some(now);
     }
 
@@ -110,69 +110,65 @@ impl Freshness {
     fn has_caught_up(&self, applied: Index) -> bool {
         self.fresh.is_some() || self.heard.front().is_some_and(|(_, commit)| *commit <= applied)
     }
-}
 
-impl Node {
     /// Records that an append has arrived. It is ignored unless it comes from this node's leader.
-    pub(super) fn heard_append(&mut self, now: Time, from: NodeId, commit: Index) {
-        let Some(replica) = self.replica.as_ref().filter(|replica| replica.leader() == Some(from)) else {
+    pub(crate) fn hear_append(&mut self, turn: &Turn<'_>, from: NodeId, commit: Index) {
+        let replica = &*turn.replica;
+        if replica.leader() != Some(from) {
             return;
-        };
+        }
         let applied = replica.applied();
-        let lacks_users = self.users.are_missing() && !self.freshness.has_caught_up(applied);
+        let lacks_users = turn.base.access.lacks_users() && !self.has_caught_up(applied);
         // The cluster has users, but this node knows none. A new leader may not know yet that the entry which
         // added the first user is committed, so `commit` may be too low. Until this node has applied an entry
         // of the leader's term, the message therefore shows only that there is a leader.
         if lacks_users && replica.terms().term(applied) != Some(replica.term()) {
-            self.freshness.hear_part(now);
+            self.hear_part(turn.now);
         } else {
-            self.freshness.hear(now, commit, applied);
+            self.hear(turn.now, commit, applied);
         }
     }
 
     /// Records at each tick whether this node leads. The first tick also begins the wait for a leader's
     /// message.
-    pub(super) fn note_freshness(&mut self, now: Time) {
-        let Some(replica) = &self.replica else { return };
-        self.freshness.quiet_since.get_or_insert(now);
+    pub(crate) fn tick(&mut self, now: Time, replica: &Replica) {
+        self.quiet_since.get_or_insert(now);
         if replica.has_applied_earlier_terms() {
-            self.freshness.lead(now);
+            self.lead(now);
         }
     }
 
     /// How long ago this node last had applied everything that its leader had committed. The pause between
     /// two heartbeats does not count. Zero if this node leads; `None` if it has not caught up since it
     /// started.
-    pub(crate) fn behind(&self, now: Time) -> Option<Time> {
-        let replica = self.replica.as_ref()?;
+    pub(crate) fn behind(&self, now: Time, replica: &Replica, heartbeat: Time) -> Option<Time> {
         if replica.is_leader() {
             return Some(Time::ZERO);
         }
-        let fresh = self.freshness.fresh_at(replica.applied())?;
-        Some(now.saturating_sub(fresh + self.settings.heartbeat))
+        let fresh = self.fresh_at(replica.applied())?;
+        Some(now.saturating_sub(fresh + heartbeat))
     }
 
     /// Refuses to answer from this node's own data while that data may be incomplete. The node may lack
     /// changes to the rights of users, its disk may be new, or its log may have been damaged. See the
     /// [module](self).
-    pub(super) fn check_complete(&self, now: Time) -> Result<(), Refusal> {
-        let Some(replica) = &self.replica else { return Err(self.not_formed()) };
+    pub(super) fn check_complete(&self, turn: &Turn<'_>) -> Result<(), Refusal> {
+        let replica = &*turn.replica;
         // This condition comes first, because it holds for almost every read.
-        if self.freshness.has_caught_up(replica.applied()) || replica.has_applied_earlier_terms() {
+        if self.has_caught_up(replica.applied()) || replica.has_applied_earlier_terms() {
             return Ok(());
         }
         let is_left_alone = || {
-            let silence = self.freshness.quiet_since.map(|since| now.saturating_sub(since));
-            silence.is_some_and(|silence| silence >= SILENCE_TIMEOUTS * self.settings.election_timeout)
+            let silence = self.quiet_since.map(|since| turn.now.saturating_sub(since));
+            silence.is_some_and(|silence| silence >= SILENCE_TIMEOUTS * turn.base.settings.election_timeout)
         };
-        let may_answer = match self.has_users() {
+        let may_answer = match turn.base.access.has_users() {
             true => is_left_alone(),
-            false if self.users.are_missing() => false,
+            false if turn.base.access.lacks_users() => false,
             false => {
                 // A voting member may have started without data because the cluster has just formed. Then it
                 // lacks nothing.
-                let has_its_data =
-                    !self.freshness.was_damaged && (self.freshness.had_data || replica.is_voting());
+                let has_its_data = !self.was_damaged && (self.had_data || replica.is_voting());
                 has_its_data || replica.applied() > 0 && is_left_alone()
             }
         };

@@ -19,13 +19,15 @@
 
 use std::time::Duration;
 
-use quorate_protocol::request::{OwnedRange, Range, Token};
+use quorate_protocol::request::{Operation, OwnedRange, Range, Token};
 use quorate_protocol::response::{Change, Outcome, Refusal};
 use quorate_protocol::{Index, limits};
 
+use super::freshness::Freshness;
 use super::range;
-use super::requests::Requester;
-use super::{ClientId, Effects, Node};
+use crate::node::base::Turn;
+use crate::node::effects::{ClientId, Effects};
+use crate::node::requester::Requester;
 use crate::replica::{Replica, Time};
 use crate::store::{Cursor, History};
 
@@ -91,35 +93,38 @@ impl WatchCursor {
 
 /// The watches of all clients.
 #[derive(Debug, Default)]
-pub(super) struct Watches {
+pub(crate) struct Watches {
     list: Vec<Watch>,
     /// The watch with which the next turn begins.
     next: usize,
 }
 
 impl Watches {
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.list.len()
     }
 
     /// Drops the watches of a client that has disconnected.
-    pub(super) fn forget(&mut self, client: ClientId) {
+    pub(crate) fn forget(&mut self, client: ClientId) {
         self.list.retain(|watch| watch.requester.client != client);
     }
 
     /// Cancels the watch that a client has begun with this request.
-    pub(super) fn cancel(&mut self, client: ClientId, request: u64) {
+    pub(crate) fn cancel(&mut self, client: ClientId, request: u64) {
         self.list.retain(|watch| (watch.requester.client, watch.requester.request) != (client, request));
     }
 
-    /// Keeps only the watches for which `keep` returns true.
-    pub(super) fn retain(&mut self, mut keep: impl FnMut(&Requester, Range<'_>) -> bool) {
-        self.list.retain(|watch| keep(&watch.requester, watch.range.borrowed()));
+    /// Ends the watches of ranges that their users may not read any more.
+    pub(crate) fn end_forbidden(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+        self.list.retain(|Watch { requester, range, .. }| {
+            let watch = Operation::Watch { range: range.borrowed(), after: None };
+            turn.check_rights(requester.client, &watch).map_err(|why| requester.refuse(why, effects)).is_ok()
+        });
     }
 
     /// Forgets where the history holds the next changes, because the store was replaced and has a new
     /// history.
-    pub(super) fn store_replaced(&mut self) {
+    pub(crate) fn store_replaced(&mut self) {
         for watch in &mut self.list {
             if let State::Active(position) = &mut watch.state {
                 position.cursor = None;
@@ -148,48 +153,47 @@ impl Watches {
         }
         Ok(())
     }
-}
 
-impl Node {
     /// Registers a watch. Its first answer comes at the end of this turn of the event loop, if the watch can
     /// begin then.
-    pub(super) fn watch(
+    pub(crate) fn begin(
         &mut self,
+        history: &History,
         requester: Requester,
         range: &Range<'_>,
         after: Option<Token>,
     ) -> Result<(), Refusal> {
-        if self.replica.is_none() {
-            return Err(self.not_formed());
-        }
         range::check(range).map_err(|error| Refusal::BadRequest(error.to_string()))?;
-        if !self.store.history().is_kept() {
+        if !history.is_kept() {
             return Err(Refusal::Unsupported(
                 "it keeps no changes for watches; ask another replica, or restart it with a --watch-history-mib \
                  above 0"
                     .into(),
             ));
         }
-        self.watches.check_bounds(&requester)?;
+        self.check_bounds(&requester)?;
         let range = range::bounded_copy(range);
-        self.watches.list.push(Watch { requester, range, state: State::Waiting(after) });
+        self.list.push(Watch { requester, range, state: State::Waiting(after) });
         Ok(())
     }
 
     /// Sends every watch the changes that it has not received.
-    pub(super) fn tell_watches(&mut self, now: Time, effects: &mut impl Effects) {
-        let Some(replica) = self.replica.as_ref().filter(|_| !self.watches.list.is_empty()) else { return };
-        let refusal = match self.is_stopping || self.is_left_behind() {
+    pub(super) fn tell(&mut self, turn: &Turn<'_>, freshness: &Freshness, effects: &mut impl Effects) {
+        let Self { list, next } = self;
+        if list.is_empty() {
+            return;
+        }
+        let Turn { now, replica, base } = turn;
+        let refusal = match base.is_stopping || base.members.is_left_behind(replica) {
             true => Some(Refusal::Stopping),
-            false => self.check_complete(now).err(),
+            false => freshness.check_complete(turn).err(),
         };
-        let turn = Turn { now, replica, history: self.store.history(), refusal };
-        let Watches { list, next } = &mut self.watches;
+        let round = Round { now: *now, replica, history: base.storage.store.history(), refusal };
         let first = std::mem::take(next).min(list.len());
         list.rotate_left(first);
         let mut bytes = TURN_BYTES;
         for (at, watch) in list.iter_mut().enumerate() {
-            bytes = bytes.saturating_sub(turn.tell(watch, effects));
+            bytes = bytes.saturating_sub(round.tell(watch, effects));
             if bytes == 0 {
                 *next = at + 1;
                 break;
@@ -202,7 +206,7 @@ impl Node {
 }
 
 /// The state that all watches see at the end of a turn.
-struct Turn<'a> {
+struct Round<'a> {
     now: Time,
     replica: &'a Replica,
     history: &'a History,
@@ -211,13 +215,13 @@ struct Turn<'a> {
     refusal: Option<Refusal>,
 }
 
-impl Turn<'_> {
+impl Round<'_> {
     /// Sends the client of one watch the changes that are due. Returns the number of bytes read from the
     /// history.
     fn tell(&self, watch: &mut Watch, effects: &mut impl Effects) -> usize {
         self.go_on(watch, effects).unwrap_or_else(|refusal| {
             watch.state = State::Ended;
-            watch.requester.tell(Outcome::Refused(refusal), effects);
+            watch.requester.refuse(refusal, effects);
             0
         })
     }

@@ -2,11 +2,14 @@
 
 use quorate_protocol::Index;
 
-use super::{Effects, Node, TransferCommand};
+use super::Storage;
 use crate::checkpoint::{self, BlockPace, CheckpointEvent, CheckpointHeader};
 use crate::directory::Identity;
 use crate::log::LogCommand;
 use crate::mutant::{Mutant, is_on};
+use crate::node::effects::Effects;
+use crate::node::events::NodeError;
+use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{Membership, Replica};
 
 /// A checkpoint that keeps up with the log grows by this many bytes for each byte of entries. So it is
@@ -20,7 +23,7 @@ const BEHIND_BYTES_MAX: u64 = 4 << 20;
 /// Decides when a checkpoint is due. The decision depends only on the log. So all replicas take checkpoints
 /// at the same indexes, and the checkpoint files can be compared.
 #[derive(Debug)]
-pub(super) struct Checkpoints {
+pub(crate) struct Checkpoints {
     interval_bytes: u64,
     /// Bytes of entries applied since the last checkpoint was due.
     bytes_since: u64,
@@ -46,7 +49,7 @@ pub(super) struct Checkpoints {
 impl Checkpoints {
     /// `newest` and `previous` are the indexes of the checkpoints on disk, and the newest holds `store_bytes`
     /// of keys and values. At least `interval_bytes` of entries lie between two checkpoints.
-    pub(super) fn new(interval_bytes: u64, newest: Index, previous: Index, store_bytes: u64) -> Self {
+    pub(crate) fn new(interval_bytes: u64, newest: Index, previous: Index, store_bytes: u64) -> Self {
         Self {
             interval_bytes,
             bytes_since: 0,
@@ -67,7 +70,7 @@ impl Checkpoints {
     /// A checkpoint is due when the entries since the last one are as large as the store was then (Ongaro's
     /// thesis, section 5.1.2), or as it is now if it has shrunk. The present size alone would not do: a store
     /// that only grows would stay ahead of its log, and get no checkpoint.
-    pub(super) fn applied(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) -> bool {
+    pub(crate) fn applied(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) -> bool {
         self.bytes_since += entry_bytes as u64;
         self.behind_bytes = BEHIND_BYTES_MAX.min(self.behind_bytes + BYTES_PER_LOG_BYTE * entry_bytes as u64);
         if self.bytes_since < self.interval_bytes.max(store_bytes.min(self.store_bytes_then)) {
@@ -198,12 +201,12 @@ impl Checkpoints {
     }
 
     /// Whether this node is taking a checkpoint.
-    pub(super) fn is_taking(&self) -> bool {
+    pub(crate) fn is_taking(&self) -> bool {
         self.taking.is_some()
     }
 
     /// The index of the newest checkpoint; 0 for none.
-    pub(super) fn newest(&self) -> Index {
+    pub(crate) fn newest(&self) -> Index {
         self.newest
     }
 
@@ -223,15 +226,14 @@ pub(crate) fn members_at(header: &CheckpointHeader, identity: &Identity) -> Memb
     }
 }
 
-impl Node {
+impl Storage {
     /// Removes all checkpoints but the newest, because the disk is full. Log entries that only the older
     /// checkpoints needed are dropped afterwards.
     ///
     /// Partly received checkpoints are also removed if this node has already applied all their entries. Such
     /// files are not in use, because a replica receives a checkpoint only for entries that it lacks. Nothing
     /// is removed while a received checkpoint is being installed.
-    pub(super) fn make_room(&mut self, effects: &mut impl Effects) {
-        let applied = self.replica.as_ref().map_or(0, Replica::applied);
+    pub(super) fn make_room(&mut self, applied: Index, effects: &mut impl Effects) {
         if let Some(newest) = self.checkpoints.begin_to_make_room(applied) {
             effects.transfer(TransferCommand::RemoveOlder { newest, applied });
         }
@@ -239,23 +241,31 @@ impl Node {
 
     /// If this node leads, begins a checkpoint of the current state, unless one is already being taken or
     /// loaded.
-    pub(super) fn begin_early_checkpoint(&mut self, effects: &mut impl Effects) {
-        let Some(leader) = self.replica.as_ref().filter(|replica| replica.is_leader()) else { return };
-        let applied = leader.applied();
-        if self.checkpoints.begin_early(applied) {
-            self.begin_checkpoint(applied, effects);
+    pub(super) fn begin_early_checkpoint(
+        &mut self,
+        replica: &Replica,
+        identity: &Identity,
+        effects: &mut impl Effects,
+    ) {
+        if replica.is_leader() && self.checkpoints.begin_early(replica.applied()) {
+            self.begin_checkpoint(replica.applied(), replica, identity, effects);
         }
     }
 
     /// Begins a checkpoint of the current state. `index` is the last applied entry.
-    pub(super) fn begin_checkpoint(&mut self, index: Index, effects: &mut impl Effects) {
-        let replica = self.replica.as_ref().expect("only a replica applies entries");
-        let cluster = self.formation.identity().cluster_id().expect("only a formed cluster has entries");
+    pub(super) fn begin_checkpoint(
+        &mut self,
+        index: Index,
+        replica: &Replica,
+        identity: &Identity,
+        effects: &mut impl Effects,
+    ) {
+        let cluster = identity.cluster_id().expect("only a formed cluster has entries");
         let term = replica.terms().term(index).expect("an applied entry has a term");
         let terms = replica.terms().starts(index).to_vec();
         tracing::info!(index, keys = self.store.keys(), "writing a checkpoint");
         self.store.begin_snapshot();
-        effects.store_checksum(self.comparisons.checksum.mark());
+        effects.store_checksum(self.checksum.mark());
         if is_on(Mutant::LogDroppedEarly) {
             effects.log(LogCommand::DropBefore(index + 1));
         }
@@ -274,7 +284,7 @@ impl Node {
             }
             let is_behind = self.checkpoints.is_behind_after(block.bytes());
             // For an empty block the store has skipped as many keys as one turn has time for.
-            let adds_more = is_behind && self.settings.checkpoint_keeps_up && !is_last && !block.is_empty();
+            let adds_more = is_behind && self.checkpoint_keeps_up && !is_last && !block.is_empty();
             effects.checkpoint_block(block, pace, is_last);
             if !adds_more {
                 return;
@@ -283,7 +293,12 @@ impl Node {
         }
     }
 
-    pub(super) fn checkpoint_event(&mut self, event: CheckpointEvent, effects: &mut impl Effects) {
+    pub(crate) fn checkpoint_event(
+        &mut self,
+        event: CheckpointEvent,
+        replica: &Replica,
+        effects: &mut impl Effects,
+    ) -> Result<(), NodeError> {
         match event {
             CheckpointEvent::WantsBlock => {
                 if self.checkpoints.is_taking() {
@@ -298,7 +313,7 @@ impl Node {
                     "checkpoint written"
                 );
                 self.checkpoints.written(info.index);
-                self.drop_log(effects);
+                self.drop_log(replica, effects);
             }
             CheckpointEvent::Failed(error) => {
                 self.checkpoints.failed();
@@ -308,7 +323,7 @@ impl Node {
                     tracing::error!(
                         "no room for a checkpoint, so the log keeps growing: free some disk space ({error})"
                     );
-                    self.make_room(effects);
+                    self.make_room(replica.applied(), effects);
                 } else if error.is_no_room() {
                     tracing::error!(
                         "file descriptors, threads or memory have run out, so no checkpoint can be written, \
@@ -316,10 +331,11 @@ impl Node {
                     );
                 } else {
                     // The node must stop, because it no longer knows what the disk holds.
-                    self.error.get_or_insert(error.into());
+                    return Err(error.into());
                 }
             }
         }
+        Ok(())
     }
 }
 

@@ -19,7 +19,7 @@ const MARK_EVERY: Index = 1 << 12;
 
 /// The running checksum of a node.
 #[derive(Debug)]
-pub(in crate::node) struct Checksum {
+pub(crate) struct Checksum {
     /// The last applied entry, and the checksum there.
     last: Index,
     sum: u32,
@@ -32,12 +32,12 @@ pub(in crate::node) struct Checksum {
 
 impl Checksum {
     /// Begins a checksum of the entries after `index`.
-    pub(in crate::node) fn after(index: Index) -> Self {
+    pub(crate) fn after(index: Index) -> Self {
         Self { last: index, sum: 0, recent: VecDeque::new(), marks: [(index, 0)].into() }
     }
 
     /// Continues a checksum after `index`, if its stored `marks` have that index. Otherwise begins a new one.
-    pub(in crate::node) fn resume(index: Index, mut marks: BTreeMap<Index, u32>) -> Self {
+    pub(crate) fn resume(index: Index, mut marks: BTreeMap<Index, u32>) -> Self {
         marks.retain(|marked, _| *marked <= index);
         match marks.get(&index) {
             Some(&sum) => Self { sum, marks, ..Self::after(index) },
@@ -47,7 +47,7 @@ impl Checksum {
 
     /// Adds the next entry.
     #[inline]
-    pub(in crate::node) fn add(&mut self, entry: &Entry<'_>) {
+    pub(crate) fn add(&mut self, entry: &Entry<'_>) {
         if self.recent.len() == RECENT_MAX {
             self.recent.pop_front();
         }
@@ -59,7 +59,7 @@ impl Checksum {
     }
 
     /// Remembers the present checksum for long, as another replica may begin its own here. Returns all marks.
-    pub(in crate::node) fn mark(&mut self) -> &BTreeMap<Index, u32> {
+    pub(crate) fn mark(&mut self) -> &BTreeMap<Index, u32> {
         self.marks.insert(self.last, self.sum);
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_first();
@@ -74,12 +74,12 @@ impl Checksum {
     }
 
     /// The index after which entries can be compared.
-    pub(super) fn first(&self) -> Index {
+    pub(crate) fn first(&self) -> Index {
         self.marks.first_key_value().map_or(self.last, |(index, _)| *index)
     }
 
     /// The checksum at the indexes that a replica most likely knows, too. `theirs` is what it has sent last.
-    pub(super) fn samples(&self, theirs: &[(Index, u32)]) -> Vec<(Index, u32)> {
+    pub(crate) fn samples(&self, theirs: &[(Index, u32)]) -> Vec<(Index, u32)> {
         let first = self.first();
         let within = |(index, _): &(Index, u32)| (*index).clamp(first, self.last);
         let (from, to) = (theirs.first().map_or(first, within), theirs.last().map_or(self.last, within));
@@ -89,12 +89,12 @@ impl Checksum {
     }
 
     /// The last of a replica's samples at which this node knows its own checksum; 0 if there is none.
-    pub(super) fn last_in_common(&self, theirs: &[(Index, u32)]) -> Index {
+    pub(crate) fn last_in_common(&self, theirs: &[(Index, u32)]) -> Index {
         theirs.iter().map(|(index, _)| *index).rfind(|index| self.at(*index).is_some()).unwrap_or(0)
     }
 
     /// The first of a replica's samples up to which it has applied other entries than this node.
-    pub(super) fn first_difference(&self, theirs: &[(Index, u32)]) -> Option<Index> {
+    pub(crate) fn first_difference(&self, theirs: &[(Index, u32)]) -> Option<Index> {
         let mut offsets =
             theirs.iter().filter_map(|(index, sum)| Some((*index, sum.wrapping_sub(self.at(*index)?))));
         let (_, first) = offsets.next()?;

@@ -23,7 +23,7 @@ type AwaitedCommand = (u64, Index);
 
 /// What the node knows about its disk from the answers of the log.
 #[derive(Debug, Default)]
-pub(super) struct DiskWatch {
+pub(crate) struct DiskWatch {
     /// Whether the log waits for disk space, or for another resource such as file descriptors.
     is_blocked: bool,
     /// Whether the log waits for disk space.
@@ -106,7 +106,7 @@ impl DiskWatch {
     }
 
     /// The problem with the disk that keeps this node from taking writes; `None` if there is none.
-    pub(super) fn obstacle(&self) -> Option<Obstacle> {
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         match self {
             Self { is_stalled: true, .. } => Some(Obstacle::DiskStalled),
             Self { is_blocked: true, .. } => Some(Obstacle::DiskFull),

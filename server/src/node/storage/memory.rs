@@ -43,7 +43,6 @@ use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::request::Write;
 use quorate_protocol::response::Obstacle;
 
-use super::Node;
 use crate::replica::{Replica, Time};
 use crate::store::{Growth, Store, mutation};
 
@@ -51,9 +50,13 @@ use crate::store::{Growth, Store, mutation};
 /// ever to fit. So the refusal is forgotten when the leader accepts other keys this long after it.
 const REFUSAL_COUNTS: Time = Time::from_secs(60);
 
+/// The log says that the memory has room again only after this time. At the limit, room comes and goes with
+/// each write.
+const ROOM_PATIENCE: Time = Time::from_secs(10);
+
 /// The memory limit of the store, and how much the store may grow with the entries that are not applied yet.
 #[derive(Debug)]
-pub(super) struct MemoryLimit {
+pub(crate) struct MemoryLimit {
     bytes_max: u64,
     /// The expected growth of the store from each write that is in the leader's log but not applied, oldest
     /// first.
@@ -64,20 +67,23 @@ pub(super) struct MemoryLimit {
     opening: u64,
     /// When this leader last refused a write for lack of memory, and the growth of that write.
     refused: Option<(Time, Growth)>,
+    /// The last time at which the memory was at its limit; `None` once the log has said that this is over.
+    full_at: Option<Time>,
 }
 
 impl MemoryLimit {
     pub(super) fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, pending: VecDeque::new(), growth: Growth::default(), opening: 0, refused: None }
+        let (pending, growth) = (VecDeque::new(), Growth::default());
+        Self { bytes_max, pending, growth, opening: 0, refused: None, full_at: None }
     }
 
-    pub(super) fn bytes_max(&self) -> u64 {
+    pub(crate) fn bytes_max(&self) -> u64 {
         self.bytes_max
     }
 
     /// Whether the memory limit lets a leader append a write that may make the store grow by `growth`.
     /// Remembers a refusal.
-    pub(super) fn admits(&mut self, now: Time, store: &Store, growth: Growth, is_in_session: bool) -> bool {
+    pub(crate) fn admits(&mut self, now: Time, store: &Store, growth: Growth, is_in_session: bool) -> bool {
         let admits = match growth.has_keys() {
             true => self.has_room(store, growth),
             false if is_in_session => self.has_room_for_result(store, growth),
@@ -91,28 +97,62 @@ impl MemoryLimit {
         admits
     }
 
+    /// Whether the limit keeps this node from taking writes if it `leads`, or entries otherwise.
+    pub(super) fn obstacle(&self, store: &Store, leads: bool) -> Option<Obstacle> {
+        let is_reached = if leads { self.is_reached(store) } else { self.is_exceeded(store) };
+        is_reached.then_some(Obstacle::MemoryFull)
+    }
+
+    /// Called at each heartbeat interval. Logs when the memory reaches its limit, and when it has room again.
+    pub(crate) fn watch(&mut self, now: Time, store: &Store, leads: bool) {
+        if self.review_refusal(store, leads) || self.obstacle(store, leads).is_some() {
+            if self.full_at.replace(now).is_none() {
+                let (bytes, limit) = (store.memory_bytes(), self.bytes_max);
+                tracing::error!(bytes, limit, "writes are refused, because {}", Obstacle::MemoryFull);
+            }
+        } else if self.full_at.take_if(|at| now.saturating_sub(*at) >= ROOM_PATIENCE).is_some() {
+            tracing::info!("the memory has room for writes again");
+        }
+    }
+
+    /// Counts the entries that earlier leaders have appended and that this new leader has not applied yet.
+    pub(crate) fn count_unapplied(&mut self, replica: &Replica) {
+        self.truncated(replica.applied()); // Some are counted already if this node has led before.
+        for entries in replica.unapplied() {
+            for entry in entry::iterate(&entries).flatten() {
+                match entry.payload() {
+                    Ok(Payload::Write { session, write }) => {
+                        self.appended(entry.index, growth(&write, session.is_some()));
+                    }
+                    Ok(Payload::OpenSession) => self.opens_session(entry.index),
+                    _ => {}
+                }
+            }
+        }
+    }
+
     /// Forgets the last refusal if its write would fit now, or if this node no longer leads. Returns whether
     /// there was such a refusal to review.
-    pub(super) fn review_refusal(&mut self, store: &Store, leads: bool) -> bool {
+    fn review_refusal(&mut self, store: &Store, leads: bool) -> bool {
         let refused = self.refused.take();
         self.refused = refused.filter(|(_, growth)| leads && !self.has_room(store, *growth));
         refused.is_some()
     }
 
     /// Records by how much the store may grow when an entry that this leader has appended is applied.
-    pub(super) fn appended(&mut self, index: Index, growth: Growth) {
+    pub(crate) fn appended(&mut self, index: Index, growth: Growth) {
         self.pending.push_back((index, growth));
         self.growth = self.growth.and(growth);
     }
 
     /// Records an entry that opens a session, appended by this leader.
-    pub(super) fn opens_session(&mut self, index: Index) {
+    pub(crate) fn opens_session(&mut self, index: Index) {
         self.appended(index, Growth::of_session());
         self.opening += 1;
     }
 
     /// The number of sessions that are being opened: their entry is appended, but not applied yet.
-    pub(super) fn sessions_opening(&self) -> u64 {
+    pub(crate) fn sessions_opening(&self) -> u64 {
         self.opening
     }
 
@@ -124,7 +164,7 @@ impl MemoryLimit {
     }
 
     /// Removes the pending entries above `after`, because they were truncated.
-    pub(super) fn truncated(&mut self, after: Index) {
+    pub(crate) fn truncated(&mut self, after: Index) {
         while let Some((_, growth)) = self.pending.pop_back_if(|(pending, _)| *pending > after) {
             self.is_over(growth);
         }
@@ -138,7 +178,7 @@ impl MemoryLimit {
 
     /// Whether a leader would refuse the last refused write again, or even the smallest new key. The latter
     /// assumes a write in a session, because most clients use one.
-    pub(super) fn is_reached(&self, store: &Store) -> bool {
+    pub(crate) fn is_reached(&self, store: &Store) -> bool {
         self.refused.is_some_and(|(_, growth)| !self.has_room(store, growth))
             || !self.has_room(store, Growth::of(&[0], &[]).and(Growth::of_result()))
     }
@@ -163,36 +203,7 @@ impl MemoryLimit {
 }
 
 /// The most that a write can add to the store. This assumes that all its keys are new.
-pub(super) fn growth(write: &Write<'_>, is_in_session: bool) -> Growth {
+pub(crate) fn growth(write: &Write<'_>, is_in_session: bool) -> Growth {
     let result = if is_in_session { Growth::of_result() } else { Growth::default() };
     write.mutations().iter().map(mutation::growth).fold(result, Growth::and)
-}
-
-impl Node {
-    /// Counts the entries that earlier leaders have appended and that this new leader has not applied yet.
-    pub(super) fn count_unapplied(&mut self) {
-        let Some(replica) = &self.replica else { return };
-        self.memory.truncated(replica.applied()); // Some are counted already if this node has led before.
-        for entries in replica.unapplied() {
-            for entry in entry::iterate(&entries).flatten() {
-                match entry.payload() {
-                    Ok(Payload::Write { session, write }) => {
-                        self.memory.appended(entry.index, growth(&write, session.is_some()));
-                    }
-                    Ok(Payload::OpenSession) => self.memory.opens_session(entry.index),
-                    _ => {}
-                }
-            }
-        }
-    }
-
-    /// Reports whether the memory limit keeps this node from taking writes as leader, or entries as follower.
-    pub(super) fn memory_obstacle(&self) -> Option<Obstacle> {
-        let is_reached = if self.replica.as_ref().is_some_and(Replica::is_leader) {
-            self.memory.is_reached(&self.store)
-        } else {
-            self.memory.is_exceeded(&self.store)
-        };
-        is_reached.then_some(Obstacle::MemoryFull)
-    }
 }

@@ -11,30 +11,43 @@
 
 use quorate_protocol::Index;
 
-use super::{Effects, Node};
+use super::Storage;
 use crate::log::LogCommand;
-use crate::replica::Progress;
+use crate::node::effects::Effects;
+use crate::replica::{Progress, Replica};
 
-impl Node {
+impl Storage {
     /// Drops the entries that all checkpoints contain and every follower holds. Drops further entries if
     /// those that are kept for followers exceed the limit.
-    pub(super) fn drop_log(&mut self, effects: &mut impl Effects) {
+    pub(crate) fn drop_log(&mut self, replica: &Replica, effects: &mut impl Effects) {
         let covered = self.checkpoints.covered();
-        let within = self.reader.first_within(covered, self.settings.log_retention_bytes);
-        let before = covered.min(self.lowest_needed_by_followers()).max(within);
+        let within = self.reader.first_within(covered, self.retention_bytes);
+        let before = covered.min(self.lowest_needed_by_followers(replica)).max(within);
         if before > self.dropped_before {
             self.dropped_before = before;
             effects.log(LogCommand::DropBefore(before));
-        } else if self.disk_watch.stays_full() {
-            self.make_room(effects);
+        } else if self.disk.stays_full() {
+            self.make_room(replica.applied(), effects);
         }
     }
 
+    /// The bytes of log that are kept only for followers. All checkpoints already contain these entries.
+    pub(crate) fn log_bytes_held(&self, replica: &Replica) -> u64 {
+        let covered = self.checkpoints.covered();
+        let kept = covered.min(self.lowest_needed_by_followers(replica));
+        self.reader.bytes_below(covered).saturating_sub(self.reader.bytes_below(kept))
+    }
+
+    /// The first entry that the log holds after all drops that this node has requested.
+    pub(super) fn log_first(&self) -> Index {
+        self.reader.first().max(self.dropped_before)
+    }
+
     /// The first entry that any follower may still need from the log.
-    pub(super) fn lowest_needed_by_followers(&self) -> Index {
-        let (first, is_full) = (self.reader.first(), self.disk_watch.is_full());
+    fn lowest_needed_by_followers(&self, replica: &Replica) -> Index {
+        let (first, is_full) = (self.reader.first(), self.disk.is_full());
         let catches_up = |progress: &Progress| progress.connected && progress.obstacle.is_none();
-        let followers = self.followers().filter(|(_, progress)| !is_full || catches_up(progress));
+        let followers = replica.followers().filter(|(_, progress)| !is_full || catches_up(progress));
         followers.map(|(_, progress)| first_needed(progress, first)).min().unwrap_or(Index::MAX)
     }
 }

@@ -7,7 +7,7 @@ use quorate_protocol::user::{ANONYMOUS, Right, key_of};
 use super::transfers::{catch_up, receive_some, with_a_large_checkpoint_after};
 use super::users::{record, set_users};
 use super::*;
-use crate::node::freshness::SILENCE_TIMEOUTS;
+use crate::node::reads::SILENCE_TIMEOUTS;
 
 /// Adds users, and lets clients without a token do everything. The log of each node then has the users as
 /// committed.

@@ -27,18 +27,21 @@ mod waiting_reads;
 mod watches;
 
 use std::cell::Cell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
-use quorate_protocol::peer::PeerMessage;
+use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::request::{
     Acks, Consistency, Mutation, Operation, Range, RangeEnd, Request, SessionSequence, Token, Write,
     WriteOptions,
 };
-use quorate_protocol::response::{Outcome, Receipt, Refusal, Response, Role, Status, WriteResult};
-use quorate_protocol::{Durability, Incarnation, Index, Leadership, NodeId, Quorums, VERSION, limits, parse};
+use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, Response, Role, Status, WriteResult};
+use quorate_protocol::{
+    Durability, Incarnation, Index, Leadership, Member, NodeId, NodeSet, Quorums, Term, VERSION, entry,
+    limits, parse,
+};
 use serde::Serialize;
 use tempfile::TempDir;
 
@@ -46,9 +49,10 @@ use super::*;
 use crate::checkpoint::{self, Block, BlockPace, CheckpointError, CheckpointEvent, CheckpointHeader};
 use crate::directory::{BootId, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile};
 use crate::disk::{Disk, RealDisk};
-use crate::log::{Durable, Log, LogError, LogSettings, ReadError, SEGMENT_BYTES_MIN};
-use crate::replica::{Membership, Promise, ReadFor};
+use crate::log::{Durable, Log, LogCommand, LogError, LogEvent, LogSettings, ReadError, SEGMENT_BYTES_MIN};
+use crate::replica::{LogRead, Membership, Promise, ReadFor};
 use crate::store::EndedSnapshot;
+use crate::store::Store;
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 

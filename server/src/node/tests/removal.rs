@@ -50,7 +50,8 @@ fn a_member_serves_its_watches_although_a_node_that_once_refused_it_is_down() {
     world.machine(member).node.note_link(node_id(leader), down(LinkFault::NotMember));
     world.isolate(member);
     wait(&mut world);
-    assert!(world.machine(member).node.is_removed(), "it may be");
+    let node = &world.machine(member).node;
+    assert!(node.base.members.is_removed(node.replica().unwrap()), "it may be");
     world.machine(member).node.note_link(node_id(leader), down(LinkFault::NotReached));
     world.request(member, 7, 70, watch());
     assert!(world.answers(member).iter().all(|answer| !answer.outcome().is_last()));

@@ -18,7 +18,7 @@ fn at_one_copy(session: Index, sequence: u64) -> Operation<'static> {
 fn fill_sessions(world: &mut World, count: usize) {
     for id in world.ids() {
         let ids = (0..count as Index).map(|other| (1 << 40) + other);
-        let store = &mut world.machine(id).node.store;
+        let store = &mut world.machine(id).node.base.storage.store;
         ids.for_each(|other| store.restore_session(other, Session::new(other, 0, [])));
     }
 }

@@ -314,7 +314,7 @@ fn the_log_behind_a_checkpoint_that_is_sent_is_kept_within_the_bound() {
         world.ask(1, set(&format!("key {key}"), &"v".repeat(100_000))).receipt();
     }
     write_checkpoints(&mut world, 2);
-    world.machine(1).node.settings.log_retention_bytes = 1 << 30;
+    world.machine(1).node.base.storage.retention_bytes = 1 << 30;
     receive_some(&mut world);
     let answer = world.status_without_rest(1);
     let index = answer.status().followers[1].checkpoint.unwrap().index;
@@ -351,7 +351,7 @@ fn pass_with_long_lines(world: &mut World) {
 #[test]
 fn the_log_after_a_checkpoint_is_kept_until_the_follower_has_said_what_it_holds() {
     let mut world = with_a_follower_far_behind();
-    world.machine(1).node.settings.log_retention_bytes = 1 << 30;
+    world.machine(1).node.base.storage.retention_bytes = 1 << 30;
     world.meet_all();
     let sent = (0..100).find_map(|_| {
         pass_with_long_lines(&mut world);
@@ -381,11 +381,14 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
         configuration: None,
     };
     let node = &mut world.machine(3).node;
-    node.checkpoints = Checkpoints::new(0, 0, 0, 0);
-    assert!(node.checkpoints.applied(header.index, 1, 0));
-    node.store.begin_snapshot();
+    node.base.storage.checkpoints = storage::Checkpoints::new(0, 0, 0, 0);
+    assert!(node.base.storage.checkpoints.applied(header.index, 1, 0));
+    node.base.storage.store.begin_snapshot();
     catch_up(&mut world);
-    assert!(!world.machine(3).node.checkpoints.is_taking() || !world.machine(3).checkpoints.is_empty());
+    assert!(
+        !world.machine(3).node.base.storage.checkpoints.is_taking()
+            || !world.machine(3).checkpoints.is_empty()
+    );
     world.event(3, Event::Checkpoint(CheckpointEvent::WantsBlock));
     assert_whole(&mut world);
 }

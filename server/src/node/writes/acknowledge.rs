@@ -38,14 +38,11 @@ use std::time::Duration;
 use quorate_protocol::entry::Entry;
 use quorate_protocol::request::SessionSequence;
 use quorate_protocol::response::{Outcome, Receipt, Refusal, WriteResult};
-use quorate_protocol::{Index, Member, NodeSet, SequenceNumber, SessionId, Term};
+use quorate_protocol::{Durability, Index, NodeId, NodeSet, SequenceNumber, SessionId, Term};
 
-use super::ack_level::AckLevel;
 use super::durable_positions::DurablePositions;
-use super::joining::Joining;
-use super::requests::Requester;
-use super::{ClientId, Effects, Node};
-use crate::mutant::{Mutant, is_on};
+use crate::node::effects::{ClientId, Effects};
+use crate::node::requester::Requester;
 use crate::replica::{Replica, Time};
 use crate::store::Applied;
 
@@ -115,8 +112,10 @@ impl Tracked {
 }
 
 /// All writes that wait for their acknowledgement.
-#[derive(Debug, Default)]
-pub(super) struct Acknowledgements {
+#[derive(Debug)]
+pub(crate) struct Acknowledgements {
+    node: NodeId,
+    durability: Durability,
     /// The writes that are answered as soon as they are applied, in log order. The log holds all their
     /// entries.
     waiting: VecDeque<Waiting>,
@@ -132,7 +131,12 @@ pub(super) struct Acknowledgements {
 }
 
 impl Acknowledgements {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn new(node: NodeId, durability: Durability) -> Self {
+        let (waiting, tracked, unapplied, positions) = Default::default();
+        Self { node, durability, waiting, tracked, unapplied, positions }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.tracked.is_empty()
     }
 
@@ -162,49 +166,43 @@ impl Acknowledgements {
     /// Forgets the writes that this node appended when it last led. They served to recognise a repeated
     /// write, which must not be answered before its commit. A new leader does not need them: until it has
     /// applied all earlier entries, it refuses writes in a session that ask for such an early answer.
-    pub(super) fn begin_to_lead(&mut self) {
+    pub(crate) fn begin_to_lead(&mut self) {
         self.unapplied.clear();
     }
 
     /// Stops waiting for copies of a client's writes, because the client has disconnected.
-    pub(super) fn forget(&mut self, client: ClientId) {
+    pub(crate) fn forget(&mut self, client: ClientId) {
         self.tracked.retain(|_, tracked| tracked.requester.client != client);
     }
-}
 
-impl Node {
-    /// Keeps a request until its entry is applied, or has the number of copies that the client asked for. If
-    /// the request was refused, answers it at once.
-    pub(super) fn wait_for(
-        &mut self,
-        now: Time,
-        requester: Requester,
-        appended: Result<(Index, AckLevel), Refusal>,
-        effects: &mut impl Effects,
-    ) {
-        match appended {
-            Ok((index, AckLevel::Commit { copies })) => {
-                self.acknowledgements.waiting.push_back(Waiting { index, requester, copies });
-            }
-            Ok((index, AckLevel::Copies { copies, progress })) => {
-                self.track(now, index, requester, copies, progress);
-            }
-            Err(refusal) => requester.tell(Outcome::Refused(refusal), effects),
-        }
+    /// Keeps a request until its entry is applied. `copies` is the number that its client has named, or 0.
+    pub(crate) fn wait(&mut self, index: Index, requester: Requester, copies: u8) {
+        self.waiting.push_back(Waiting { index, requester, copies });
+    }
+
+    /// Gives away the request that waits for the entry at `index`, which is now applied.
+    pub(crate) fn take(&mut self, index: Index) -> Option<Requester> {
+        self.waiting.pop_front_if(|waiting| waiting.index == index).map(|waiting| waiting.requester)
     }
 
     /// Begins to track the copies of a write, because its client waits for them.
-    fn track(&mut self, now: Time, index: Index, requester: Requester, copies: u8, progress: bool) {
-        let precedes_commit = copies < self.quorums().quorum();
-        let waits = &mut self.acknowledgements;
-        if waits.tracked.is_empty() {
+    pub(super) fn track(
+        &mut self,
+        now: Time,
+        replica: &Replica,
+        index: Index,
+        requester: Requester,
+        copies: u8,
+        progress: bool,
+    ) {
+        let precedes_commit = copies < replica.quorums().quorum();
+        if self.tracked.is_empty() {
             // `positions` is out of date, because it is updated only while some client waits for copies.
-            waits.positions = DurablePositions::default();
+            self.positions = DurablePositions::default();
         }
-        let term = self.replica.as_ref().map_or(0, Replica::term);
         let tracked = Tracked {
             requester,
-            place: (term, index),
+            place: (replica.term(), index),
             asked: now,
             copies,
             progress,
@@ -213,57 +211,53 @@ impl Node {
             told: 0,
             result: None,
         };
-        waits.tracked.insert(index, tracked);
+        self.tracked.insert(index, tracked);
     }
 
     /// Answers the client that waits for this entry, because the entry is now applied.
     pub(super) fn answer(
         &mut self,
         now: Time,
+        replica: &Replica,
         entry: &Entry<'_>,
         applied: Applied,
         effects: &mut impl Effects,
     ) {
-        let mut admitted = None;
-        if let Applied::Admitted(Member { node, incarnation }) = applied {
-            tracing::info!(
-                %node, %incarnation, index = entry.index,
-                "a node is a voting member again, with its new data directory"
-            );
-            admitted = Some(node);
-        }
-        let waits = &mut self.acknowledgements;
-        if !waits.unapplied.is_empty()
+        if !self.unapplied.is_empty()
             && let Some((Some(at), _)) = entry.write()
         {
-            waits.unapplied.remove(&(at.session, at.sequence));
+            self.unapplied.remove(&(at.session, at.sequence));
         }
         if let Some(Waiting { index, requester, copies }) =
-            waits.waiting.pop_front_if(|waiting| waiting.index == entry.index)
+            self.waiting.pop_front_if(|waiting| waiting.index == entry.index)
         {
-            let outcome = self.outcome(entry.index, applied);
+            let outcome = self.outcome(replica, entry.index, applied);
             let lacks_copies = matches!(&outcome, Outcome::Written { receipt, .. }
                 if receipt.holders.len() < usize::from(copies));
-            match admitted {
-                Some(node) => self.joining.push(Joining { requester, node, index, outcome }),
-                None if lacks_copies => {
-                    // The quorum was lowered since the request, so the write now waits for more copies than
-                    // the quorum.
-                    self.track(now, index, requester, copies, false);
-                    self.applied_tracked(entry, applied, effects);
-                }
-                None => requester.tell(outcome, effects),
+            if lacks_copies {
+                // The quorum was lowered since the request, so the write now waits for more copies than the
+                // quorum.
+                self.track(now, replica, index, requester, copies, false);
+                self.applied_tracked(replica, entry, applied, effects);
+            } else {
+                requester.tell(outcome, effects);
             }
-        } else if !waits.tracked.is_empty() && waits.tracked.contains_key(&entry.index) {
-            self.applied_tracked(entry, applied, effects);
+        } else if !self.tracked.is_empty() && self.tracked.contains_key(&entry.index) {
+            self.applied_tracked(replica, entry, applied, effects);
         }
     }
 
     /// Records the result of a write whose client waits for copies. The client gets the result when enough
     /// replicas hold the write.
-    fn applied_tracked(&mut self, entry: &Entry<'_>, applied: Applied, effects: &mut impl Effects) {
-        let outcome = self.outcome(entry.index, applied);
-        let tracked = &mut self.acknowledgements.tracked;
+    fn applied_tracked(
+        &mut self,
+        replica: &Replica,
+        entry: &Entry<'_>,
+        applied: Applied,
+        effects: &mut impl Effects,
+    ) {
+        let outcome = self.outcome(replica, entry.index, applied);
+        let tracked = &mut self.tracked;
         match outcome {
             Outcome::Written { receipt: Receipt { term, index, .. }, result } => {
                 if let Some(write) = tracked.get_mut(&entry.index) {
@@ -282,31 +276,35 @@ impl Node {
 
     /// The answer to a write whose entry, at `index`, is applied. For a repeated write, this is the result of
     /// the first execution.
-    pub(super) fn outcome(&self, index: Index, applied: Applied) -> Outcome<'static> {
+    pub(crate) fn outcome(&self, replica: &Replica, index: Index, applied: Applied) -> Outcome<'static> {
         let (index, result) = match applied {
             Applied::Written(result) => (index, result),
             Applied::Nothing | Applied::Admitted(_) => (index, WriteResult::Applied { existed: 0 }),
             Applied::Repeated(done) => (done.index, done.result),
             Applied::Refused(error) => return Outcome::Refused(error.into()),
         };
-        let replica = self.replica.as_ref().expect("only a replica applies entries");
         // The answer has the term of the entry, which may be older than the node's term. The client sends
         // this term and index with its session reads, so that these reads see the write (R23).
         let term = replica.terms().term(index).expect("what was done is in the log");
-        Outcome::Written { receipt: self.receipt(term, index, replica.holders(index), true), result }
+        Outcome::Written {
+            receipt: self.receipt(replica, (term, index), replica.holders(index), true),
+            result,
+        }
     }
 
-    fn receipt(&self, term: Term, index: Index, holders: NodeSet, is_committed: bool) -> Receipt {
-        let identity = self.formation.identity();
-        let survivable_losses = match &self.replica {
-            Some(replica) if is_committed => replica.survivable_losses(holders.len() as u8),
-            _ => 0,
-        };
+    fn receipt(
+        &self,
+        replica: &Replica,
+        (term, index): (Term, Index),
+        holders: NodeSet,
+        is_committed: bool,
+    ) -> Receipt {
+        let survivable_losses = if is_committed { replica.survivable_losses(holders.len() as u8) } else { 0 };
         Receipt {
             term,
             index,
             holders,
-            durability: identity.durability,
+            durability: self.durability,
             // A committed write survives, because every election quorum includes a replica that holds it
             // (R1).
             survives_failover: is_committed,
@@ -314,18 +312,16 @@ impl Node {
         }
     }
 
-    /// Sends the messages that are due to clients that wait for copies of their writes.
-    pub(super) fn answer_tracked(&mut self, effects: &mut impl Effects) {
-        let Some(replica) = self.replica.as_ref().filter(|_| !self.acknowledgements.tracked.is_empty())
-        else {
+    /// Sends the messages that are due to clients that wait for copies of their writes. `learns` says whether this
+    /// node will learn of further copies.
+    pub(crate) fn answer_tracked(&mut self, replica: &Replica, learns: bool, effects: &mut impl Effects) {
+        if self.tracked.is_empty() {
             return;
-        };
-        let identity = self.formation.identity();
-        let learns = replica.is_leader() && !self.is_stopping;
-        let positions = DurablePositions::of(replica, identity.node, learns);
-        let Some(after) = positions.changed_after(&self.acknowledgements.positions) else { return };
-        self.acknowledgements.positions = positions;
-        let mut tracked = std::mem::take(&mut self.acknowledgements.tracked);
+        }
+        let positions = DurablePositions::of(replica, self.node, learns);
+        let Some(after) = positions.changed_after(&self.positions) else { return };
+        self.positions = positions;
+        let mut tracked = std::mem::take(&mut self.tracked);
         let mut answered = Vec::new();
         for (index, write) in tracked.range_mut(after + 1..) {
             if learns {
@@ -333,15 +329,14 @@ impl Node {
             } else if write.result.is_none() {
                 continue; // The next leader decides about this entry.
             } else if replica.durable() >= *index {
-                write.holders.insert(identity.node);
+                write.holders.insert(self.node);
             }
             // If a member was removed since the request, the client may wait for more copies than there can
             // be now. So the answer is also due when all members hold the write.
-            let is_on_all = write.holders.len() >= usize::from(self.quorums().replicas());
+            let is_on_all = write.holders.len() >= usize::from(replica.quorums().replicas());
             let update = write.next_update(!learns || is_on_all);
             let is_committed = write.result.is_some();
-            let (term, done_at) = write.place;
-            let receipt = self.receipt(term, done_at, write.holders, is_committed);
+            let receipt = self.receipt(replica, write.place, write.holders, is_committed);
             let outcome = match update {
                 AckUpdate::Nothing => continue,
                 AckUpdate::Progress => Outcome::Progress { receipt },
@@ -356,20 +351,16 @@ impl Node {
         for index in answered {
             tracked.remove(&index);
         }
-        self.acknowledgements.tracked = tracked;
+        self.tracked = tracked;
     }
 
     /// Answers the clients whose entries come after the index `after`, because these entries are truncated.
     /// The result is unknown: another replica may hold such an entry, become leader and commit it (R20).
     pub(super) fn answer_truncated(&mut self, after: Index, effects: &mut impl Effects) {
-        if !is_on(Mutant::EndOfSessionsKept) {
-            self.ending.truncated(after); // A truncated entry ends no sessions.
-        }
-        let waits = &mut self.acknowledgements;
-        while let Some(waiting) = waits.waiting.pop_back_if(|waiting| waiting.index > after) {
+        while let Some(waiting) = self.waiting.pop_back_if(|waiting| waiting.index > after) {
             waiting.requester.tell_unknown(waiting.index, 0, effects);
         }
-        for (index, tracked) in waits.tracked.split_off(&(after + 1)) {
+        for (index, tracked) in self.tracked.split_off(&(after + 1)) {
             tracked.requester.tell_unknown(index, 0, effects);
         }
     }
@@ -377,18 +368,16 @@ impl Node {
     /// Called when this node stops leading. Answers uncommitted writes as unknown if the client can safely
     /// send them again. The client then asks the next leader, which may know the result much earlier than
     /// this node (R24).
-    pub(super) fn answer_repeatable(&mut self, effects: &mut impl Effects) {
-        let Some(replica) = &self.replica else { return };
+    pub(crate) fn answer_repeatable(&mut self, replica: &Replica, effects: &mut impl Effects) {
         let is_over = |requester: &Requester, index| requester.is_repeatable && index > replica.commit();
-        let waits = &mut self.acknowledgements;
-        waits.waiting.retain(|Waiting { index, requester, .. }| {
+        self.waiting.retain(|Waiting { index, requester, .. }| {
             let is_over = is_over(requester, *index);
             if is_over {
                 requester.tell_unknown(*index, replica.holders(*index).len() as u8, effects);
             }
             !is_over
         });
-        for (index, tracked) in waits.tracked.extract_if(.., |index, write| is_over(&write.requester, *index))
+        for (index, tracked) in self.tracked.extract_if(.., |index, write| is_over(&write.requester, *index))
         {
             tracked.requester.tell_unknown(index, tracked.holders.len() as u8, effects);
         }
@@ -397,13 +386,12 @@ impl Node {
     /// Answers clients whose entries this node did not apply, because it loaded a checkpoint up to `through`
     /// instead. This node does not know the results of their writes.
     pub(super) fn answer_skipped(&mut self, through: Index, effects: &mut impl Effects) {
-        let waits = &mut self.acknowledgements;
-        while let Some(waiting) = waits.waiting.pop_front_if(|waiting| waiting.index <= through) {
+        while let Some(waiting) = self.waiting.pop_front_if(|waiting| waiting.index <= through) {
             waiting.requester.tell_unknown(waiting.index, 0, effects);
         }
         // A write that has a result was applied before the checkpoint was loaded. Its client is answered at
         // the end of this turn of the event loop.
-        let skipped = waits.tracked.extract_if(..=through, |_, tracked| tracked.result.is_none());
+        let skipped = self.tracked.extract_if(..=through, |_, tracked| tracked.result.is_none());
         for (index, tracked) in skipped {
             tracked.requester.tell_unknown(index, 0, effects);
         }
@@ -411,9 +399,8 @@ impl Node {
 
     /// Answers each client whose deadline has passed, with what is known about its write so far. A write that
     /// is not committed yet may still be committed later (R20).
-    pub(super) fn answer_overdue(&mut self, now: Time, effects: &mut impl Effects) {
-        let Some(replica) = &self.replica else { return };
-        self.acknowledgements.waiting.retain(|Waiting { index, requester, .. }| {
+    pub(crate) fn answer_overdue(&mut self, now: Time, replica: &Replica, effects: &mut impl Effects) {
+        self.waiting.retain(|Waiting { index, requester, .. }| {
             let is_overdue = requester.is_overdue(now);
             if is_overdue {
                 requester.tell_unknown(*index, replica.holders(*index).len() as u8, effects);
@@ -425,37 +412,48 @@ impl Node {
     /// Answers each client that waits for copies of its write and whose deadline has passed, or whose write
     /// is committed and has waited for [`TRACKED_FOR`]. This runs at every tick, so that the answer reaches
     /// the client in time.
-    pub(super) fn answer_overdue_tracked(&mut self, now: Time, effects: &mut impl Effects) {
-        let mut tracked = std::mem::take(&mut self.acknowledgements.tracked);
+    pub(crate) fn answer_overdue_tracked(
+        &mut self,
+        now: Time,
+        replica: &Replica,
+        effects: &mut impl Effects,
+    ) {
+        let mut tracked = std::mem::take(&mut self.tracked);
         tracked.retain(|index, write| {
             let has_waited = write.result.is_some() && now.saturating_sub(write.asked) >= TRACKED_FOR;
             let is_over = has_waited || write.requester.is_overdue(now);
             if is_over {
-                self.tell_known(*index, write, effects);
+                self.tell_known(replica, *index, write, effects);
             }
             !is_over
         });
-        self.acknowledgements.tracked = tracked;
+        self.tracked = tracked;
     }
 
     /// Gives a client its last answer, because the client has cancelled a write that waits for copies.
     /// `request` is the request with the write. Without this, the write would count towards the limits until
     /// its deadline.
-    pub(super) fn cancel_tracked(&mut self, client: ClientId, request: u64, effects: &mut impl Effects) {
+    pub(crate) fn cancel_tracked(
+        &mut self,
+        replica: &Replica,
+        client: ClientId,
+        request: u64,
+        effects: &mut impl Effects,
+    ) {
         let is_its = |its: &Requester| its.client == client && its.request == request;
-        let tracked = &mut self.acknowledgements.tracked;
+        let tracked = &mut self.tracked;
         let found = tracked.iter().rev().find(|(_, write)| is_its(&write.requester)).map(|(index, _)| *index);
         if let Some((index, write)) = found.and_then(|index| tracked.remove_entry(&index)) {
-            self.tell_known(index, &write, effects);
+            self.tell_known(replica, index, &write, effects);
         }
     }
 
     /// Gives a client that waits for copies its last answer, with what is known about its write so far.
-    fn tell_known(&self, index: Index, write: &Tracked, effects: &mut impl Effects) {
-        let Tracked { requester, place: (term, done_at), holders, result, .. } = *write;
+    fn tell_known(&self, replica: &Replica, index: Index, write: &Tracked, effects: &mut impl Effects) {
+        let Tracked { requester, place, holders, result, .. } = *write;
         match result {
             Some(result) => {
-                let receipt = self.receipt(term, done_at, holders, true);
+                let receipt = self.receipt(replica, place, holders, true);
                 requester.tell(Outcome::Written { receipt, result }, effects);
             }
             None => requester.tell_unknown(index, holders.len() as u8, effects),

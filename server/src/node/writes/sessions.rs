@@ -5,10 +5,10 @@
 //! the write, the write is refused at once. Both answers follow from committed entries, so they cannot
 //! change. Any other repeated write becomes a new entry, and is answered when that entry is applied.
 //!
-//! # Expiry
+//! # Idle sessions
 //!
 //! A session ends when no write has used it for
-//! [`NodeSettings::session_timeout`](super::NodeSettings::session_timeout). The leader needs no timer for
+//! [`NodeSettings::session_timeout`](crate::node::NodeSettings::session_timeout). The leader needs no timer for
 //! each session. Instead, it regularly records the time together with its applied index. When such a record
 //! is as old as the timeout, all sessions that were last used at this index or earlier have expired. The
 //! leader then appends an entry that ends these sessions. For each of them, the entry names the last use that
@@ -21,14 +21,18 @@
 
 use std::collections::VecDeque;
 
-use quorate_protocol::entry::Payload;
+use quorate_protocol::entry::{EndedSession, Payload};
 use quorate_protocol::request::{SessionSequence, Write, WriteOptions};
 use quorate_protocol::response::{Outcome, Refusal, SessionError};
-use quorate_protocol::{Index, SessionId, limits};
+use quorate_protocol::{Index, SessionId, Term, limits};
 
 use super::ack_level::{AckLevel, ack_level};
-use super::{Node, Replica, Term, Time};
+use super::{Writes, check_disk};
 use crate::mutant::{Mutant, is_on};
+use crate::node::base::Turn;
+use crate::node::requester::Requester;
+use crate::node::storage::Storage;
+use crate::replica::Time;
 use crate::store::Applied;
 
 /// How many times the leader records the time and its applied index within one session timeout.
@@ -36,7 +40,7 @@ const NOTES: u32 = 8;
 
 /// What a leader knows about the age of sessions.
 #[derive(Debug, Default)]
-pub(super) struct Expiry {
+pub(super) struct IdleSessions {
     /// The term in which this node leads.
     term: Term,
     /// The time of the last tick.
@@ -52,7 +56,7 @@ pub(super) struct Expiry {
     ending: Index,
 }
 
-impl Expiry {
+impl IdleSessions {
     /// Records how far the leader of `term` has applied the log. Returns an index if sessions may have
     /// expired: those that no entry after this index has used.
     fn tick(&mut self, now: Time, timeout: Time, term: Term, applied: Index) -> Option<Index> {
@@ -103,17 +107,18 @@ impl EndingSessions {
     }
 }
 
-impl Node {
+impl Writes {
     /// The answer to a write in a session, if this leader knows it without a new log entry. `None` on any
     /// other node, because clients have to ask the leader.
     pub(super) fn known_in_session(
         &self,
+        turn: &Turn<'_>,
         options: &WriteOptions,
         write: &Write<'_>,
     ) -> Option<Outcome<'static>> {
-        let at = options.session.as_ref()?;
-        let replica = self.replica.as_ref().filter(|replica| replica.is_leader())?;
-        let done = match self.store.known(at, write)? {
+        let replica = &*turn.replica;
+        let at = options.session.as_ref().filter(|_| replica.is_leader())?;
+        let done = match turn.base.storage.store.known(at, write)? {
             Ok(done) => done,
             Err(error) => return Some(Outcome::Refused(error.into())),
         };
@@ -121,51 +126,61 @@ impl Node {
         // quorum has risen, too few replicas may hold the entry of the first attempt. If members were
         // removed, the client may ask for more replicas than exist, and `ack_level` fails. The answer then
         // waits for no replica.
-        let copies = match ack_level(options, write, self.quorums()) {
+        let copies = match ack_level(options, write, replica.quorums()) {
             Ok(AckLevel::Commit { copies } | AckLevel::Copies { copies, .. }) => copies,
             Err(_) => 0,
         };
         let has_copies = replica.holders(done.index).len() >= usize::from(copies);
         // If too few replicas hold the entry of the first attempt, the write is appended again, and waits for
         // the copies of the new entry.
-        has_copies.then(|| self.outcome(done.index, Applied::Repeated(done)))
+        has_copies.then(|| self.acknowledgements.outcome(replica, done.index, Applied::Repeated(done)))
     }
 
-    /// Appends an entry that opens or ends sessions.
-    pub(super) fn propose_session(&mut self, now: Time, payload: &Payload<'_>) -> Result<Index, Refusal> {
-        if self.replica.as_ref().is_some_and(Replica::is_leader) {
-            self.disk_takes(now)?;
-        }
-        let Some(replica) = &mut self.replica else { return Err(self.not_formed()) };
-        let index = replica.propose(now, payload).map_err(|error| self.not_proposed(error))?;
-        match payload {
-            Payload::EndSessions(ended) => {
-                ended.iter().for_each(|ended| self.ending.appended(index, ended.session));
-            }
-            _ => self.memory.opens_session(index),
-        }
+    /// Appends an entry that opens a session. Its index is the session's id.
+    pub(crate) fn open_session(&mut self, turn: &mut Turn<'_>, requester: Requester) -> Result<(), Refusal> {
+        let index = propose(turn, &Payload::OpenSession)?;
+        let (storage, access) = (&mut turn.base.storage, &mut turn.base.access);
+        storage.memory.opens_session(index);
+        access.session_opened(requester.client, index, &storage.store, turn.replica.applied());
+        self.acknowledgements.wait(index, requester, 0);
+        Ok(())
+    }
+
+    /// Appends an entry that ends a session, whenever it was last used.
+    pub(crate) fn close_session(
+        &mut self,
+        turn: &mut Turn<'_>,
+        requester: Requester,
+        session: SessionId,
+    ) -> Result<(), Refusal> {
+        let index = self.end_sessions(turn, vec![EndedSession { session, last_used: Index::MAX }])?;
+        self.acknowledgements.wait(index, requester, 0);
+        Ok(())
+    }
+
+    fn end_sessions(&mut self, turn: &mut Turn<'_>, ended: Vec<EndedSession>) -> Result<Index, Refusal> {
+        let index = propose(turn, &Payload::EndSessions(ended.clone()))?;
+        ended.iter().for_each(|ended| self.ending.appended(index, ended.session));
         Ok(index)
     }
 
     /// Refuses a write in a session unless it is certain to take effect when it is applied. Writes that are
     /// answered before they are applied need this certainty. The refusal is temporary while an entry that may
     /// end the session is not applied yet.
-    pub(super) fn is_certain_in_session(&self, at: &SessionSequence) -> Result<(), Refusal> {
-        let is_certain = |replica: &Replica| {
-            replica.has_applied_earlier_terms()
-                && !self.ending.contains(at.session)
-                && !self.opening_ends_sessions()
-        };
-        if !self.replica.as_ref().is_none_or(is_certain) {
+    pub(super) fn check_certain(&self, turn: &Turn<'_>, at: &SessionSequence) -> Result<(), Refusal> {
+        let storage = &turn.base.storage;
+        if !turn.replica.has_applied_earlier_terms()
+            || self.ending.contains(at.session)
+            || opening_ends_sessions(storage)
+        {
             return Err(Refusal::NotReady(
                 "it is not certain yet whether this session has ended: try again".into(),
             ));
         }
-        if !self.store.has_session(at.session) {
+        if !storage.store.has_session(at.session) {
             // Another node may already lead without this node's knowledge. This node then lacks the sessions
             // that the new leader has opened.
-            let may_be_newer = self.replica.as_ref().is_some_and(|replica| at.session > replica.applied());
-            return Err(match may_be_newer {
+            return Err(match at.session > turn.replica.applied() {
                 true => Refusal::NotReady("it does not know the session yet: try again".into()),
                 false => SessionError::Expired.into(),
             });
@@ -176,37 +191,43 @@ impl Node {
         }
     }
 
-    /// Whether the sessions that are being opened will exceed the limit. Each session above the limit ends an
-    /// older one.
-    fn opening_ends_sessions(&self) -> bool {
-        let sessions = self.store.sessions() + self.memory.sessions_opening();
-        sessions > limits::SESSIONS_MAX as u64 && !is_on(Mutant::OpenedSessionForgotten)
-    }
-
     /// Ends the sessions that have expired, if this node leads.
-    pub(super) fn end_unused_sessions(&mut self, now: Time) {
-        let can_be_used =
-            |replica: &&Replica| replica.leads_quorum(now) && self.disk_watch.obstacle().is_none();
-        let Some(replica) = self.replica.as_ref().filter(can_be_used) else {
-            return self.expiry = Expiry::default();
-        };
-        let (term, applied) = (replica.term(), replica.applied());
-        let Some(since) = self.expiry.tick(now, self.settings.session_timeout, term, applied) else { return };
-        let unused = self.store.unused_sessions(since, limits::ENDED_SESSIONS_MAX);
+    pub(crate) fn end_idle_sessions(&mut self, turn: &mut Turn<'_>) {
+        let Turn { now, replica, base } = turn;
+        if !replica.leads_quorum(*now) || base.storage.disk.obstacle().is_some() {
+            return self.idle = IdleSessions::default();
+        }
+        let timeout = base.settings.session_timeout;
+        let Some(since) = self.idle.tick(*now, timeout, replica.term(), replica.applied()) else { return };
+        let unused = base.storage.store.unused_sessions(since, limits::ENDED_SESSIONS_MAX);
         let (count, are_all) = (unused.len(), unused.len() < limits::ENDED_SESSIONS_MAX);
         if count > 0 {
             // If this fails, a later tick tries again.
-            let Ok(index) = self.propose_session(now, &Payload::EndSessions(unused)) else { return };
-            self.expiry.ending = index;
+            let Ok(index) = self.end_sessions(turn, unused) else { return };
+            self.idle.ending = index;
             tracing::info!(
                 count,
                 "ending client sessions that were idle for longer than --session-timeout-ms"
             );
         }
         if are_all {
-            self.expiry.ended = since;
+            self.idle.ended = since;
         }
     }
+}
+
+fn propose(turn: &mut Turn<'_>, payload: &Payload<'_>) -> Result<Index, Refusal> {
+    if turn.replica.is_leader() {
+        check_disk(turn)?;
+    }
+    turn.propose(payload)
+}
+
+/// Whether the sessions that are being opened will exceed the limit. Each session above the limit ends an
+/// older one.
+fn opening_ends_sessions(storage: &Storage) -> bool {
+    let sessions = storage.store.sessions() + storage.memory.sessions_opening();
+    sessions > limits::SESSIONS_MAX as u64 && !is_on(Mutant::OpenedSessionForgotten)
 }
 
 #[cfg(test)]
@@ -217,16 +238,16 @@ mod tests {
 
     const TIMEOUT: Time = Duration::from_secs(8);
 
-    /// Calls `Expiry::tick` for these ticks, four a second, while the log grows by one entry per tick.
+    /// Calls `IdleSessions::tick` for these ticks, four a second, while the log grows by one entry per tick.
     /// Returns the ticks at which sessions expire, each with the last entry that can have used these
     /// sessions.
     fn expired(ticks: impl IntoIterator<Item = (u32, Term)>) -> Vec<(u32, Index)> {
-        let mut expiry = Expiry::default();
+        let mut idle = IdleSessions::default();
         let mut found = Vec::new();
         for (tick, term) in ticks {
             let now = tick * Duration::from_millis(250);
-            if let Some(since) = expiry.tick(now, TIMEOUT, term, tick.into()) {
-                expiry.ended = since;
+            if let Some(since) = idle.tick(now, TIMEOUT, term, tick.into()) {
+                idle.ended = since;
                 found.push((tick, since));
             }
         }
@@ -251,10 +272,10 @@ mod tests {
 
     #[test]
     fn nothing_more_is_ended_before_the_last_end_is_applied() {
-        let mut expiry = Expiry::default();
+        let mut idle = IdleSessions::default();
         let mut tick = |second: u64, applied, ending: Option<Index>| {
-            expiry.ending = ending.unwrap_or(expiry.ending);
-            expiry.tick(Duration::from_secs(second), TIMEOUT, 1, applied)
+            idle.ending = ending.unwrap_or(idle.ending);
+            idle.tick(Duration::from_secs(second), TIMEOUT, 1, applied)
         };
         (1..9).for_each(|second| assert_eq!(tick(second, 10, None), None));
         assert_eq!(tick(9, 10, None), Some(10));

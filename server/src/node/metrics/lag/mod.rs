@@ -51,7 +51,7 @@ use crate::replica::Time;
 
 /// The lag of all followers.
 #[derive(Debug)]
-pub(super) struct Lag {
+pub(crate) struct Lag {
     /// Entries after this index are measured.
     since: Index,
     last: Index,
@@ -83,14 +83,14 @@ struct Histograms {
 
 /// A follower's serialised histograms. They stay empty unless a client asks for them.
 #[derive(Default)]
-pub(super) struct LagSerialised {
-    pub(super) total: Vec<u8>,
-    pub(super) queue: Vec<u8>,
-    pub(super) network: Vec<u8>,
-    pub(super) disk: Vec<u8>,
-    pub(super) sync: Vec<u8>,
-    pub(super) apply: Vec<u8>,
-    pub(super) entries: Vec<u8>,
+pub(crate) struct LagSerialised {
+    pub(crate) total: Vec<u8>,
+    pub(crate) queue: Vec<u8>,
+    pub(crate) network: Vec<u8>,
+    pub(crate) disk: Vec<u8>,
+    pub(crate) sync: Vec<u8>,
+    pub(crate) apply: Vec<u8>,
+    pub(crate) entries: Vec<u8>,
 }
 
 impl Lag {
@@ -102,7 +102,7 @@ impl Lag {
 
     /// From now on, measures the lag of exactly these followers. Those that were measured before keep their
     /// histograms.
-    pub(super) fn follow(&mut self, followers: impl Iterator<Item = NodeId>) {
+    pub(crate) fn follow(&mut self, followers: impl Iterator<Item = NodeId>) {
         let mut known = std::mem::take(&mut self.followers);
         self.followers =
             followers.map(|node| (node, known.remove(&node).unwrap_or_else(FollowerLag::new))).collect();
@@ -110,12 +110,12 @@ impl Lag {
 
     /// The last entry from before this node became leader. `since` is the entry with which its leadership
     /// began.
-    pub(super) fn last_before_term(&self) -> Index {
+    pub(crate) fn last_before_term(&self) -> Index {
         self.since.saturating_sub(1)
     }
 
     /// Records that the entries from `first` to `last` were appended now.
-    pub(super) fn appended(&mut self, first: Index, last: Index, now: Time) {
+    pub(crate) fn appended(&mut self, first: Index, last: Index, now: Time) {
         if !self.followers.is_empty() {
             self.last = last;
             self.appended.push(first, now);
@@ -123,7 +123,7 @@ impl Lag {
     }
 
     /// Records that the entries from `first` on were sent to a follower now.
-    pub(super) fn sent(&mut self, node: NodeId, first: Index, now: Time) {
+    pub(crate) fn sent(&mut self, node: NodeId, first: Index, now: Time) {
         if let Some(follower) = self.followers.get_mut(&node) {
             follower.sent.push(first, now);
         }
@@ -148,7 +148,7 @@ impl Lag {
 
     /// The age in microseconds of the oldest entry that a follower has not acknowledged; 0 if there is none.
     /// For entries from before this node led, the age counts from the beginning of its leadership.
-    pub(super) fn now_us(&self, node: NodeId, now: Time) -> u64 {
+    pub(crate) fn now_us(&self, node: NodeId, now: Time) -> u64 {
         match self.followers.get(&node) {
             Some(follower) if follower.acknowledged < self.last => {
                 let oldest = self.appended.of(follower.acknowledged + 1);

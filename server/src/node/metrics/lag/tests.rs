@@ -2,7 +2,7 @@
 //! histogram with two significant digits stores these exactly.
 
 use super::*;
-use crate::node::times::TIMES_MAX;
+use crate::node::metrics::times::TIMES_MAX;
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()

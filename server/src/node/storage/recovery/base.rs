@@ -9,8 +9,8 @@ use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Loaded, Owner, 
 use crate::directory::{DataDirectory, Identity};
 use crate::disk::Disk;
 use crate::log::inspect::has_committed_from_first;
-use crate::node::NodeSettings;
-use crate::node::checkpoints::members_at;
+use crate::node::settings::NodeSettings;
+use crate::node::storage::checkpoints::members_at;
 use crate::replica::{Membership, Terms};
 use crate::store::Store;
 

@@ -24,14 +24,14 @@ use std::time::Instant;
 
 use quorate_protocol::{Durability, Incarnation, Index, Term};
 
-use super::NodeSettings;
 use super::checkpoints::Checkpoints;
-use super::divergence::Checksum;
+use super::checksum::Checksum;
 use crate::directory::{
     self, BootId, DataDirectory, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile,
 };
 use crate::disk::Disk;
 use crate::log::{Log, LogReader, LogSettings};
+use crate::node::settings::NodeSettings;
 use crate::replica::{Membership, Recovered};
 use crate::store::Store;
 use base::Base;

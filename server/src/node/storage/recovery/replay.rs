@@ -9,8 +9,8 @@ use super::error::RecoveryError;
 use crate::log::inspect::check_order;
 use crate::log::{LogReader, Recovery};
 use crate::mutant::{Mutant, is_on};
-use crate::node::checkpoints::Checkpoints;
-use crate::node::divergence::Checksum;
+use crate::node::storage::checkpoints::Checkpoints;
+use crate::node::storage::checksum::Checksum;
 use crate::replica::{Membership, Tail, Terms};
 use crate::store::{AHEAD, Decoded, Store};
 

@@ -1,0 +1,189 @@
+//! What a node has both before and after its cluster has formed, and the events that mean the same in both.
+
+use quorate_protocol::entry::Payload;
+use quorate_protocol::handshake::ReplicaIdentity;
+use quorate_protocol::peer::PeerMessage;
+use quorate_protocol::request::Operation;
+use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::{Index, Member, NodeId, NodeSet};
+
+use super::access::Access;
+use super::effects::{ClientId, Effects};
+use super::events::{Event, NodeError};
+use super::members::Members;
+use super::metrics::Metrics;
+use super::requester::Requester;
+use super::settings::NodeSettings;
+use super::storage::Storage;
+use crate::log::{Durable, LogEvent};
+use crate::replica::{ProposeError, Replica, Time};
+
+/// The parts of a node that need no replica.
+pub(super) struct Base {
+    pub(super) settings: NodeSettings,
+    pub(super) members: Members,
+    pub(super) access: Access,
+    pub(super) storage: Storage,
+    pub(super) metrics: Metrics,
+    /// When the work of each heartbeat interval was last done.
+    swept: Time,
+    pub(super) is_stopping: bool,
+    /// The first error since the last turn of the event loop has ended.
+    pub(super) error: Option<NodeError>,
+    /// A turn of the event loop has failed. Requests are refused, because the state in memory may be wrong.
+    pub(super) has_failed: bool,
+}
+
+impl Base {
+    pub(super) fn new(settings: NodeSettings, members: Members, storage: Storage) -> Self {
+        Self {
+            settings,
+            members,
+            access: Access::new(&storage.store),
+            storage,
+            metrics: Metrics::new(),
+            swept: Time::ZERO,
+            is_stopping: false,
+            error: None,
+            has_failed: false,
+        }
+    }
+
+    /// Learns what an event says about links, clients, the disk and the forming of the cluster. Returns whether
+    /// this node's identity has changed.
+    #[inline]
+    pub(super) fn observe(&mut self, now: Time, event: &Event<'_>, effects: &mut impl Effects) -> bool {
+        let Members { links, formation, .. } = &mut self.members;
+        match event {
+            Event::Tick => {
+                let watched = self.storage.watch_disk(now, &self.settings);
+                self.or_fail(watched);
+            }
+            Event::Connected(Member { node, incarnation }) => {
+                links.connected.insert(*node, *incarnation);
+                links.attempts.remove(node);
+                self.send_stored(*node, effects);
+            }
+            Event::Disconnected(node) => _ = links.connected.remove(node),
+            Event::Accepted(Member { node, incarnation }) => _ = links.accepted.insert(*node, *incarnation),
+            Event::Closed(node) => _ = links.accepted.remove(node),
+            Event::ClientClosed(client) => self.access.forget(*client),
+            Event::Message { from, message: PeerMessage::Stored(cluster), .. } => {
+                return formation.stored_by(from.node, *cluster);
+            }
+            Event::Message { from, message, .. } => {
+                self.metrics.received.count(message);
+                return formation.is_shown_by(from.node);
+            }
+            _ => {}
+        }
+        false
+    }
+
+    /// Takes an answer of the log. Returns the batch that has become durable, if it says so.
+    pub(super) fn log_event(&mut self, event: LogEvent) -> Option<Durable> {
+        let answer = self.storage.log_event(event);
+        let durable = self.or_fail(answer)??;
+        self.metrics.batches.written(&durable);
+        Some(durable)
+    }
+
+    /// Whether a heartbeat interval has passed since this last said so.
+    pub(super) fn is_sweep_due(&mut self, now: Time) -> bool {
+        let is_due = now.saturating_sub(self.swept) >= self.settings.heartbeat;
+        if is_due {
+            self.swept = now;
+        }
+        is_due
+    }
+
+    /// Does the work of each heartbeat interval. `nodes` are the members.
+    pub(super) fn sweep(&mut self, now: Time, nodes: NodeSet, leads: bool) {
+        self.access.tick(now);
+        self.members.links.watch(now, self.members.others(nodes));
+        self.storage.memory.watch(now, &self.storage.store, leads);
+    }
+
+    /// Stores this node's identity, and tells the other replicas. Returns whether it is on disk.
+    pub(super) fn store_identity(&mut self, effects: &mut impl Effects) -> bool {
+        let stored = effects.store_identity(self.members.identity());
+        let is_stored = self.or_fail(stored).is_some();
+        for node in self.members.links.connected.keys() {
+            self.send_stored(*node, effects);
+        }
+        is_stored
+    }
+
+    fn send_stored(&self, to: NodeId, effects: &mut impl Effects) {
+        if let Some(cluster) = self.introduction().stored {
+            effects.send(to, &PeerMessage::Stored(cluster), None);
+        }
+    }
+
+    /// How this node introduces itself to replicas. After an error its identity may not be on disk, so it does not
+    /// say that it has stored it.
+    pub(super) fn introduction(&self) -> ReplicaIdentity {
+        let introduction = self.members.formation.introduction();
+        ReplicaIdentity { stored: introduction.stored.filter(|_| !self.is_failing()), ..introduction }
+    }
+
+    pub(super) fn tell_warnings(&self, requester: Requester, effects: &mut impl Effects) {
+        let certificates = effects.certificate_problem();
+        let all: Vec<&str> = self.settings.warnings.lines().chain(certificates.as_deref()).collect();
+        requester.tell(Outcome::Warnings(&all.join("\n")), effects);
+    }
+
+    /// Refuses a request if this node is about to stop. After a failed turn of the event loop, connections are
+    /// still served for a moment.
+    pub(super) fn check_serving(&self) -> Result<(), Refusal> {
+        if self.is_stopping || self.has_failed { Err(Refusal::Stopping) } else { Ok(()) }
+    }
+
+    /// Returns the value, or keeps the error, with which this turn of the event loop then ends.
+    pub(super) fn or_fail<T>(&mut self, result: Result<T, impl Into<NodeError>>) -> Option<T> {
+        result.map_err(|error| _ = self.error.get_or_insert(error.into())).ok()
+    }
+
+    /// Whether an error has occurred, so that the node is about to stop.
+    pub(super) fn is_failing(&self) -> bool {
+        self.error.is_some() || self.has_failed
+    }
+}
+
+/// What writes, reads and administration borrow from a running node, for one step of a turn.
+pub(super) struct Turn<'a> {
+    pub(super) now: Time,
+    pub(super) replica: &'a mut Replica,
+    pub(super) base: &'a mut Base,
+}
+
+impl Turn<'_> {
+    /// Appends an entry to the log of this leader.
+    #[inline]
+    pub(super) fn propose(&mut self, payload: &Payload<'_>) -> Result<Index, Refusal> {
+        self.replica.propose(self.now, payload).map_err(|error| match error {
+            ProposeError::NotLeader => self.not_leader(),
+            ProposeError::NoQuorum { have, need } => Refusal::NoQuorum { have, need },
+            ProposeError::Overloaded => Refusal::Overloaded(error.to_string()),
+            ProposeError::HandingOver | ProposeError::JustElected => Refusal::NotReady(error.to_string()),
+        })
+    }
+
+    pub(super) fn not_leader(&self) -> Refusal {
+        self.base.members.not_leader(self.replica)
+    }
+
+    /// Whether this node will learn what further entries the others hold: it leads, and is not stopping.
+    pub(super) fn goes_on_leading(&self) -> bool {
+        self.replica.is_leader() && !self.base.is_stopping
+    }
+
+    /// Refuses an operation for which the client's user lacks the right now.
+    pub(super) fn check_rights(
+        &mut self,
+        client: ClientId,
+        operation: &Operation<'_>,
+    ) -> Result<(), Refusal> {
+        self.base.access.check_rights(client, operation, self.replica, &self.base.members)
+    }
+}

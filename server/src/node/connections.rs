@@ -1,0 +1,182 @@
+//! What the event loop asks and tells a node about connections, of other replicas and of clients.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
+use quorate_protocol::{Member, NodeId, NodeSet};
+
+use super::{ClientId, Credentials, Effects, LinkState, Node, Phase};
+use crate::mutant::{Mutant, is_on};
+use crate::replica::Time;
+
+/// Other replicas.
+impl Node {
+    /// How this node introduces itself to replicas.
+    pub fn introduction(&self) -> ReplicaIdentity {
+        self.base.introduction()
+    }
+
+    /// The cluster's name.
+    pub fn cluster(&self) -> &str {
+        &self.base.members.identity().cluster
+    }
+
+    /// The replicas that this node waits for before the cluster can form; empty once it has formed.
+    pub fn awaited(&self) -> NodeSet {
+        let formation = &self.base.members.formation;
+        if formation.is_formed() { NodeSet::default() } else { formation.missing() }
+    }
+
+    /// The answer to the handshake of a client, or of another replica if `to_replica`.
+    pub fn welcome(&self, to_replica: bool) -> Welcome {
+        let mut welcome = self.base.members.welcome(self.base.settings.in_flight_max);
+        if let Some(replica) = self.replica() {
+            self.base.members.complete(&mut welcome, replica);
+        }
+        Welcome { replica: to_replica.then(|| self.introduction()), ..welcome }
+    }
+
+    /// Whether a hello for the node `wanted` is for this one (R26). Hellos of older releases name no node.
+    pub(crate) fn is_wanted(&self, wanted: Option<NodeId>) -> bool {
+        Self::is_hello_for(self.base.members.identity().node, wanted)
+    }
+
+    /// Like [`is_wanted`](Self::is_wanted), for the node with the number `own`.
+    pub(crate) fn is_hello_for(own: NodeId, wanted: Option<NodeId>) -> bool {
+        wanted.is_none_or(|wanted| wanted == own) || is_on(Mutant::HelloForAnyNode)
+    }
+
+    /// Like [`meet`](Self::meet), for a replica that has connected to this node.
+    pub(crate) fn meet_caller(
+        &mut self,
+        peer: &ReplicaIdentity,
+        effects: &mut impl Effects,
+    ) -> Result<(), HelloRefusal> {
+        self.base.members.check_caller(peer)?;
+        self.meet(peer, effects)
+    }
+
+    /// Checks the introduction of another replica, and stores what this node learns from it.
+    pub fn meet(&mut self, peer: &ReplicaIdentity, effects: &mut impl Effects) -> Result<(), HelloRefusal> {
+        if self.base.members.formation.is_told_by(peer) {
+            self.identity_changed(effects);
+        }
+        if self.base.members.meet(peer, self.phase.running().map(|running| &running.replica))? {
+            self.identity_changed(effects);
+        }
+        Ok(())
+    }
+
+    /// Records how an attempt to connect to a member has ended. `None` forgets the last one.
+    pub(crate) fn note_link(&mut self, to: NodeId, state: Option<LinkState>) {
+        let attempts = &mut self.base.members.links.attempts;
+        match state {
+            Some(state) => attempts.insert(to, state),
+            None => attempts.remove(&to),
+        };
+    }
+
+    /// Records the protocol version that a replica speaks.
+    pub fn note_version(&mut self, node: NodeId, version: u16) {
+        self.base.members.links.versions.insert(node, version);
+    }
+
+    /// Connects this node to a replica whose connections it has accepted without knowing the replica's
+    /// address. `address` is the `HOST:PORT` at which the replica says that other replicas connect to it.
+    pub fn note_address(&mut self, node: NodeId, address: &str, effects: &mut impl Effects) {
+        let members = &mut self.base.members;
+        if members.learn_address(node, address) {
+            match &self.phase {
+                Phase::Forming(_) => effects.connect_to(&members.addresses),
+                Phase::Running(running) => running.administration.changes.connect(members, effects),
+            }
+        }
+    }
+
+    /// The `HOST:PORT` of each member, this node included, at which other members connect to it.
+    pub fn member_addresses(&self) -> &BTreeMap<NodeId, String> {
+        &self.base.members.addresses
+    }
+
+    /// Whether the log has entries that replicas with an earlier protocol version than
+    /// [`CONFIGURATION_VERSION`](quorate_protocol::CONFIGURATION_VERSION) do not know. Such replicas must be refused.
+    pub fn refuses_older_replicas(&self) -> bool {
+        self.replica().is_some_and(|replica| replica.members().is_configured())
+    }
+
+    /// Whether this node may lack log entries that have changed the address of a member. A leader lacks none,
+    /// because it has all committed entries.
+    pub(crate) fn may_lack_addresses(&self) -> bool {
+        self.replica().is_some_and(|replica| !replica.is_leader())
+    }
+
+    /// Whether the cluster has formed, but this node knows no leader.
+    pub(crate) fn has_no_leader(&self) -> bool {
+        self.replica().is_some_and(|replica| replica.leader().is_none())
+    }
+
+    /// Whether this node's outgoing connection leads to a replica with the member's node number, but with
+    /// another data directory.
+    pub(crate) fn is_linked_to_another(&self, member: Member) -> bool {
+        self.replica().is_some_and(|replica| replica.is_linked_to_another(member))
+    }
+
+    /// The nodes to which this node must connect again, because its connection leads to another data directory
+    /// than that of the voting member.
+    pub(crate) fn misled_links(&self) -> Vec<NodeId> {
+        self.replica().map(|replica| self.base.members.links.misled(replica)).unwrap_or_default()
+    }
+
+    /// The members whose links with this follower work only one way, if it cannot be elected without them.
+    pub(crate) fn needed_links(&self, now: Time) -> NodeSet {
+        let (members, Some(replica)) = (&self.base.members, self.replica()) else {
+            return NodeSet::default();
+        };
+        members.links.needed(now, replica, members.others(replica.nodes()))
+    }
+}
+
+/// Clients.
+impl Node {
+    /// Registers a client that has connected, with what it has shown in its hello.
+    pub(crate) fn client_connected(
+        &mut self,
+        client: ClientId,
+        remote: SocketAddr,
+        credentials: Credentials,
+    ) {
+        self.base.access.client_connected(client, remote, credentials);
+    }
+
+    /// Whether the cluster has users, and a client with these credentials belongs to none that this node knows.
+    pub(crate) fn is_stranger(&self, now: Time, credentials: &Credentials) -> bool {
+        self.awaits_users(now) || self.base.access.is_stranger(credentials)
+    }
+
+    /// Each connected client, and whether it is a [stranger](Self::is_stranger).
+    pub(crate) fn judge_clients(&self, now: Time) -> impl Iterator<Item = (ClientId, bool)> {
+        let awaits_users = self.awaits_users(now);
+        self.base.access.judge_clients().map(move |(id, is_stranger)| (id, awaits_users || is_stranger))
+    }
+
+    /// Whether the cluster has users, and this node must catch up before it knows any.
+    fn awaits_users(&self, now: Time) -> bool {
+        self.base.access.lacks_users() && self.behind(now).is_none()
+    }
+
+    /// Whether these credentials prove that a client is an administrator.
+    pub(crate) fn is_administrator(&self, credentials: &Credentials) -> bool {
+        self.base.access.is_administrator(credentials)
+    }
+
+    /// Whether there are users in this node's data, or changes of users in its log.
+    pub(crate) fn has_users(&self) -> bool {
+        self.base.access.has_users()
+    }
+
+    /// Records that another node has said that the cluster has users.
+    pub(crate) fn note_users(&mut self) {
+        self.base.access.exist_elsewhere = true;
+    }
+}

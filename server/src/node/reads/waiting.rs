@@ -1,0 +1,309 @@
+//! Reads that wait for a condition. A linearizable read waits until other replicas have confirmed the leader
+//! (ReadIndex, R21). A session read waits until this node has applied the last entry that the client knows of
+//! (R23).
+//!
+//! Many reads may become ready at once. To bound the memory for answers, a client with a full output buffer
+//! gets no further answers until it has received earlier ones. Its ready reads are held back in a queue of
+//! their own. So a turn of the event loop checks each such client once, not each of its reads.
+//!
+//! Answers also take time: a scan of many keys needs some milliseconds. After [`TURN_BYTES`] of answers, all
+//! further reads wait for the next turn, which begins with the next client. Otherwise a hundred scans at once
+//! could keep the leader from sending heartbeats for longer than an election timeout.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_protocol::request::{Consistency, Operation, OwnedRange};
+use quorate_protocol::response::{Outcome, Refusal};
+
+use super::freshness::Freshness;
+use super::range;
+use super::source::{Condition, Source};
+use crate::mutant::{Mutant, is_on};
+use crate::node::base::Turn;
+use crate::node::effects::{ClientId, Effects};
+use crate::node::requester::Requester;
+use crate::replica::{ReadState, Time};
+
+/// Limit of memory for waiting reads. Further reads that would have to wait are refused as overloaded.
+const WAITING_BYTES_MAX: usize = 256 << 20;
+
+/// After this number of bytes of answers, further reads wait for the next turn of the event loop. Reads that
+/// are answered as soon as they arrive have the same limit, counted separately.
+const TURN_BYTES: usize = 4 << 20;
+
+/// When the bytes of answers in a turn are counted, each item adds this number to the size of its key and
+/// value. It stands for the time that is needed to find the key.
+const ITEM_BYTES: usize = 256;
+
+/// The waiting reads of all clients.
+#[derive(Debug, Default)]
+pub(crate) struct WaitingReads {
+    /// Reads that are not ready yet.
+    list: Vec<WaitingRead>,
+    /// Reads that are ready but held back, because their client has not received earlier answers, or because
+    /// this turn of the event loop has answered enough. A client without such reads has no queue.
+    held: BTreeMap<ClientId, VecDeque<WaitingRead>>,
+    /// Memory of all waiting reads, in bytes.
+    bytes: usize,
+    /// Whether the next turn of the event loop can answer more reads, even if no event comes.
+    go_on: bool,
+    /// The bytes of answers so far in this turn of the event loop, which [`TURN_BYTES`] limits.
+    answered: usize,
+    /// The client whose reads the next turn of the event loop answers first, if reads were held back. If this
+    /// client has none, the turn begins with the client that has the next higher number.
+    first: ClientId,
+}
+
+impl WaitingReads {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.list.is_empty() && self.held.is_empty()
+    }
+
+    /// Whether the next turn of the event loop can answer more reads, even if no event comes.
+    pub(crate) fn go_on(&self) -> bool {
+        self.go_on
+    }
+
+    /// Whether this turn may answer another read.
+    fn has_time(&self) -> bool {
+        self.answered < TURN_BYTES
+    }
+
+    /// The clients with reads that are held back, in the order in which they are answered.
+    fn held_clients(&self) -> Vec<ClientId> {
+        let later = self.held.range(self.first..).chain(self.held.range(..self.first));
+        later.map(|(client, _)| *client).collect()
+    }
+
+    /// Drops the reads of a client that has disconnected.
+    pub(crate) fn forget(&mut self, client: ClientId) {
+        let gone = self.list.extract_if(.., |read| read.requester.client == client);
+        let gone = gone.chain(self.held.remove(&client).unwrap_or_default());
+        self.bytes -= gone.map(|read| read.bytes()).sum::<usize>();
+    }
+
+    fn push(&mut self, read: WaitingRead) -> Result<(), Refusal> {
+        if self.bytes + read.bytes() > WAITING_BYTES_MAX {
+            return Err(Refusal::Overloaded("too many reads are waiting: try again later".into()));
+        }
+        self.bytes += read.bytes();
+        self.list.push(read);
+        Ok(())
+    }
+
+    /// Removes and returns the first of a client's reads that are held back.
+    fn take_held(&mut self, client: ClientId) -> Option<WaitingRead> {
+        let held = self.held.get_mut(&client)?;
+        let read = held.pop_front();
+        if held.is_empty() {
+            self.held.remove(&client);
+        }
+        read
+    }
+
+    /// Answers a read now, or keeps it until it can be answered.
+    pub(super) fn read(
+        &mut self,
+        source: &Source<'_>,
+        requester: Requester,
+        condition: Condition,
+        operation: &Operation<'_>,
+        effects: &mut impl Effects,
+    ) -> Result<(), Refusal> {
+        match source.check(&condition) {
+            ReadState::Ready if self.has_time() => {
+                self.tell(&requester, source.result(&condition, operation), effects);
+                Ok(())
+            }
+            // A read that waits for an entry needs a deadline, because the entry may never come.
+            ReadState::Waiting
+                if requester.deadline.is_none() && matches!(condition, Condition::Applied(_)) =>
+            {
+                Err(source.why_not(&condition))
+            }
+            ReadState::Lost => Err(source.why_not(&condition)),
+            ReadState::Ready | ReadState::Waiting => match ReadOperation::of(operation) {
+                Some(what) => self.push(WaitingRead { requester, condition, what }),
+                None => Ok(()),
+            },
+        }
+    }
+
+    fn tell(&mut self, requester: &Requester, outcome: Outcome<'_>, effects: &mut impl Effects) {
+        self.answered += weight(&outcome);
+        requester.tell(outcome, effects);
+    }
+
+    /// Answers the reads that are ready or overdue.
+    pub(super) fn answer_due(
+        &mut self,
+        turn: &mut Turn<'_>,
+        freshness: &Freshness,
+        effects: &mut impl Effects,
+    ) {
+        (self.go_on, self.answered) = (false, 0);
+        if self.is_empty() {
+            return;
+        }
+        let mut were_told = false;
+        for client in self.held_clients() {
+            while self.has_time()
+                && has_room(client, effects)
+                && let Some(read) = self.take_held(client)
+            {
+                self.answer_read(turn, freshness, &read, effects);
+                self.first = client + 1;
+                were_told = true;
+            }
+        }
+        let source = Source { turn, freshness };
+        let is_over = |read: &mut WaitingRead| {
+            read.requester.is_overdue(turn.now) || source.check(&read.condition) != ReadState::Waiting
+        };
+        let over: Vec<_> = self.list.extract_if(.., is_over).collect();
+        for read in over {
+            let client = read.requester.client;
+            let is_first = !self.held.contains_key(&client);
+            let is_ready = Source { turn, freshness }.check(&read.condition) == ReadState::Ready;
+            if is_ready && !(is_first && self.has_time() && has_room(client, effects)) {
+                self.held.entry(client).or_default().push_back(read);
+            } else {
+                self.answer_read(turn, freshness, &read, effects);
+                were_told = true;
+            }
+        }
+        self.go_on = were_told && !self.held.is_empty();
+        self.answered = 0;
+    }
+
+    /// Answers a read that was waiting.
+    fn answer_read(
+        &mut self,
+        turn: &mut Turn<'_>,
+        freshness: &Freshness,
+        read: &WaitingRead,
+        effects: &mut impl Effects,
+    ) {
+        self.bytes -= read.bytes();
+        let (WaitingRead { requester, condition, .. }, operation) = (read, read.what.operation());
+        let source = Source { turn, freshness };
+        let allowed = match source.check(condition) {
+            // The user may have lost the right while the read was waiting.
+            ReadState::Ready => turn.check_rights(requester.client, &operation),
+            ReadState::Waiting | ReadState::Lost => Err(source.why_not(condition)),
+        };
+        match allowed {
+            Ok(()) => self.tell(requester, Source { turn, freshness }.result(condition, &operation), effects),
+            Err(refusal) => requester.refuse(refusal, effects),
+        }
+    }
+
+    /// Refuses reads that were ready, but were held back until their deadline passed.
+    pub(crate) fn refuse_overdue(&mut self, now: Time, effects: &mut impl Effects) {
+        let WaitingReads { held, bytes, .. } = self;
+        held.retain(|_, reads| {
+            reads.retain(|read| {
+                let is_overdue = read.requester.is_overdue(now);
+                if is_overdue {
+                    *bytes -= read.bytes();
+                    let why =
+                        "the deadline of the read passed while earlier answers were sent: set a later one";
+                    read.requester.refuse(Refusal::Overloaded(why.into()), effects);
+                }
+                !is_overdue
+            });
+            !reads.is_empty()
+        });
+    }
+}
+
+/// A waiting read, with its own copy of the key or range.
+#[derive(Debug)]
+struct WaitingRead {
+    requester: Requester,
+    condition: Condition,
+    what: ReadOperation,
+}
+
+impl WaitingRead {
+    fn bytes(&self) -> usize {
+        let asked = match &self.what {
+            ReadOperation::Key(key) => key.len(),
+            ReadOperation::Range { range, .. } => range::bytes(range),
+        };
+        size_of::<Self>() + asked
+    }
+}
+
+#[derive(Debug)]
+enum ReadOperation {
+    Key(Vec<u8>),
+    Range { range: OwnedRange, items_max: u32 },
+}
+
+impl ReadOperation {
+    fn of(operation: &Operation<'_>) -> Option<Self> {
+        match operation {
+            Operation::Get { key, .. } => Some(Self::Key(key.to_vec())),
+            Operation::Scan { range, items_max, .. } => {
+                Some(Self::Range { range: range::bounded_copy(range), items_max: *items_max })
+            }
+            _ => None,
+        }
+    }
+
+    /// The operation that reads this key or range now. The condition for its consistency level is already
+    /// met, so the store is read as it is.
+    fn operation(&self) -> Operation<'_> {
+        let consistency = Consistency::Local;
+        match self {
+            Self::Key(key) => Operation::Get { consistency, key },
+            Self::Range { range, items_max } => {
+                Operation::Scan { consistency, range: range.borrowed(), items_max: *items_max }
+            }
+        }
+    }
+}
+
+/// How much an answer counts towards [`TURN_BYTES`].
+fn weight(outcome: &Outcome<'_>) -> usize {
+    match outcome {
+        Outcome::Value { value, .. } => ITEM_BYTES + value.as_ref().map_or(0, |found| found.value.len()),
+        Outcome::Page { items, .. } => {
+            items.iter().map(|item| ITEM_BYTES + item.key.len() + item.versioned.value.len()).sum()
+        }
+        _ => 0,
+    }
+}
+
+fn has_room(client: ClientId, effects: &impl Effects) -> bool {
+    effects.has_room(client) || is_on(Mutant::ReadsWithoutBound)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::request::Token;
+
+    use super::*;
+    use crate::node::metrics::Call;
+
+    /// A waiting read with a key of this length. The zeros of the key take no real memory, because nothing
+    /// reads them.
+    fn waiting(client: ClientId, key_bytes: usize) -> WaitingRead {
+        let call = Call::new(&Operation::Ping, Time::ZERO);
+        let requester = Requester { client, request: 1, deadline: None, is_repeatable: false, call };
+        let condition = Condition::Applied(Token { term: 1, index: 1 });
+        WaitingRead { requester, condition, what: ReadOperation::Key(vec![0; key_bytes]) }
+    }
+
+    #[test]
+    fn the_waiting_reads_of_all_clients_share_one_bound() {
+        let mut reads = WaitingReads::default();
+        reads.push(waiting(1, WAITING_BYTES_MAX / 2)).unwrap();
+        let refusal = reads.push(waiting(2, WAITING_BYTES_MAX / 2)).unwrap_err();
+        assert!(matches!(refusal, Refusal::Overloaded(_)), "{refusal:?}");
+        reads.push(waiting(2, WAITING_BYTES_MAX / 4)).unwrap();
+        reads.forget(1);
+        reads.push(waiting(2, WAITING_BYTES_MAX / 2)).unwrap();
+    }
+}

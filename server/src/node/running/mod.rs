@@ -1,0 +1,280 @@
+//! A node whose cluster has formed. Events become inputs of its replica, and at the end of each turn the
+//! replica's outputs become effects.
+
+mod outputs;
+mod requests;
+mod waiting;
+
+use quorate_protocol::peer::{PeerMessage, Postscript};
+use quorate_protocol::{Member, Term};
+
+use super::administration::{self, Administration};
+use super::base::{Base, Turn};
+use super::effects::Effects;
+use super::events::{Event, NodeError};
+use super::reads::Reads;
+use super::storage::Storage;
+use super::writes::Writes;
+use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
+
+/// The replica, and the parts of a node that need it.
+pub(super) struct Running {
+    pub(super) replica: Replica,
+    writes: Writes,
+    pub(super) reads: Reads,
+    pub(super) administration: Administration,
+    /// The term in which this node led at the end of the last turn of the event loop; `None` if it did not
+    /// lead.
+    led: Option<Term>,
+    /// When this node last began to store its term or vote. It hears no leader while it writes them, so the
+    /// election timeout is extended by the duration of the write. `None` once the timeout has been extended.
+    promised: Option<Time>,
+    /// This node was the leader when it was told to stop, and it has begun a leadership transfer.
+    hands_over_to_stop: bool,
+    outputs: Vec<Output>,
+}
+
+impl Running {
+    /// Starts the replica from what the data directory held.
+    pub(super) fn start(base: &mut Base, mut recovered: Recovered) -> Self {
+        let (settings, identity) = (&base.settings, base.members.identity());
+        let (writes, reads) = (Writes::new(identity), Reads::new(&recovered));
+        if recovered.members == Membership::default() {
+            recovered.members = identity.membership(); // The directory did not record the members yet.
+        }
+        let replica = Replica::new(
+            replica::Settings {
+                node: identity.node,
+                incarnation: identity.incarnation,
+                nodes: settings.nodes,
+                quorums: identity.quorums,
+                leadership: identity.leadership,
+                heartbeat: settings.heartbeat,
+                election_timeout: settings.election_timeout,
+                election_seed: settings.election_seed,
+                lease: settings.lease,
+                uncommitted_bytes_max: settings.uncommitted_bytes_max,
+                window_bytes_max: settings.window_bytes_max,
+                tail_bytes_max: settings.tail_bytes_max,
+                transfer_bytes_per_second: settings.transfer_bytes_per_second,
+            },
+            recovered,
+        );
+        tracing::info!(
+            node = %identity.node, role = if replica.is_leader() { "leader" } else { "follower" },
+            term = replica.term(), last = replica.last(), "this node begins to replicate"
+        );
+        base.access.find_users_in_log(&replica);
+        base.members.take_from_log(&replica, settings);
+        base.members.notice_removal(&replica);
+        base.members.log_divergence(&replica);
+        let mut running = Self {
+            replica,
+            writes,
+            reads,
+            administration: Administration::default(),
+            led: None,
+            promised: None,
+            hands_over_to_stop: false,
+            outputs: Vec::new(),
+        };
+        running.restart_lag(base);
+        running.notice_leadership(base);
+        for member in base.members.links.outgoing().collect::<Vec<_>>() {
+            running.step(base, Time::ZERO, Input::Connected(member));
+        }
+        running
+    }
+
+    /// Handles an event that [`Base::observe`] has seen.
+    #[inline]
+    pub(super) fn handle(
+        &mut self,
+        base: &mut Base,
+        now: Time,
+        event: Event<'_>,
+        effects: &mut impl Effects,
+    ) {
+        match event {
+            Event::Tick => self.tick(base, now, effects),
+            Event::Request { client, request } => self.request(base, now, client, &request, effects),
+            Event::Connected(member) => self.step(base, now, Input::Connected(member)),
+            Event::Disconnected(node) => self.step(base, now, Input::Disconnected(node)),
+            Event::Accepted(_) | Event::Closed(_) => {}
+            Event::ClientClosed(client) => self.forget(client),
+            Event::Message { from, message: PeerMessage::Stored(_), postscript } => {
+                if let Some(Postscript::Checksums { samples, differs_from }) = postscript {
+                    let checksum = &base.storage.checksum;
+                    base.members.compare(from, samples, differs_from, checksum, &mut self.replica, effects);
+                }
+            }
+            Event::Message { from, message, postscript } => {
+                self.message(base, now, from, &message, postscript)
+            }
+            Event::Receiving { from, began } => {
+                self.reads.freshness.hear_part(now);
+                self.step(base, now, Input::Receiving { from, began });
+            }
+            Event::Log(event) => {
+                if let Some(durable) = base.log_event(event) {
+                    self.step(base, now, Input::Durable(durable));
+                }
+            }
+            Event::LogRead { to, read } => {
+                let read = base.storage.or_checkpoint(
+                    to.node,
+                    read,
+                    &self.replica,
+                    base.members.identity(),
+                    effects,
+                );
+                self.step(base, now, Input::LogRead { to, read });
+            }
+            Event::Transfer(event) => {
+                let input =
+                    base.storage.transfer_event(event, &self.replica, base.members.identity(), effects);
+                if let Some(input) = base.or_fail(input).flatten() {
+                    self.step(base, now, input);
+                }
+            }
+            Event::Checkpoint(event) => {
+                let done = base.storage.checkpoint_event(event, &self.replica, effects);
+                base.or_fail(done);
+            }
+        }
+    }
+
+    /// Carries out what the replica has decided in this turn, and answers the requests that are due.
+    pub(super) fn finish_turn(
+        &mut self,
+        base: &mut Base,
+        now: Time,
+        effects: &mut impl Effects,
+    ) -> Result<(), NodeError> {
+        let mut outputs = std::mem::take(&mut self.outputs);
+        self.replica.finish_turn(now, &mut outputs);
+        if let Some(calls) = effects.calls() {
+            calls.begin_answers(now, self.replica.durable(), self.replica.commit());
+        }
+        // The outputs may already contain new entries whose lag must be measured.
+        self.restart_lag(base);
+        // After an error nothing more is sent: the replica may count entries as applied that the store lacks.
+        outputs.drain(..).try_for_each(|output| self.carry_out(base, now, output, effects))?;
+        self.outputs = outputs;
+        base.storage.discard_needless(effects);
+        let was_deposed = self.notice_leadership(base);
+        base.access.update_users_in_log(&self.replica);
+        if base.members.has_accepted_stranger(&self.replica) {
+            self.connect_to_members(base, effects);
+        }
+        if was_deposed {
+            self.writes.acknowledgements.answer_repeatable(&self.replica, effects);
+        }
+        self.answer_due(base, now, effects);
+        self.replica.set_obstacle(base.storage.obstacle(self.replica.is_leader()));
+        Ok(())
+    }
+
+    /// Begins a leadership transfer, because the node is about to stop. A leader that cannot do so just stops.
+    pub(super) fn stop(&mut self, now: Time) {
+        self.hands_over_to_stop = self.replica.hand_over(now, None).is_ok();
+    }
+
+    /// Whether a leadership transfer is under way. It lasts until a new leader is elected, because the election
+    /// may need the vote of this node.
+    pub(super) fn is_handing_over(&self) -> bool {
+        self.replica.is_handing_over() || self.hands_over_to_stop && self.replica.leader().is_none()
+    }
+
+    /// Whether committed entries are not applied yet, or reads that are ready are not answered yet.
+    pub(super) fn has_more_to_do(&self) -> bool {
+        self.reads.waiting.go_on() || self.replica.applied() < self.replica.commit()
+    }
+
+    fn step(&mut self, base: &mut Base, now: Time, input: Input<'_>) {
+        if let Some(at) = self.promised.take() {
+            self.replica.was_held_up(now.saturating_sub(at));
+        }
+        let leader = self.replica.leader();
+        self.replica.step(now, input);
+        if self.replica.leader() != leader {
+            // Requests may follow in the same turn. If this node leads now, it must also check their rights
+            // against the changes of users that are in its log but not applied yet.
+            base.access.find_users_in_log(&self.replica);
+        }
+    }
+
+    fn message(
+        &mut self,
+        base: &mut Base,
+        now: Time,
+        from: Member,
+        message: &PeerMessage<'_>,
+        postscript: Option<Postscript>,
+    ) {
+        if let PeerMessage::CheckpointAck(ack) = message {
+            Storage::note_checkpoint_ack(&self.replica, from.node, ack);
+        }
+        self.step(base, now, Input::message(from, message, postscript.as_ref()));
+        match message {
+            PeerMessage::Ack(ack) => base.metrics.acknowledged(now, &self.replica, from.node, ack),
+            PeerMessage::Append(append) => {
+                let turn = Turn { now, replica: &mut self.replica, base };
+                self.reads.freshness.hear_append(&turn, from.node, append.commit);
+            }
+            _ => {}
+        }
+    }
+
+    fn tick(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
+        self.step(base, now, Input::Tick);
+        self.reads.freshness.tick(now, &self.replica);
+        let is_sweep = base.is_sweep_due(now);
+        self.answer_overdue(now, is_sweep, effects);
+        if !is_sweep {
+            return;
+        }
+        base.storage.drop_log(&self.replica, effects);
+        let turn = &mut Turn { now, replica: &mut self.replica, base };
+        administration::admit_caught_up(turn);
+        self.writes.end_idle_sessions(turn);
+        for node in base.storage.superseded(&self.replica) {
+            self.step(base, now, Input::CheckpointSuperseded(node));
+        }
+        base.storage.close_sent(&self.replica, effects);
+        base.sweep(now, self.replica.nodes(), self.replica.is_leader());
+        if !base.is_failing() {
+            base.members.send_checksums(now, &base.storage.checksum, &self.replica, effects);
+        }
+    }
+
+    /// The term in which this node leads.
+    fn leadership(&self) -> Option<Term> {
+        self.replica.is_leader().then(|| self.replica.term())
+    }
+
+    /// Starts the lag measurements again if this node has begun or stopped leading.
+    fn restart_lag(&self, base: &mut Base) {
+        if self.leadership() != self.led {
+            base.metrics.restart_lag(&self.replica);
+        }
+    }
+
+    /// Notices that this node begins or stops leading. Returns whether a leadership has ended.
+    fn notice_leadership(&mut self, base: &mut Base) -> bool {
+        let leads = self.leadership();
+        let led = std::mem::replace(&mut self.led, leads);
+        if leads.is_some() && leads != led {
+            base.storage.memory.count_unapplied(&self.replica);
+            self.writes.acknowledgements.begin_to_lead();
+            base.access.begin_to_lead();
+        }
+        led.is_some() && leads != led
+    }
+
+    /// Connects this node to the members that the log names and to those that are being removed, and to no others.
+    fn connect_to_members(&self, base: &mut Base, effects: &mut impl Effects) {
+        base.members.take_from_log(&self.replica, &base.settings);
+        self.administration.changes.connect(&base.members, effects);
+    }
+}

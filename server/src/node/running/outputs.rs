@@ -1,0 +1,170 @@
+//! Carries out the replica's outputs, in their order.
+
+use std::fmt::Display;
+
+use quorate_protocol::{Index, entry};
+
+use super::Running;
+use crate::log::LogCommand;
+use crate::node::base::{Base, Turn};
+use crate::node::effects::Effects;
+use crate::node::events::NodeError;
+use crate::node::transfer_worker::TransferCommand;
+use crate::replica::{Input, Output, PieceCommand, Time};
+use crate::store::AHEAD;
+
+impl Running {
+    pub(super) fn carry_out(
+        &mut self,
+        base: &mut Base,
+        now: Time,
+        output: Output,
+        effects: &mut impl Effects,
+    ) -> Result<(), NodeError> {
+        match output {
+            Output::Promise(promise) => {
+                self.promised = Some(now);
+                effects.store_promise(promise)?;
+            }
+            Output::Lead(promise) => effects.store_led(promise)?,
+            Output::Held(held) => effects.store_held(held)?,
+            Output::Members(members) => {
+                effects.store_members(&members)?;
+                self.connect_to_members(base, effects);
+                if base.members.notice_removal(&self.replica) {
+                    tracing::info!(
+                        "this node was removed from the cluster: stop it once the command that removed it has \
+                         succeeded"
+                    );
+                }
+                base.metrics.lag.follow(self.replica.followers().map(|(node, _)| node));
+            }
+            Output::Log(command) => self.write_log(base, now, command, effects),
+            Output::Send { to, message } => {
+                if let Some(first) = message.first_entry() {
+                    base.metrics.lag.sent(to, first, now);
+                }
+                let (message, postscript) = (message.to_wire(), message.postscript());
+                base.metrics.sent.count(&message);
+                effects.send(to, &message, postscript.as_ref());
+            }
+            Output::ReadLog { to, from, through, bytes_max } => {
+                if let Some(read) = base.storage.read_log(to, from, through, bytes_max, effects) {
+                    self.step(base, now, Input::LogRead { to, read });
+                }
+            }
+            Output::OpenCheckpoint { to, verify } => base.storage.open_checkpoint(to, verify, effects),
+            Output::Piece(command) => {
+                if let PieceCommand::OpenPart { index, total_bytes } = command {
+                    tracing::info!(
+                        index,
+                        total_bytes,
+                        "receiving a checkpoint: the leader's log no longer has the entries that this node lacks"
+                    );
+                }
+                effects.transfer(TransferCommand::Piece(command));
+            }
+            Output::InstallPart { index } => {
+                base.storage.install_part(index, base.members.identity(), effects)
+            }
+            Output::Restore { index, generation } => self.restore(base, now, index, generation, effects),
+            Output::Apply(entries) => self.apply(base, now, &entries, effects)?,
+            Output::Report(report) => tracing::warn!("{report}"),
+            Output::Note(note) => {
+                base.metrics.notes.say(now, base.members.identity().node, self.replica.term(), note)
+            }
+            Output::Stop(reason) => return Err(NodeError::Rule(reason)),
+        }
+        Ok(())
+    }
+
+    /// Passes a command of the replica on to the log.
+    fn write_log(&mut self, base: &mut Base, now: Time, command: LogCommand, effects: &mut impl Effects) {
+        match command {
+            LogCommand::Append { first, last, .. } => base.metrics.lag.appended(first, last, now),
+            LogCommand::Truncate { after, .. } => {
+                tracing::info!(
+                    after,
+                    "removing uncommitted entries that the new leader does not have: this is normal after a \
+                     change of leader"
+                );
+                self.truncated(base, after, effects);
+                base.access.find_users_in_log(&self.replica);
+            }
+            LogCommand::DropBefore(_) | LogCommand::Restart { .. } => {
+                unreachable!("only the node asks for this")
+            }
+        }
+        base.storage.write_log(command, effects);
+    }
+
+    fn truncated(&mut self, base: &mut Base, after: Index, effects: &mut impl Effects) {
+        base.storage.memory.truncated(after);
+        self.writes.truncated(after, effects);
+    }
+
+    /// Applies committed entries to the store, and answers the clients that wait for them.
+    fn apply(
+        &mut self,
+        base: &mut Base,
+        now: Time,
+        entries: &[u8],
+        effects: &mut impl Effects,
+    ) -> Result<(), NodeError> {
+        let mut entries = entry::iterate(entries);
+        // The batch is on the heap and is reused. On the stack it would be moved, which would cost more than
+        // the rest of this loop.
+        let mut batch = Vec::with_capacity(AHEAD);
+        loop {
+            batch.clear();
+            for entry in entries.by_ref().take(AHEAD) {
+                let entry = entry.map_err(damaged)?;
+                batch.push((entry, base.storage.store.decode(&entry).map_err(damaged)?));
+            }
+            if batch.is_empty() {
+                return Ok(());
+            }
+            base.storage.store.look_ahead(batch.iter().map(|(_, decoded)| decoded));
+            for (entry, decoded) in &batch {
+                let applied = base.storage.store.apply_decoded(decoded);
+                if base.storage.store.reserved_written_at() == entry.index {
+                    base.access.users_changed(entry, &base.storage.store);
+                    self.reads
+                        .watches
+                        .end_forbidden(&mut Turn { now, replica: &mut self.replica, base }, effects);
+                }
+                self.answer_applied(now, entry, applied, effects);
+                base.storage.applied(entry, &self.replica, base.members.identity(), effects);
+            }
+        }
+    }
+
+    /// Replaces the store by the one that was loaded from the received checkpoint. If `generation` is given,
+    /// the log is also replaced, by an empty one that begins after the checkpoint. The log includes this
+    /// number in its later reports, so they can be told from reports about the old log.
+    fn restore(
+        &mut self,
+        base: &mut Base,
+        now: Time,
+        index: Index,
+        generation: Option<u64>,
+        effects: &mut impl Effects,
+    ) {
+        base.storage.restore(index, generation.is_some(), base.settings.watch_history_bytes, effects);
+        base.access.store_replaced(&base.storage.store, &self.replica);
+        self.reads.watches.store_replaced();
+        self.reads.watches.end_forbidden(&mut Turn { now, replica: &mut self.replica, base }, effects);
+        self.writes.skipped(index, effects);
+        if let Some(generation) = generation {
+            // The log also drops the entries after the checkpoint.
+            self.truncated(base, index, effects);
+            base.storage.write_log(LogCommand::Restart { generation, after: index }, effects);
+        }
+    }
+}
+
+fn damaged(error: impl Display) -> NodeError {
+    NodeError::Rule(format!(
+        "a committed entry is damaged: {error}; check the disk, then start the node again"
+    ))
+}

@@ -1,0 +1,85 @@
+//! The requests that wait for their answers. Only this file knows all kinds, so a new kind adds a line to the
+//! functions here.
+//!
+//! | kind | waits for |
+//! |---|---|
+//! | write, opening or end of a session | its entry to be applied, or to have the copies that its client named |
+//! | admission | its entry to be applied, first here and then by the admitted replica |
+//! | change of the members or n | the member's answer at a new address; the change to settle |
+//! | read | the confirmation of the leader, an entry, or room in the client's buffer |
+//! | watch | the next changes |
+//! | leadership transfer | the next leader |
+
+use quorate_protocol::entry::Entry;
+
+use super::Running;
+use crate::node::base::{Base, Turn};
+use crate::node::effects::{ClientId, Effects};
+use crate::replica::Time;
+use crate::store::Applied;
+
+impl Running {
+    /// Answers the request that waits for this entry, which is now applied.
+    #[inline]
+    pub(super) fn answer_applied(
+        &mut self,
+        now: Time,
+        entry: &Entry<'_>,
+        applied: Applied,
+        effects: &mut impl Effects,
+    ) {
+        let Applied::Admitted(member) = applied else {
+            return self.writes.applied(now, &self.replica, entry, applied, effects);
+        };
+        let writes = &mut self.writes.acknowledgements;
+        let asked =
+            writes.take(entry.index).map(|its| (its, writes.outcome(&self.replica, entry.index, applied)));
+        self.administration.admissions.applied(member, entry.index, asked);
+    }
+
+    /// Answers the requests that are due at the end of a turn.
+    pub(super) fn answer_due(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
+        let turn = &mut Turn { now, replica: &mut self.replica, base };
+        self.writes.acknowledgements.answer_tracked(turn.replica, turn.goes_on_leading(), effects);
+        self.administration.admissions.answer_due(turn, effects);
+        self.administration.changes.answer_due(turn, effects);
+        self.reads.answer_due(turn, effects);
+        self.administration.hand_overs.answer_due(now, turn.replica, effects);
+    }
+
+    /// Answers the requests whose deadline has passed, and which [`answer_due`](Self::answer_due) does not look
+    /// at. This runs at each tick. The queues that may be long are searched only in a sweep.
+    pub(super) fn answer_overdue(&mut self, now: Time, is_sweep: bool, effects: &mut impl Effects) {
+        self.writes.acknowledgements.answer_overdue_tracked(now, &self.replica, effects);
+        if is_sweep {
+            self.writes.acknowledgements.answer_overdue(now, &self.replica, effects);
+            self.reads.waiting.refuse_overdue(now, effects);
+        }
+    }
+
+    /// Ends a request that its client has cancelled, if it is of a kind that may wait for long.
+    pub(super) fn cancel(&mut self, client: ClientId, request: u64, effects: &mut impl Effects) {
+        self.reads.watches.cancel(client, request);
+        self.writes.acknowledgements.cancel_tracked(&self.replica, client, request, effects);
+    }
+
+    /// Drops the requests of a client that has disconnected.
+    pub(super) fn forget(&mut self, client: ClientId) {
+        self.writes.acknowledgements.forget(client);
+        self.administration.admissions.forget(client);
+        self.administration.changes.forget(client);
+        self.reads.waiting.forget(client);
+        self.reads.watches.forget(client);
+        self.administration.hand_overs.forget(client);
+    }
+
+    /// Whether requests wait that this node must answer before it stops. Watches count only while it is
+    /// stopping, because their clients must then be told to use another node.
+    pub(crate) fn owes_answers(&self, is_stopping: bool) -> bool {
+        !self.writes.acknowledgements.is_empty()
+            || !self.administration.admissions.is_empty()
+            || !self.administration.changes.is_empty()
+            || !self.reads.waiting.is_empty()
+            || is_stopping && self.reads.watches.count() > 0
+    }
+}

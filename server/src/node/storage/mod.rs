@@ -1,0 +1,151 @@
+//! The data of a node: the store in memory, the log and the checkpoints on disk, and the limits of both.
+
+mod checkpoints;
+mod checksum;
+mod disk_watch;
+mod memory;
+mod recovery;
+mod retention;
+mod transfers;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_protocol::entry::Entry;
+use quorate_protocol::response::Obstacle;
+use quorate_protocol::{Index, NodeId, NodeSet};
+
+use super::effects::Effects;
+use super::events::NodeError;
+use super::settings::NodeSettings;
+use super::transfer_worker::Installed;
+use crate::directory::Identity;
+use crate::log::{Durable, LogCommand, LogCounters, LogEvent, LogReader};
+use crate::replica::{Recovered, Replica, Time};
+use crate::store::Store;
+use disk_watch::DiskWatch;
+use memory::MemoryLimit;
+
+pub(super) use checkpoints::Checkpoints;
+pub(crate) use checkpoints::members_at;
+pub(super) use checksum::Checksum;
+pub(super) use memory::growth;
+pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint};
+pub use recovery::{Opened, RecoveryError, State, open};
+
+/// The store, and what the node knows about its files.
+pub(super) struct Storage {
+    pub(super) store: Store,
+    pub(super) checksum: Checksum,
+    pub(super) memory: MemoryLimit,
+    pub(super) disk: DiskWatch,
+    pub(super) reader: LogReader,
+    pub(super) counters: Arc<LogCounters>,
+    pub(super) checkpoints: Checkpoints,
+    /// See [`NodeSettings::log_retention_bytes`].
+    pub(super) retention_bytes: u64,
+    /// See [`NodeSettings::checkpoint_keeps_up`].
+    checkpoint_keeps_up: bool,
+    /// This node has asked the log to drop all entries below this index.
+    dropped_before: Index,
+    /// The followers for which a checkpoint file is open, because it is being sent to them.
+    sending: NodeSet,
+    /// For each follower, the index at which this node last began to read the log's files for it. If the read
+    /// fails, the follower may get a checkpoint that contains this entry.
+    read_from: BTreeMap<NodeId, Index>,
+    /// A checkpoint from the leader that was loaded in this turn of the event loop, until it replaces the
+    /// store.
+    installed: Option<Installed>,
+}
+
+impl Storage {
+    /// Takes the data from what [`open`] found, and returns the rest.
+    pub(super) fn new(
+        settings: &NodeSettings,
+        state: State,
+        counters: Arc<LogCounters>,
+    ) -> (Self, Identity, Recovered) {
+        let State { identity, recovered, store, checksum, checkpoints, reader } = state;
+        let storage = Self {
+            store,
+            checksum,
+            memory: MemoryLimit::new(settings.memory_bytes_max),
+            disk: DiskWatch::default(),
+            reader,
+            counters,
+            checkpoints,
+            retention_bytes: settings.log_retention_bytes,
+            checkpoint_keeps_up: settings.checkpoint_keeps_up,
+            dropped_before: 0,
+            sending: NodeSet::default(),
+            read_from: BTreeMap::new(),
+            installed: None,
+        };
+        (storage, identity, recovered)
+    }
+
+    /// Why this node takes no writes if it `leads`, and no entries otherwise; `None` if it takes them.
+    pub(super) fn obstacle(&self, leads: bool) -> Option<Obstacle> {
+        self.disk.obstacle().or_else(|| self.memory.obstacle(&self.store, leads))
+    }
+
+    /// Gives the log a command, and expects its answer.
+    pub(super) fn write_log(&mut self, command: LogCommand, effects: &mut impl Effects) {
+        self.disk.asked(&command);
+        effects.log(command);
+    }
+
+    /// Takes an answer of the log. Returns the batch that has become durable, if it says so.
+    pub(super) fn log_event(&mut self, event: LogEvent) -> Result<Option<Durable>, NodeError> {
+        self.disk.answered(&event);
+        match event {
+            LogEvent::Durable(durable) => return Ok(Some(durable)),
+            LogEvent::Truncated { .. } | LogEvent::Dropped { .. } => {}
+            LogEvent::Blocked(error) => {
+                tracing::error!("no room for the log, so writes are refused: free some disk space ({error})");
+            }
+            LogEvent::Resumed => tracing::info!("the log has room for writes again"),
+            LogEvent::Failed(error) => return Err(error.into()),
+        }
+        Ok(None)
+    }
+
+    /// Detects a disk that hangs. Such a disk reports no error: its answers come late or never.
+    pub(super) fn watch_disk(&mut self, now: Time, settings: &NodeSettings) -> Result<(), NodeError> {
+        // Each tick adds at most half of the time after which the disk counts as stalled. So a single late
+        // tick does not look like a stalled disk.
+        let silent = self.disk.tick(now, settings.disk_stall / 2, self.counters.is_working());
+        if silent >= settings.disk_timeout {
+            return Err(NodeError::DiskTimeout(silent));
+        }
+        if self.disk.set_stalled(silent >= settings.disk_stall) {
+            match silent >= settings.disk_stall {
+                true => tracing::error!(
+                    seconds = silent.as_secs_f32(),
+                    "the disk does not answer: writes are refused until it does, and the node stops after \
+                     {:.1} s without an answer",
+                    settings.disk_timeout.as_secs_f32()
+                ),
+                false => tracing::info!("the disk answers again"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts an entry that the store has applied, and begins a checkpoint if one is due at it.
+    #[inline]
+    pub(super) fn applied(
+        &mut self,
+        entry: &Entry<'_>,
+        replica: &Replica,
+        identity: &Identity,
+        effects: &mut impl Effects,
+    ) {
+        self.checksum.add(entry);
+        self.memory.applied(entry.index);
+        effects.applied(entry);
+        if self.checkpoints.applied(entry.index, entry.bytes.len(), self.store.bytes()) {
+            self.begin_checkpoint(entry.index, replica, identity, effects);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The way of a write at the leader: checked, appended to the log, and answered when enough replicas hold it.
+
+mod ack_level;
+mod acknowledge;
+mod durable_positions;
+mod sessions;
+
+use quorate_protocol::Index;
+use quorate_protocol::entry::{Entry, Payload};
+use quorate_protocol::request::{Acks, Write, WriteOptions};
+use quorate_protocol::response::{Obstacle, Refusal};
+
+use super::access::changes_users;
+use super::base::Turn;
+use super::effects::Effects;
+use super::requester::Requester;
+use super::storage::growth;
+use crate::directory::Identity;
+use crate::mutant::{Mutant, is_on};
+use crate::replica::{Replica, Time};
+use crate::store::Applied;
+use ack_level::{AckLevel, ack_level};
+use acknowledge::Acknowledgements;
+use sessions::{EndingSessions, IdleSessions};
+
+/// The writes that are in the log and not answered, and what the leader knows about the ends of sessions.
+#[derive(Debug)]
+pub(super) struct Writes {
+    pub(super) acknowledgements: Acknowledgements,
+    ending: EndingSessions,
+    idle: IdleSessions,
+}
+
+impl Writes {
+    pub(super) fn new(identity: &Identity) -> Self {
+        Self {
+            acknowledgements: Acknowledgements::new(identity.node, identity.durability),
+            ending: EndingSessions::default(),
+            idle: IdleSessions::default(),
+        }
+    }
+
+    /// Answers a write at once if its session knows the result. Otherwise appends it, and lets its client wait.
+    #[inline]
+    pub(super) fn write(
+        &mut self,
+        turn: &mut Turn<'_>,
+        requester: Requester,
+        options: &WriteOptions,
+        write: &Write<'_>,
+        effects: &mut impl Effects,
+    ) -> Result<(), Refusal> {
+        if let Some(known) = self.known_in_session(turn, options, write) {
+            requester.tell(known, effects);
+            return Ok(());
+        }
+        let changes_users = changes_users(write);
+        if changes_users && turn.replica.leads_quorum(turn.now) {
+            turn.base.access.check_change(requester.client, write, turn.replica, &turn.base.members)?;
+        }
+        let (index, ack_level) = self.append(turn, options, write)?;
+        if changes_users {
+            turn.base.access.change_appended(requester.client, turn.replica.term(), index);
+        }
+        match ack_level {
+            AckLevel::Commit { copies } => self.acknowledgements.wait(index, requester, copies),
+            AckLevel::Copies { copies, progress } => {
+                self.acknowledgements.track(turn.now, turn.replica, index, requester, copies, progress);
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends a write to the log. Refuses it if this node does not lead, has no room for it, or cannot
+    /// promise the acknowledgement that the client wants.
+    fn append(
+        &mut self,
+        turn: &mut Turn<'_>,
+        options: &WriteOptions,
+        write: &Write<'_>,
+    ) -> Result<(Index, AckLevel), Refusal> {
+        check(options, write)?;
+        // Only the leader surely knows the present members and quorum. So any other node only says who leads,
+        // and does not check the options.
+        if !turn.replica.is_leader() {
+            return Err(turn.not_leader());
+        }
+        let mut ack_level = match options {
+            WriteOptions { acks: Acks::Quorum, progress: false, .. } => AckLevel::COMMIT,
+            _ => ack_level(options, write, turn.replica.quorums())?,
+        };
+        check_disk(turn)?;
+        let is_in_session = options.session.is_some();
+        let growth = growth(write, is_in_session);
+        let storage = &mut turn.base.storage;
+        if !storage.memory.admits(turn.now, &storage.store, growth, is_in_session) {
+            return Err(Obstacle::MemoryFull.into());
+        }
+        if let AckLevel::Copies { copies, .. } = ack_level {
+            self.acknowledgements.check_room()?;
+            if let Some(at) = &options.session {
+                self.check_certain(turn, at)?;
+                if copies < turn.replica.quorums().quorum() && self.acknowledgements.is_repeated(at) {
+                    ack_level = AckLevel::Commit { copies };
+                }
+            }
+        }
+        let index = turn.propose(&Payload::Write { session: options.session, write: write.clone() })?;
+        turn.base.storage.memory.appended(index, growth);
+        if let Some(at) = &options.session
+            && ack_level != AckLevel::COMMIT
+        {
+            self.acknowledgements.appended(at);
+        }
+        Ok((index, ack_level))
+    }
+
+    /// Answers the client that waits for this entry, because the entry is now applied.
+    #[inline]
+    pub(super) fn applied(
+        &mut self,
+        now: Time,
+        replica: &Replica,
+        entry: &Entry<'_>,
+        applied: Applied,
+        effects: &mut impl Effects,
+    ) {
+        self.acknowledgements.answer(now, replica, entry, applied, effects);
+        self.ending.applied(entry.index);
+    }
+
+    /// Gives up the entries up to `through`, because a checkpoint has replaced them.
+    pub(super) fn skipped(&mut self, through: Index, effects: &mut impl Effects) {
+        self.acknowledgements.answer_skipped(through, effects);
+        self.ending.applied(through);
+    }
+
+    /// Gives up the entries after the index `after`, because they are truncated.
+    pub(super) fn truncated(&mut self, after: Index, effects: &mut impl Effects) {
+        if !is_on(Mutant::EndOfSessionsKept) {
+            self.ending.truncated(after); // A truncated entry ends no sessions.
+        }
+        self.acknowledgements.answer_truncated(after, effects);
+    }
+}
+
+/// Refuses a write that no node would take.
+#[inline]
+pub(super) fn check(options: &WriteOptions, write: &Write<'_>) -> Result<(), Refusal> {
+    write.check().map_err(|error| Refusal::BadRequest(error.to_string()))?;
+    match &options.session {
+        Some(at) if at.sequence < at.lowest_open => Err(Refusal::BadRequest(format!(
+            "the write has the sequence number {}, but its field 'lowest_open' says that the client waits for no \
+             answer below {}: use a higher number",
+            at.sequence, at.lowest_open
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a request if the disk of this leader cannot take entries. The refusal is temporary if another
+/// replica is about to take over the leadership.
+#[inline]
+fn check_disk(turn: &Turn<'_>) -> Result<(), Refusal> {
+    let Some(obstacle) = turn.base.storage.disk.obstacle() else { return Ok(()) };
+    Err(match turn.replica.can_be_done_without(turn.now) {
+        true => Refusal::NotReady(format!("{obstacle}; another node is about to lead, so try again")),
+        false => obstacle.into(),
+    })
+}
