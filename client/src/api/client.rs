@@ -12,9 +12,9 @@ use quorate_protocol::{ConfigurationChange, Members, NodeId, Term, extension};
 use crate::api::operations::{Data, GetCall, WriteCall, WriteKind};
 use crate::api::scan::Scan;
 use crate::api::watch::Watch;
-use crate::cluster::call::{Call, NotReadyRetry, Target};
+use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
-use crate::cluster::retry::RetryPolicy;
+use crate::cluster::link::Outgoing;
 use crate::cluster::shared::Handle;
 use crate::model::reply::Reply;
 use crate::{Consistency, Error, NodeStatus, SessionToken, Written};
@@ -149,8 +149,7 @@ impl Client {
     /// has caught up, but no longer than the deadline.
     pub async fn admit(&self, node: NodeId) -> Result<Written, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
-        let admission = Operation::Admit { node };
-        match self.call_once(open_call.deadline, admission, NotReadyRetry::UntilReady).await? {
+        match self.call(open_call.deadline, Policy::AtMostOnce, Operation::Admit { node }).await? {
             Reply::Written(written) => Ok(written),
             _ => Err(Error::bad_answer_to_write(None)),
         }
@@ -165,7 +164,7 @@ impl Client {
         // ends the call. A node without data also answers "not ready", so the request must not go to such a
         // node.
         let deadline = self.find_leader(open_call.deadline).await;
-        match self.call_once(deadline, Operation::HandOver { to }, NotReadyRetry::Never).await? {
+        match self.call(deadline, Policy::AtMostOnceIfReady, Operation::HandOver { to }).await? {
             Reply::HandedOver(term) => Ok(term),
             _ => Err(Error::bad_answer_to_write(None)),
         }
@@ -177,11 +176,7 @@ impl Client {
     /// Fails with [`Refusal::Unsupported`] if the node runs an older release, which does not know this
     /// request.
     pub async fn members(&self) -> Result<Members, Error> {
-        let open_call = self.handle.shared.calls.enter(self.deadline)?;
-        // Every node answers this request, but one that was removed or cut off may know only old members. So
-        // find the leader first.
-        let deadline = self.find_leader(open_call.deadline).await;
-        match self.ask(deadline, Operation::Members).await.map_err(of_older_server)? {
+        match self.ask_leader(Operation::Members).await? {
             Reply::Members(members) => Ok(*members),
             _ => Err(Error::BadAnswer),
         }
@@ -195,9 +190,7 @@ impl Client {
     /// Fails with [`Refusal::Unsupported`] if the node runs an older release, which does not know this
     /// request.
     pub async fn warnings(&self) -> Result<Vec<String>, Error> {
-        let open_call = self.handle.shared.calls.enter(self.deadline)?;
-        let deadline = self.find_leader(open_call.deadline).await;
-        match self.ask(deadline, Operation::Warnings).await.map_err(of_older_server)? {
+        match self.ask_leader(Operation::Warnings).await? {
             Reply::Warnings(warnings) => Ok(warnings.lines().map(str::to_owned).collect()),
             _ => Err(Error::BadAnswer),
         }
@@ -208,10 +201,7 @@ impl Client {
     ///
     /// Fails with [`Refusal::Unsupported`] if the node runs a release before 0.1.2.
     pub async fn health(&self) -> Result<Health, Error> {
-        let open_call = self.handle.shared.calls.enter(self.deadline)?;
-        let call = self.call_of_any_node(self.find_leader(open_call.deadline).await);
-        let request = extension::Request::new(extension::Operation::Health);
-        if let Reply::Extension(outcome) = call.repeat(request).await.map_err(of_older_server)?
+        if let Reply::Extension(outcome) = self.ask_leader(extension::Operation::Health).await?
             && let extension::Outcome::Health(health) = *outcome
         {
             return Ok(health);
@@ -242,10 +232,9 @@ impl Client {
     /// # }
     /// ```
     pub async fn configure(&self, change: ConfigurationChange) -> Result<Members, Error> {
-        let shared = &self.handle.shared;
-        let open_call = shared.calls.enter(self.deadline)?;
-        let call = Call::new(shared, open_call.deadline, Target::Leader, RetryPolicy::Idempotent);
-        match call.run(Operation::Configure(change)).await.map_err(of_older_server)? {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        let changed = self.call(open_call.deadline, Policy::Idempotent, Operation::Configure(change)).await;
+        match changed.map_err(of_older_server)? {
             Reply::Members(members) => Ok(*members),
             _ => Err(Error::bad_answer_to_write(None)),
         }
@@ -277,8 +266,9 @@ impl Client {
             let deadline = Deadline::after(for_sessions);
             for session in shared.sessions.leave() {
                 // If this fails, the session expires later.
-                let call = Call::new(shared, deadline, Target::Leader, RetryPolicy::Harmless);
-                let _ = call.run(Operation::CloseSession { session }).await;
+                let _ = self
+                    .call(deadline, Policy::Harmless(Target::Leader), Operation::CloseSession { session })
+                    .await;
             }
             shared.calls.give_up();
         }
@@ -289,16 +279,28 @@ impl Client {
         shared.calls.give_up();
     }
 
-    /// Sends a request that any single node can answer, such as `ping`. The request goes to the leader,
-    /// unless the client may use only the servers that the caller named.
-    async fn ask(&self, deadline: Deadline, operation: Operation<'_>) -> Result<Reply, Error> {
-        self.call_of_any_node(deadline).run(operation).await
+    async fn call(
+        &self,
+        deadline: Deadline,
+        policy: Policy<'_>,
+        operation: impl Outgoing,
+    ) -> Result<Reply, Error> {
+        Call::new(&self.handle.shared, deadline, policy).run(&operation).await
     }
 
-    fn call_of_any_node(&self, deadline: Deadline) -> Call<'_> {
-        let shared = &self.handle.shared;
-        let target = if shared.settings.discovers { Target::Leader } else { Target::Any };
-        Call::new(shared, deadline, target, RetryPolicy::Harmless)
+    /// Sends a request that any single node can answer, such as `ping`. The request goes to the leader,
+    /// unless the client may use only the servers that the caller named.
+    async fn ask(&self, deadline: Deadline, operation: impl Outgoing) -> Result<Reply, Error> {
+        let target = if self.handle.shared.settings.discovers { Target::Leader } else { Target::Any };
+        self.call(deadline, Policy::Harmless(target), operation).await
+    }
+
+    /// Like [`ask`](Self::ask), but finds the leader first: a node that was removed or cut off would answer, too,
+    /// and may know only old facts.
+    async fn ask_leader(&self, operation: impl Outgoing) -> Result<Reply, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        let deadline = self.find_leader(open_call.deadline).await;
+        self.ask(deadline, operation).await.map_err(of_older_server)
     }
 
     /// Asks one server after the other for its status, until the leader answers. If no server knows a leader,
@@ -333,16 +335,6 @@ impl Client {
             deadline.refresh();
         }
         deadline
-    }
-
-    async fn call_once(
-        &self,
-        deadline: Deadline,
-        operation: Operation<'_>,
-        retry: NotReadyRetry,
-    ) -> Result<Reply, Error> {
-        let call = Call::new(&self.handle.shared, deadline, Target::Leader, RetryPolicy::Never);
-        call.run_once(operation, retry).await
     }
 }
 

@@ -10,13 +10,12 @@ use std::time::Duration;
 use futures_lite::{Stream, StreamExt, stream};
 use quorate_protocol::limits;
 use quorate_protocol::request::{
-    self, Acks, Expected, Mutation, Operation, Request, Token, Write, WriteOptions, check_key,
+    self, Acks, Expected, Mutation, Operation, SessionSequence, Token, Write, WriteOptions, check_key,
 };
 use quorate_protocol::response::{Receipt, WriteResult};
 
-use crate::cluster::call::{Call, ProgressCall, Target};
+use crate::cluster::call::{Call, Policy, ProgressCall, Target};
 use crate::cluster::in_flight::OpenCall;
-use crate::cluster::retry::RetryPolicy;
 use crate::cluster::session::AckLevel;
 use crate::cluster::shared::Shared;
 use crate::model::error::Appended;
@@ -108,19 +107,6 @@ impl WriteKind<'_> {
                 Write::Batch(all.iter().flat_map(|kind| kind.write().mutations().to_vec()).collect())
             }
         }
-    }
-}
-
-/// Checks a write before it is encoded.
-fn check(write: &Write<'_>) -> Result<(), Error> {
-    write.check()?;
-    // The encoding of a batch may take gigabytes, because the batch may refer to the same large value
-    // thousands of times. So check its size first.
-    match write {
-        Write::Batch(_) if write.data_bytes() > limits::REQUEST_BYTES_MAX => {
-            Err(Error::RequestTooLong(write.data_bytes()))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -244,14 +230,30 @@ impl WriteParameters<'_> {
     /// argument twice if it is passed by value.
     async fn run(&self) -> Result<Written, Error> {
         let open_call = self.shared.calls.enter(self.deadline)?;
-        let write = self.kind.write();
-        check(&write)?;
-        let options = WriteOptions { acks: self.acks, progress: false, session: None };
-        let operation = Operation::Write { options, write };
-        let mut request = Request { id: 0, deadline_ms: 0, operation };
+        self.check()?;
         let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
-        let mut call = Call::new(self.shared, open_call.deadline, Target::Leader, RetryPolicy::Never);
-        call.write(&mut request, ack_level).await
+        let mut call = Call::of_write(self.shared, open_call.deadline, ack_level).await?;
+        call.write(&|session| self.operation(false, session)).await
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        let write = self.kind.write();
+        write.check()?;
+        // The encoding of a batch may take gigabytes, because the batch may refer to the same large value
+        // thousands of times. So check its size first.
+        match write {
+            Write::Batch(_) if write.data_bytes() > limits::REQUEST_BYTES_MAX => {
+                Err(Error::RequestTooLong(write.data_bytes()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn operation(&self, progress: bool, session: Option<SessionSequence>) -> Operation<'_> {
+        Operation::Write {
+            options: WriteOptions { acks: self.acks, progress, session },
+            write: self.kind.write(),
+        }
     }
 }
 
@@ -336,37 +338,36 @@ fn receipts<'a>(parameters: WriteParameters<'a>) -> impl Stream<Item = ReceiptAn
 
 impl Receipts<'_> {
     async fn next(&mut self) -> Result<Option<(Receipt, Option<WriteResult>)>, Error> {
-        let WriteParameters { shared, kind, acks, deadline } = &self.parameters;
-        let write = kind.write();
+        let (parameters, shared) = (&self.parameters, self.parameters.shared);
         while !self.is_over {
             let (_, progressing) = match &mut self.begun {
                 Some(begun) => begun,
                 none => {
-                    let open_call = shared.calls.enter(*deadline)?;
-                    check(&write)?;
-                    let options = WriteOptions { acks: *acks, progress: true, session: None };
-                    let call = Call::new(shared, open_call.deadline, Target::Leader, RetryPolicy::Never);
-                    none.insert((open_call, ProgressCall::begin(call, options).await?))
+                    let open_call = shared.calls.enter(parameters.deadline)?;
+                    parameters.check()?;
+                    let call = Call::of_write(shared, open_call.deadline, AckLevel::Copies).await?;
+                    none.insert((open_call, ProgressCall::new(call)))
                 }
             };
-            let (receipt, result) = match progressing.next(&write).await? {
-                Reply::Progress(receipt) => {
-                    // The write is committed, so session reads have to see it now, even if further copies
-                    // take long.
-                    if receipt.survives_failover {
-                        shared.sessions.saw(Token { term: receipt.term, index: receipt.index });
+            let (receipt, result) =
+                match progressing.next(&|session| parameters.operation(true, session)).await? {
+                    Reply::Progress(receipt) => {
+                        // The write is committed, so session reads have to see it now, even if further copies
+                        // take long.
+                        if receipt.survives_failover {
+                            shared.sessions.saw(Token { term: receipt.term, index: receipt.index });
+                        }
+                        (receipt, None)
                     }
-                    (receipt, None)
-                }
-                Reply::Written(written) => {
-                    self.is_over = true;
-                    if written.result.is_some() {
-                        shared.sessions.saw(written.token().0);
+                    Reply::Written(written) => {
+                        self.is_over = true;
+                        if written.result.is_some() {
+                            shared.sessions.saw(written.token().0);
+                        }
+                        (written.receipt, written.result)
                     }
-                    (written.receipt, written.result)
-                }
-                _ => return Err(progressing.bad_answer()),
-            };
+                    _ => return Err(progressing.bad_answer()),
+                };
             let copies = receipt.holders.len();
             let uncommitted = Appended { index: receipt.index, copies: copies as u8 };
             progressing.is_appended((!receipt.survives_failover).then_some(uncommitted));
@@ -440,8 +441,8 @@ impl GetParameters<'_> {
         let key = &*self.key.0;
         check_key(key)?;
         let (consistency, to) = self.consistency.of(self.shared);
-        let call = Call::new(self.shared, open_call.deadline, to, RetryPolicy::Harmless);
-        match call.run(Operation::Get { consistency, key }).await? {
+        let mut call = Call::new(self.shared, open_call.deadline, Policy::Harmless(to));
+        match call.run(&Operation::Get { consistency, key }).await? {
             Reply::Lookup(lookup) => {
                 self.shared.sessions.saw(lookup.token.0);
                 Ok(lookup)

@@ -10,8 +10,7 @@ use futures_lite::{Stream, StreamExt};
 use quorate_protocol::request::{Operation, Range, RangeEnd};
 use quorate_protocol::{limits, user};
 
-use crate::cluster::call::Call;
-use crate::cluster::retry::RetryPolicy;
+use crate::cluster::call::{Call, Policy};
 use crate::cluster::shared::Shared;
 use crate::model::reply::Reply;
 use crate::{Consistency, Error, KeyValue, Page};
@@ -137,8 +136,8 @@ impl Parameters<'_> {
         let (consistency, to) = self.consistency.of(self.shared);
         let range = Range { start: &start, end: self.end };
         let items_max = self.items_per_page.clamp(1, limits::SCAN_ITEMS_MAX) as u32;
-        let call = Call::new(self.shared, open_call.deadline, to, RetryPolicy::Harmless);
-        match call.run(Operation::Scan { consistency, range, items_max }).await? {
+        let mut call = Call::new(self.shared, open_call.deadline, Policy::Harmless(to));
+        match call.run(&Operation::Scan { consistency, range, items_max }).await? {
             Reply::Page(page) => {
                 self.shared.sessions.saw(page.token.0);
                 Ok(page)

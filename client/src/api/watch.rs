@@ -13,10 +13,9 @@ use quorate_protocol::request::{
     Consistency, InvalidRequest, Operation, OwnedRange, Range, RangeEnd, Token, check_key,
 };
 
-use crate::cluster::call::{Call, Target};
+use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::link::{Part, Parts};
-use crate::cluster::retry::RetryPolicy;
 use crate::cluster::shared::{Handle, PROBE, PROBE_KEY, Shared};
 use crate::model::error::passes;
 use crate::model::lock::lock;
@@ -279,9 +278,9 @@ impl WatchState {
         self.is_right.clone()?;
         let shared = &self.handle.shared;
         let open_call = shared.calls.enter(self.deadline)?;
-        let call = Call::new(shared, open_call.deadline, Target::Any, RetryPolicy::Harmless);
+        let call = Call::new(shared, open_call.deadline, Policy::Harmless(Target::Any));
         let operation = Operation::Watch { range: self.range.borrowed(), after: self.position.get() };
-        let begun = call.watch(operation, stuck).await;
+        let begun = call.watch(&operation, stuck).await;
         drop(open_call);
         let (parts, first) = begun?;
         let Reply::Changes { through, changes } = first else { return Err(Error::BadAnswer) };
@@ -317,9 +316,9 @@ fn committed(shared: &Arc<Shared>) -> Index {
         let connecting = shared.settings.connect_timeout.saturating_mul(4);
         let deadline = Deadline::after(PROBE.saturating_add(connecting).min(shared.settings.nodes_pause));
         shared.spawn(async move {
-            let call = Call::new(&asking, deadline, Target::Leader, RetryPolicy::Harmless);
+            let mut call = Call::new(&asking, deadline, Policy::Brief);
             let operation = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
-            let committed = match call.run_briefly(operation).await {
+            let committed = match call.run(&operation).await {
                 Ok(Reply::Lookup(lookup)) => lookup.token.0,
                 // Perhaps there is no leader, so that no replica gets new entries. With index 0, no replica
                 // counts as stuck.

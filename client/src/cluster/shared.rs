@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, Welcome};
-use quorate_protocol::request::{Consistency, Operation, Request};
+use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::{Refusal, Role};
 use quorate_protocol::user;
 #[cfg(feature = "cli")]
@@ -14,7 +14,7 @@ use quorate_protocol::{ClusterId, NodeId};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::driver::Tasks;
 use crate::cluster::in_flight::InFlight;
-use crate::cluster::link::{self, Link};
+use crate::cluster::link::{self, Link, Outgoing};
 use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
@@ -172,8 +172,7 @@ impl Shared {
                 true => Operation::Get { consistency: Consistency::Session(needed), key: PROBE_KEY },
                 false => Operation::Ping,
             };
-            let mut question = Request { id: 0, deadline_ms: 0, operation };
-            let is_back = match link.exchange(&mut question, Deadline::after(PROBE)).await {
+            let is_back = match link.exchange(&operation, Deadline::after(PROBE)).await {
                 Ok(Answer::Refused(_)) => !was_behind,
                 // Any reply shows that the server is available. A probe that had to connect first ends
                 // without a reply. That does no harm, because a server that accepts a connection counts as
@@ -192,7 +191,7 @@ impl Shared {
     pub(crate) async fn ask_briefly(
         self: &Arc<Self>,
         server: &Arc<Link>,
-        question: &mut Request<'_>,
+        question: &impl Outgoing,
         mut deadline: Deadline,
     ) -> Result<Answer, Error> {
         if server.why_unreachable().is_none() {

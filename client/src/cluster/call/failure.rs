@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::response::Refusal;
+use quorate_protocol::handshake::HelloRefusal;
+use quorate_protocol::response::{Refusal, SessionError};
 
-use super::{Call, Target};
+use super::{Call, Policy, Target, opening};
 use crate::cluster::backoff::Pauses;
 use crate::cluster::link::Link;
 use crate::cluster::retry::{RetryDecision, TryFailure};
@@ -12,9 +13,24 @@ use crate::model::error::Error;
 use crate::model::reply::{Answer, Awaited};
 
 impl Call<'_> {
-    /// Handles a try without a result: pauses before the next try, or ends the call. Returns true if the call
-    /// is a write whose session has ended, so that the write needs another session.
-    pub(super) async fn after(&mut self, link: &Arc<Link>, answer: Answer) -> Result<bool, Error> {
+    /// Handles a try without a result: prepares the next try, or ends the call.
+    pub(super) async fn after(&mut self, link: &Arc<Link>, answer: Answer) -> Result<(), Error> {
+        match (&self.policy, &answer) {
+            // Later writes need another session, even if the outcome of this write stays unknown.
+            (Policy::ExactlyOnce(slot), Answer::Refused(Refusal::Session(SessionError::Expired))) => {
+                self.shared.sessions.expired(slot.write_id.session);
+            }
+            (Policy::AtMostOnceIfReady, Answer::Refused(refusal @ Refusal::NotReady(_))) => {
+                return Err(Error::Refused(refusal.clone()));
+            }
+            // Each further try would make another connection to the server that already has too many.
+            (Policy::Brief, Answer::Unsent(why))
+                if why.ends_with(&HelloRefusal::TooManyConnections.to_string()) =>
+            {
+                return Err(Error::Unreachable(why.clone()));
+            }
+            _ => {}
+        }
         let failed = match answer {
             Answer::Refused(refusal) => TryFailure::Refused(refusal),
             Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
@@ -24,7 +40,7 @@ impl Call<'_> {
             Answer::LateSent { silent } => {
                 if silent {
                     self.shared.avoid(link);
-                } else if self.allowed == Target::Any {
+                } else if self.policy.target() == Target::Any {
                     // The replica is alive, but has not answered in time. Perhaps it lacks an entry that the
                     // read needs, and its refusal is still on the way. So send reads to other replicas.
                     self.shared.mark_slow(link);
@@ -44,7 +60,7 @@ impl Call<'_> {
                     TryFailure::Full
                 } else {
                     self.waited_at = (self.target == Target::Any).then(|| link.clone());
-                    return Ok(false);
+                    return Ok(());
                 }
             }
         };
@@ -88,7 +104,7 @@ impl Call<'_> {
         // leader has failed, too, a read may go to any replica again.
         if self.shared.settings.discovers {
             self.leader_failed |= Arc::ptr_eq(link, &self.shared.leader_link());
-            self.target = if self.leader_failed { self.allowed } else { Target::Leader };
+            self.target = if self.leader_failed { self.policy.target() } else { Target::Leader };
         }
         match next {
             RetryDecision::Fail(error) => {
@@ -103,7 +119,12 @@ impl Call<'_> {
             }
             RetryDecision::RetryInNewSession => {
                 self.deadline.refresh();
-                Ok(true)
+                let Policy::ExactlyOnce(slot) = &mut self.policy else {
+                    unreachable!("only a session can have ended")
+                };
+                *slot = opening::take_slot(self.shared, &mut self.deadline, slot.ack_level).await?;
+                self.attempts.set_write_id(slot.write_id);
+                Ok(())
             }
             RetryDecision::Retry => {
                 // This check must come after `attempts.failed` above, which records a lost connection.
@@ -111,7 +132,7 @@ impl Call<'_> {
                 if is_disconnected && let Some(error) = self.shared.refused_by_all() {
                     return Err(self.attempts.or_unknown(error));
                 }
-                self.pause(elsewhere).await.map(|()| false)
+                self.pause(elsewhere).await
             }
         }
     }

@@ -9,12 +9,11 @@ mod opening;
 mod progress;
 mod watch;
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_protocol::handshake::HelloRefusal;
-use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::response::{Refusal, SessionError};
+use quorate_protocol::request::SessionSequence;
 
 use crate::cluster::backoff::Pauses;
 use crate::cluster::deadline::Deadline;
@@ -42,24 +41,67 @@ pub(crate) enum Target {
     Any,
 }
 
-/// Whether a call is retried when a server refuses it because the server is not ready.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NotReadyRetry {
-    /// Do not retry: return the refusal to the caller.
-    Never,
-    UntilReady,
+/// How a call is tried. Under every policy, a call is sent again if it was certainly not carried out.
+pub(crate) enum Policy<'a> {
+    /// The call does no harm if it is carried out twice, such as a read.
+    Harmless(Target),
+    /// A harmless question to the leader that must not cost it a lasting connection. If a connection has to be
+    /// opened, it is closed afterwards. The call fails at once if the server has too many connections.
+    Brief,
+    /// A change that has the same effect however often it is made.
+    Idempotent,
+    /// A write with a number in a session. It happens only once, however often it is sent.
+    ExactlyOnce(SessionSlot<'a>),
+    /// A change that is not sent again after a try that may have carried it out.
+    AtMostOnce,
+    /// Like `AtMostOnce`, for a change that has failed if the server answers "not ready".
+    AtMostOnceIfReady,
 }
 
-/// One call in progress.
+impl Policy<'_> {
+    fn target(&self) -> Target {
+        match self {
+            Self::Harmless(target) => *target,
+            _ => Target::Leader,
+        }
+    }
+
+    fn retry(&self) -> RetryPolicy {
+        match self {
+            Self::Harmless(_) | Self::Brief => RetryPolicy::Harmless,
+            Self::Idempotent => RetryPolicy::Idempotent,
+            Self::ExactlyOnce(slot) => RetryPolicy::InSession(slot.write_id),
+            Self::AtMostOnce | Self::AtMostOnceIfReady => RetryPolicy::Never,
+        }
+    }
+
+    /// Whether a try gets only a part of the time that is left, so that another one can follow.
+    fn spares_time(&self) -> bool {
+        match self {
+            Self::Harmless(_) | Self::Idempotent => true,
+            // If a write waits for more replicas than can be reached, the server answers only at the deadline.
+            Self::ExactlyOnce(slot) => slot.ack_level == AckLevel::Commit,
+            Self::Brief | Self::AtMostOnce | Self::AtMostOnceIfReady => false,
+        }
+    }
+
+    /// The number in a session that the next try has to carry.
+    fn stamp(&self) -> Option<SessionSequence> {
+        match self {
+            Self::ExactlyOnce(slot) => Some(slot.stamp),
+            _ => None,
+        }
+    }
+}
+
 pub(crate) struct Call<'a> {
     shared: &'a Arc<Shared>,
     deadline: Deadline,
+    policy: Policy<'a>,
     attempts: Attempts,
     /// The pauses between the tries of this call. `None` until the call has to pause for the first time.
     /// Boxed, as most calls never pause.
     pauses: Option<Box<Pauses>>,
-    /// Which servers may answer the call.
-    allowed: Target,
     /// Which servers may answer the next try.
     target: Target,
     /// Whether a try at the leader has failed.
@@ -77,18 +119,14 @@ pub(crate) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub(crate) fn new(
-        shared: &'a Arc<Shared>,
-        deadline: Deadline,
-        target: Target,
-        repeat: RetryPolicy,
-    ) -> Self {
+    pub(crate) fn new(shared: &'a Arc<Shared>, deadline: Deadline, policy: Policy<'a>) -> Self {
+        let target = policy.target();
         Self {
             shared,
             deadline,
-            attempts: Attempts::new(repeat),
+            attempts: Attempts::new(policy.retry()),
+            policy,
             pauses: None,
-            allowed: target,
             target,
             leader_failed: false,
             try_max: if target == Target::Any { ANY_TRY_MAX } else { Duration::MAX },
@@ -98,157 +136,81 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Runs a call that does no harm if it is carried out twice. So the call may be sent again without a
-    /// session.
-    pub(crate) fn run(self, operation: Operation<'_>) -> impl Future<Output = Result<Reply, Error>> {
-        self.repeat(Request { id: 0, deadline_ms: 0, operation })
+    /// Creates the call of a write. If the client uses sessions, this waits for a number in one.
+    pub(crate) async fn of_write(
+        shared: &'a Arc<Shared>,
+        mut deadline: Deadline,
+        ack_level: AckLevel,
+    ) -> Result<Self, Error> {
+        let policy = match shared.settings.exactly_once {
+            true => Policy::ExactlyOnce(opening::take_slot(shared, &mut deadline, ack_level).await?),
+            false => Policy::AtMostOnce,
+        };
+        Ok(Self::new(shared, deadline, policy))
     }
 
-    /// Like [`run`](Self::run), for any kind of request.
-    pub(crate) async fn repeat(mut self, mut request: impl Outgoing) -> Result<Reply, Error> {
+    /// Runs a call that sends the same operation in each try.
+    pub(crate) fn run<O: Outgoing>(&mut self, operation: &O) -> impl Future<Output = Result<Reply, Error>> {
+        self.tries::<O, _>(move |_| operation)
+    }
+
+    /// Runs a write. `operation` makes it for each try, with its number in a session.
+    pub(crate) async fn write<O: Outgoing>(
+        &mut self,
+        operation: &impl Fn(Option<SessionSequence>) -> O,
+    ) -> Result<Written, Error> {
+        let Reply::Written(written) = self.tries::<O, O>(operation).await? else {
+            return Err(self.attempts.bad_answer());
+        };
+        // If the write is committed, later session reads of this client must see it. This does not apply to an
+        // uncommitted write, because a failover may still drop it.
+        if written.result.is_some() {
+            match &mut self.policy {
+                // The slot tells `sessions` when it is dropped. It has to lock them then anyway.
+                Policy::ExactlyOnce(slot) => slot.seen = written.token().0,
+                _ => self.shared.sessions.saw(written.token().0),
+            }
+        }
+        Ok(written)
+    }
+
+    /// Makes one try after the other, until one has a result or [`after`](Self::after) ends the call.
+    async fn tries<O: Outgoing, B: Borrow<O>>(
+        &mut self,
+        operation: impl Fn(Option<SessionSequence>) -> B,
+    ) -> Result<Reply, Error> {
         loop {
             let link = self.choose();
-            let began = Instant::now();
-            let answer = link.exchange(&mut request, self.deadline.of_try(self.try_max)).await;
-            match answer.map_err(|error| self.attempts.or_unknown(error))? {
+            let operation = operation(self.policy.stamp());
+            let began = (self.target == Target::Any).then(Instant::now);
+            let deadline =
+                if self.policy.spares_time() { self.deadline.of_try(self.try_max) } else { self.deadline };
+            // What is rare is boxed, so that the future stays small for calls that succeed at once.
+            let answer = match self.policy {
+                Policy::Brief => Box::pin(self.shared.ask_briefly(&link, operation.borrow(), deadline)).await,
+                _ => link.exchange(operation.borrow(), deadline).await,
+            };
+            match answer.or_else(|error| self.begin_failed(error))? {
                 Answer::Reply(reply) => {
-                    match (self.target, &reply) {
-                        (Target::Any, _) => self.shared.measured(&link, began.elapsed()),
-                        (Target::Leader, Reply::Status(status)) => self.shared.note_status(&link, status),
-                        (Target::Leader, _) => {}
+                    match (began, &reply) {
+                        (Some(began), _) => self.shared.measured(&link, began.elapsed()),
+                        (None, Reply::Status(status)) => self.shared.note_status(&link, status),
+                        (None, _) => {}
                     }
                     return Ok(reply);
                 }
-                answer => Box::pin(self.after(&link, answer)).await.map(drop)?,
+                answer => Box::pin(self.after(&link, answer)).await?,
             }
         }
-    }
-
-    /// Runs a call that is sent again only if the server has certainly not carried it out.
-    pub(crate) async fn run_once(
-        mut self,
-        operation: Operation<'_>,
-        retry: NotReadyRetry,
-    ) -> Result<Reply, Error> {
-        let mut request = Request { id: 0, deadline_ms: 0, operation };
-        loop {
-            let link = self.choose();
-            match link.exchange(&mut request, self.deadline).await? {
-                Answer::Reply(reply) => return Ok(reply),
-                Answer::Refused(refusal @ Refusal::NotReady(_)) if retry == NotReadyRetry::Never => {
-                    return Err(Error::Refused(refusal));
-                }
-                answer => Box::pin(self.after(&link, answer)).await.map(drop)?,
-            }
-        }
-    }
-
-    /// Runs a call like [`run`](Self::run). If a connection has to be opened for this call, it is closed
-    /// afterwards. The call fails at once if a server refuses because it has too many connections.
-    pub(crate) async fn run_briefly(mut self, operation: Operation<'_>) -> Result<Reply, Error> {
-        let mut request = Request { id: 0, deadline_ms: 0, operation };
-        loop {
-            let link = self.choose();
-            match self.shared.ask_briefly(&link, &mut request, self.deadline).await? {
-                Answer::Reply(reply) => return Ok(reply),
-                // Each further try would make another connection to the server that already has too many.
-                Answer::Unsent(why) if why.ends_with(&HelloRefusal::TooManyConnections.to_string()) => {
-                    return Err(Error::Unreachable(why));
-                }
-                answer => Box::pin(self.after(&link, answer)).await.map(drop)?,
-            }
-        }
-    }
-
-    /// Runs a write until it has a result. If the client uses sessions, the write gets a sequence number in a
-    /// session, so that it happens only once even if it is sent again.
-    pub(crate) async fn write(
-        &mut self,
-        request: &mut Request<'_>,
-        ack_level: AckLevel,
-    ) -> Result<Written, Error> {
-        let mut session_slot = self.take_session_slot(ack_level).await?;
-        loop {
-            // Find the leader again for each try: another one may be known by now.
-            let link = self.shared.leader_link();
-            if let Operation::Write { options, .. } = &mut request.operation {
-                options.session = session_slot.as_ref().map(|slot| slot.stamp);
-            }
-            let deadline = match (&session_slot, ack_level) {
-                (Some(_), AckLevel::Commit) => self.deadline.of_try(self.try_max),
-                // Give this try all of the remaining time. A write without a session may get no second try.
-                // And if a write waits for more replicas than can be reached, the server answers only at the
-                // deadline.
-                _ => self.deadline,
-            };
-            let answer = link.exchange(request, deadline).await.or_else(|error| self.begin_failed(error))?;
-            match answer {
-                Answer::Reply(Reply::Written(written)) => {
-                    // If the write is committed, later session reads of this client must see it. This does
-                    // not apply to an uncommitted write, because a failover may still drop it.
-                    if written.result.is_some() {
-                        let token = written.token().0;
-                        match &mut session_slot {
-                            // The slot passes the write's log position to `sessions` when it is dropped. Its
-                            // `drop` locks `sessions` anyway, so no extra lock is needed here.
-                            Some(slot) => slot.seen = token,
-                            None => self.shared.sessions.saw(token),
-                        }
-                    }
-                    return Ok(written);
-                }
-                Answer::Reply(_) => return Err(self.attempts.bad_answer()),
-                // Boxed, so that the future stays small for writes that succeed at once.
-                answer => Box::pin(self.after_write(&link, answer, &mut session_slot)).await?,
-            }
-        }
-    }
-
-    /// Gets a sequence number for the write in a session. Opens a session if there is none. Returns none if
-    /// the client uses no sessions.
-    async fn take_session_slot(&mut self, ack_level: AckLevel) -> Result<Option<SessionSlot<'a>>, Error> {
-        if !self.shared.settings.exactly_once {
-            return Ok(None);
-        }
-        // The clock was just read to set the deadline, so that reading (`looked_at`) serves as the current
-        // time.
-        let session_slot = match self.shared.sessions.begin_write(ack_level, self.deadline.looked_at()) {
-            Ok(session_slot) => session_slot,
-            // Boxed, so that the future stays small for writes that get their number at once.
-            Err(_) => Box::pin(self.wait_for_session_slot(ack_level)).await?,
-        };
-        self.attempts.set_write_id(session_slot.write_id);
-        Ok(Some(session_slot))
     }
 
     /// Handles an error that kept a try from being sent. Usually the call ends with this error. There is one
     /// exception: if too many calls are in flight, a write that may already have happened is tried again.
     fn begin_failed(&self, error: Error) -> Result<Answer, Error> {
-        match error {
-            Error::InFlight if self.attempts.is_unknown() => Ok(Answer::Full),
-            error => Err(self.attempts.or_unknown(error)),
+        match (error, &self.policy) {
+            (Error::InFlight, Policy::ExactlyOnce(_)) if self.attempts.is_unknown() => Ok(Answer::Full),
+            (error, _) => Err(self.attempts.or_unknown(error)),
         }
-    }
-
-    /// Handles a try of a write that had no result. If the session has ended, gets a sequence number for the
-    /// write in another session.
-    async fn after_write(
-        &mut self,
-        link: &Arc<Link>,
-        answer: Answer,
-        session_slot: &mut Option<SessionSlot<'a>>,
-    ) -> Result<(), Error> {
-        if let Some(slot) = session_slot
-            && matches!(answer, Answer::Refused(Refusal::Session(SessionError::Expired)))
-        {
-            // Later writes need another session, even if the outcome of this write stays unknown.
-            self.shared.sessions.expired(slot.write_id.session);
-        }
-        if self.after(link, answer).await? {
-            let left = session_slot.take().expect("only a session can have ended");
-            *session_slot = self.take_session_slot(left.ack_level).await?;
-        }
-        Ok(())
     }
 
     fn choose(&mut self) -> Arc<Link> {

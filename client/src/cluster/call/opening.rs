@@ -11,10 +11,10 @@ use quorate_protocol::SessionId;
 use quorate_protocol::request::Operation;
 use quorate_protocol::response::Refusal;
 
-use super::{Call, Target};
+use super::{Call, Policy, Target};
 use crate::cluster::changes::ChangeListener;
 use crate::cluster::deadline::{Deadline, within};
-use crate::cluster::retry::{RetryPolicy, SequenceError};
+use crate::cluster::retry::SequenceError;
 use crate::cluster::session::{AckLevel, Opening, SessionSlot};
 use crate::cluster::shared::Shared;
 use crate::model::error::{Error, ErrorKind};
@@ -30,54 +30,64 @@ const ROUND_MIN: Duration = Duration::from_millis(100);
 /// not answer.
 const ROUND_MAX: Duration = Duration::from_secs(10);
 
-impl<'a> Call<'a> {
-    /// Waits until the write gets a sequence number in the client's session. If there is no session, starts
-    /// the task that opens one.
-    pub(super) async fn wait_for_session_slot(
-        &mut self,
-        ack_level: AckLevel,
-    ) -> Result<SessionSlot<'a>, Error> {
-        let sessions = &self.shared.sessions;
-        // The reason why there is no session yet.
-        let mut why = None;
-        loop {
-            // Listen for changes before looking for a session, so that no change in between is missed.
-            let changed = sessions.changed.listen();
-            match sessions.begin_write(ack_level, self.deadline.looked_at()) {
-                Ok(session_slot) => return Ok(session_slot),
-                Err(SequenceError::WindowFull) => {
-                    // A write that is polled after its deadline cannot use a free number any more.
-                    if !self.wait_for(changed).await || self.deadline.is_over() {
-                        return Err(Error::InFlight);
-                    }
-                    continue;
+/// Gets a sequence number for a write in the client's session. The clock must just have been read for
+/// `deadline`, as that reading serves as the current time.
+pub(super) async fn take_slot<'a>(
+    shared: &'a Arc<Shared>,
+    deadline: &mut Deadline,
+    ack_level: AckLevel,
+) -> Result<SessionSlot<'a>, Error> {
+    if let Ok(slot) = shared.sessions.begin_write(ack_level, deadline.looked_at()) {
+        return Ok(slot);
+    }
+    // Boxed, so that the future stays small for writes that get their number at once.
+    Box::pin(wait_for_slot(shared, deadline, ack_level)).await
+}
+
+/// Waits until the write gets a sequence number in the client's session. If there is no session, starts
+/// the task that opens one.
+async fn wait_for_slot<'a>(
+    shared: &'a Arc<Shared>,
+    deadline: &mut Deadline,
+    ack_level: AckLevel,
+) -> Result<SessionSlot<'a>, Error> {
+    let sessions = &shared.sessions;
+    // The reason why there is no session yet.
+    let mut why = None;
+    loop {
+        // Listen for changes before looking for a session, so that no change in between is missed.
+        let changed = sessions.changed.listen();
+        match sessions.begin_write(ack_level, deadline.looked_at()) {
+            Ok(session_slot) => return Ok(session_slot),
+            Err(SequenceError::WindowFull) => {
+                // A write that is polled after its deadline cannot use a free number any more.
+                if !wait_for(changed, deadline).await || deadline.is_over() {
+                    return Err(Error::InFlight);
                 }
-                Err(SequenceError::NoSession) => {}
+                continue;
             }
-            let Some((opening, is_new)) = sessions.opening(ack_level) else { continue };
-            if is_new {
-                let task = OpeningTask::new(self.shared.clone(), ack_level, opening.clone(), self.deadline);
-                // If the client's background tasks no longer run, `spawn` drops the new task. The writes that
-                // wait for the session then end with an error.
-                self.shared.spawn(task.run());
-            }
-            let is_in_time = self.wait_for(changed).await;
-            if let Some(error) = opening.failure() {
-                return Err(error.clone());
-            }
-            why = opening.met().or(why);
-            if !is_in_time {
-                return Err(why.unwrap_or_else(|| self.shared.why_silent()));
-            }
+            Err(SequenceError::NoSession) => {}
+        }
+        let Some((opening, is_new)) = sessions.opening(ack_level) else { continue };
+        if is_new {
+            OpeningTask::spawn(shared, ack_level, opening.clone(), *deadline);
+        }
+        let is_in_time = wait_for(changed, deadline).await;
+        if let Some(error) = opening.failure() {
+            return Err(error.clone());
+        }
+        why = opening.met().or(why);
+        if !is_in_time {
+            return Err(why.unwrap_or_else(|| shared.why_silent()));
         }
     }
+}
 
-    /// Waits until the state of the client's sessions changes. Returns false if the deadline comes first.
-    async fn wait_for(&mut self, changed: ChangeListener<'_>) -> bool {
-        let has_changed = within(Timer::at(self.deadline.at), changed).await.is_some();
-        self.deadline.refresh();
-        has_changed
-    }
+/// Waits until the state of the client's sessions changes. Returns false if the deadline comes first.
+async fn wait_for(changed: ChangeListener<'_>, deadline: &mut Deadline) -> bool {
+    let has_changed = within(Timer::at(deadline.at), changed).await.is_some();
+    deadline.refresh();
+    has_changed
 }
 
 /// The task that opens a session. When the task is dropped, it tells the waiting writes how it has ended.
@@ -91,12 +101,16 @@ struct OpeningTask {
 }
 
 impl OpeningTask {
-    /// Creates the task for a write that needs a session and has this deadline. The task's first round of
+    /// Starts the task for a write that needs a session and has this deadline. The task's first round of
     /// tries lasts until about that deadline, and each try gets only a part of the round. So if a server
     /// hangs, the task tries another one before the write runs out of time.
-    fn new(shared: Arc<Shared>, ack_level: AckLevel, opening: Arc<Opening>, mut deadline: Deadline) -> Self {
+    fn spawn(shared: &Arc<Shared>, ack_level: AckLevel, opening: Arc<Opening>, mut deadline: Deadline) {
         let first = deadline.refresh().clamp(ROUND_MIN, ROUND_MAX);
-        Self { shared, ack_level, opening, first, result: Err(Error::Closed) }
+        // If the client's background tasks no longer run, the new task is dropped. The writes that wait for the
+        // session then end with an error.
+        shared.spawn(
+            Self { shared: shared.clone(), ack_level, opening, first, result: Err(Error::Closed) }.run(),
+        );
     }
 
     /// Tries to open the session in rounds, each twice as long as the one before. With rounds of equal
@@ -115,9 +129,9 @@ impl OpeningTask {
     async fn open(&self, time: Duration) -> Result<SessionId, Error> {
         // A repeated try may open a second session. This does no harm: the first one is not used, and
         // expires.
-        let call = Call::new(&self.shared, Deadline::after(time), Target::Leader, RetryPolicy::Harmless);
-        let call = Call { opening: Some(&self.opening), ..call };
-        match call.run(Operation::OpenSession).await? {
+        let call = Call::new(&self.shared, Deadline::after(time), Policy::Harmless(Target::Leader));
+        let mut call = Call { opening: Some(&self.opening), ..call };
+        match call.run(&Operation::OpenSession).await? {
             Reply::Written(written) => Ok(written.receipt.index),
             _ => Err(Error::BadAnswer),
         }

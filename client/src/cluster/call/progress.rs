@@ -1,36 +1,32 @@
 //! Runs a write that reports each time that another replica holds it durably.
 
-use quorate_protocol::request::{Operation, Request, Write, WriteOptions};
+use quorate_protocol::request::SessionSequence;
 
 use super::Call;
-use crate::cluster::link::{Part, Parts};
-use crate::cluster::session::{AckLevel, SessionSlot};
+use crate::cluster::link::{Answers, Outgoing, Part, Parts};
 use crate::model::error::{Appended, Error};
 use crate::model::reply::{Answer, Reply};
 
-/// A write that reports each time that another replica holds it durably.
 pub(crate) struct ProgressCall<'a> {
     call: Call<'a>,
-    options: WriteOptions,
-    session_slot: Option<SessionSlot<'a>>,
     /// The server's answers to the write; `None` until the write is sent.
     parts: Option<Parts>,
 }
 
 impl<'a> ProgressCall<'a> {
-    /// Begins the call: gets a sequence number for the write in the client's session. The write is not sent
-    /// before [`next`](Self::next) is called.
-    pub(crate) async fn begin(mut call: Call<'a>, options: WriteOptions) -> Result<Self, Error> {
-        let session_slot = call.take_session_slot(AckLevel::Copies).await?;
-        Ok(Self { call, options, session_slot, parts: None })
+    pub(crate) fn new(call: Call<'a>) -> Self {
+        Self { call, parts: None }
     }
 
-    /// Sends `write` if it was not sent yet, and returns its next answer. `write` must be the same in every
-    /// call. This must not be called after the last answer or an error.
-    pub(crate) async fn next(&mut self, write: &Write<'_>) -> Result<Reply, Error> {
+    /// Sends the write if it was not sent yet, and returns its next answer. `operation` must make the same write
+    /// in every call. This must not be called after the last answer or an error.
+    pub(crate) async fn next<O: Outgoing>(
+        &mut self,
+        operation: &impl Fn(Option<SessionSequence>) -> O,
+    ) -> Result<Reply, Error> {
         loop {
             let Some(parts) = &mut self.parts else {
-                self.send(write).await?;
+                self.send(&operation(self.call.policy.stamp())).await?;
                 continue;
             };
             match parts.next().await {
@@ -40,20 +36,16 @@ impl<'a> ProgressCall<'a> {
                     self.parts = None;
                     match answer {
                         Answer::Reply(reply) => return Ok(reply),
-                        answer => self.call.after_write(&link, answer, &mut self.session_slot).await?,
+                        answer => self.call.after(&link, answer).await?,
                     }
                 }
             }
         }
     }
 
-    async fn send(&mut self, write: &Write<'_>) -> Result<(), Error> {
-        let link = self.call.shared.leader_link();
-        let session = self.session_slot.as_ref().map(|slot| slot.stamp);
-        let operation =
-            Operation::Write { options: WriteOptions { session, ..self.options }, write: write.clone() };
-        let mut request = Request { id: 0, deadline_ms: 0, operation };
-        let answer = match link.open(&mut request, self.call.deadline).await {
+    async fn send(&mut self, operation: &impl Outgoing) -> Result<(), Error> {
+        let link = self.call.choose();
+        let answer = match link.open(operation, self.call.deadline, Answers::Progress).await {
             Ok(Ok(parts)) => {
                 self.parts = Some(parts);
                 return Ok(());
@@ -61,7 +53,7 @@ impl<'a> ProgressCall<'a> {
             Ok(Err(answer)) => answer,
             Err(error) => self.call.begin_failed(error)?,
         };
-        self.call.after_write(&link, answer, &mut self.session_slot).await
+        self.call.after(&link, answer).await
     }
 
     /// Notes that the leader has the write in its log. `uncommitted` is the write's position there; none if

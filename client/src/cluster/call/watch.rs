@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use async_io::Timer;
 use quorate_protocol::Index;
-use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::Refusal;
 
 use super::Call;
 use crate::cluster::deadline::within;
-use crate::cluster::link::{Link, Part, Parts};
+use crate::cluster::link::{Answers, Link, Outgoing, Part, Parts};
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
 
@@ -19,16 +18,15 @@ impl Call<'_> {
     /// If the watch is moving away from a replica that has stopped applying entries, `stuck` is that replica.
     pub(crate) async fn watch(
         mut self,
-        operation: Operation<'_>,
+        operation: &impl Outgoing,
         stuck: Option<usize>,
     ) -> Result<(Parts, Reply), Error> {
-        let mut request = Request { id: 0, deadline_ms: 0, operation };
         let mut missing_history = MissingHistory { stuck, ..MissingHistory::default() };
         let mut asked = Vec::new();
         loop {
             let link = self.choose_for_watch(&missing_history, &mut asked)?;
             let deadline = self.deadline.of_try(self.try_max);
-            let answer = match link.open(&mut request, deadline).await {
+            let answer = match link.open(operation, deadline, Answers::Watch).await {
                 // Another watch of this client has meanwhile taken the last place for watches at this server.
                 // So choose another server.
                 Err(Error::TooManyWatches) => continue,

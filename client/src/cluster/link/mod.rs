@@ -24,7 +24,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use quorate_protocol::request::{Acks, Operation};
 use quorate_protocol::{frame, limits};
 
 use crate::cluster::changes::Changes;
@@ -66,6 +65,16 @@ pub(crate) struct Link {
     state: Mutex<State>,
     /// Tells waiting calls to check again: a slot may be free, or the link may refuse calls now.
     freed: Changes,
+}
+
+/// Which answers a call gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answers {
+    One,
+    /// Several, until the call's deadline.
+    Progress,
+    /// Any number. The deadline applies only until the first one.
+    Watch,
 }
 
 /// Why a call cannot begin now.
@@ -193,9 +202,9 @@ impl State {
     }
 
     /// Writes a call's frame into the output. `told_ms` is the deadline that the server is told.
-    fn queue(&mut self, id: u64, request: &mut impl Outgoing, told_ms: u32) -> Result<(), Error> {
+    fn queue(&mut self, id: u64, operation: &impl Outgoing, told_ms: u32) -> Result<(), Error> {
         let before = self.output.len();
-        request.encode(id, told_ms, &mut self.output);
+        operation.encode(id, told_ms, &mut self.output);
         let bytes = self.output.len() - before;
         if bytes > frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX {
             self.output.truncate(before);
@@ -219,13 +228,13 @@ impl Link {
     /// Sends one request as soon as a slot is free, and returns its answer.
     pub(crate) async fn exchange(
         &self,
-        request: &mut impl Outgoing,
+        operation: &impl Outgoing,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
-        let pending = match self.begin(request, deadline, false, false) {
+        let pending = match self.begin(operation, deadline, Answers::One, false) {
             Ok(pending) => pending,
             // Boxed, so that the future stays small for calls that begin at once.
-            Err(error) => match Box::pin(self.begin_later(error, request, deadline, false)).await? {
+            Err(error) => match Box::pin(self.begin_later(error, operation, deadline, Answers::One)).await? {
                 Ok(pending) => pending,
                 Err(answer) => return Ok(answer),
             },
@@ -233,13 +242,13 @@ impl Link {
         Ok(pending.await)
     }
 
-    /// Gives a call a slot, and queues its frame if there is a connection. `in_parts` says whether the call
-    /// gets several answers, and `was_told` whether a slot is reserved for it.
+    /// Gives a call a slot, and queues its frame if there is a connection. `was_told` says whether a slot is
+    /// reserved for the call.
     fn begin(
         &self,
-        request: &mut impl Outgoing,
+        operation: &impl Outgoing,
         deadline: Deadline,
-        in_parts: bool,
+        answers: Answers,
         was_told: bool,
     ) -> Result<PendingAnswer<'_>, BeginError> {
         let mut state = lock(&self.state);
@@ -269,20 +278,19 @@ impl Link {
             true => deadline,
             false => deadline.of_try(Duration::MAX),
         };
-        let waits_for_copies = matches!(request.operation(), Some(Operation::Write { options, .. })
-            if options.acks != Acks::Quorum || options.progress);
-        let is_watch = in_parts && matches!(request.operation(), Some(Operation::Watch { .. }));
+        let waits_for_copies = operation.waits_for_copies();
+        let is_watch = answers == Answers::Watch;
         if is_watch && state.watches == limits::WATCHES_MAX {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }
         let ends_at = (!is_watch).then_some(deadline.at);
         let id = state.slots.insert(ends_at);
-        if in_parts {
+        if answers != Answers::One {
             state.slots.take_in_parts(id);
         }
         if state.is_open
             && state.output.len() < OUTPUT_BYTES_MAX
-            && let Err(error) = state.queue(id, request, deadline.told_ms(waits_for_copies))
+            && let Err(error) = state.queue(id, operation, deadline.told_ms(waits_for_copies))
         {
             let nobody = state.slots.remove(id);
             debug_assert!(nobody.is_none());

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use quorate_protocol::limits;
-use quorate_protocol::request::{Operation, Request};
 
-use super::Link;
 use super::slots::Part;
+use super::{Answers, Link, Outgoing};
 use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
 use crate::model::lock::lock;
@@ -28,20 +27,21 @@ impl Link {
     }
 
     /// Sends a request that gets several answers. Fails with [`Error::TooManyWatches`] if the server accepts
-    /// no further watch. The deadline of a watch applies only until its first answer.
+    /// no further watch.
     pub(crate) async fn open(
         self: &Arc<Self>,
-        request: &mut Request<'_>,
+        operation: &impl Outgoing,
         deadline: Deadline,
+        answers: Answers,
     ) -> Result<Result<Parts, Answer>, Error> {
-        let begun = match self.begin(request, deadline, true, false) {
+        let begun = match self.begin(operation, deadline, answers, false) {
             Ok(open) => Ok(open),
-            Err(error) => self.begin_later(error, request, deadline, true).await?,
+            Err(error) => self.begin_later(error, operation, deadline, answers).await?,
         };
         Ok(begun.map(|open| {
             let id = open.id;
             std::mem::forget(open); // `Parts` frees the slot instead.
-            Parts { link: self.clone(), id, is_watch: matches!(request.operation, Operation::Watch { .. }) }
+            Parts { link: self.clone(), id, is_watch: answers == Answers::Watch }
         }))
     }
 }

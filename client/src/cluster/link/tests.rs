@@ -1,7 +1,7 @@
 use futures_lite::future::{block_on, poll_once};
 use quorate_protocol::VERSION;
 use quorate_protocol::handshake::{Limits, Welcome};
-use quorate_protocol::request::{Range, RangeEnd, Request};
+use quorate_protocol::request::{Operation, Range, RangeEnd, Request};
 use quorate_protocol::response::{Outcome, Response};
 
 use super::*;
@@ -29,17 +29,27 @@ pub(super) fn welcome() -> Welcome {
 }
 
 pub(super) async fn ping(link: &Link) -> Result<Answer, Error> {
-    let mut ping = Request { id: 0, deadline_ms: 0, operation: Operation::Ping };
-    link.exchange(&mut ping, Deadline::after(Duration::from_secs(1))).await
+    link.exchange(&Operation::Ping, Deadline::after(Duration::from_secs(1))).await
+}
+
+fn watch(link: &Arc<Link>) -> Parts {
+    let watch = Operation::Watch { range: Range { start: b"", end: RangeEnd::Open }, after: None };
+    block_on(link.open(&watch, Deadline::after(Duration::from_secs(1)), Answers::Watch)).unwrap().unwrap()
+}
+
+#[test]
+fn an_operation_is_sent_as_a_request() {
+    let operation = Operation::Cancel { request: 5 };
+    let (mut sent, mut request) = (Vec::new(), Vec::new());
+    operation.encode(300, 70_000, &mut sent);
+    frame::encode(&Request { id: 300, deadline_ms: 70_000, operation }, &mut request);
+    assert_eq!(sent, request);
 }
 
 #[test]
 fn a_watch_ends_by_no_deadline_as_its_server_would_go_on_with_it() {
     let link = open_link();
-    let range = Range { start: b"", end: RangeEnd::Open };
-    let mut watch = Request { id: 0, deadline_ms: 0, operation: Operation::Watch { range, after: None } };
-    let begun = block_on(link.open(&mut watch, Deadline::after(Duration::from_secs(1))));
-    let watch = begun.unwrap().unwrap();
+    let watch = watch(&link);
     lock(&link.state).expire(Instant::now() + 2 * DEADLINE_MAX, &mut Vec::new());
     assert!(lock(&link.state).slots.is_queued(watch.id));
 }
@@ -47,10 +57,7 @@ fn a_watch_ends_by_no_deadline_as_its_server_would_go_on_with_it() {
 #[test]
 fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
     let link = open_link();
-    let range = Range { start: b"", end: RangeEnd::Open };
-    let mut watch = Request { id: 0, deadline_ms: 0, operation: Operation::Watch { range, after: None } };
-    let begun = block_on(link.open(&mut watch, Deadline::after(Duration::from_secs(1))));
-    let _watch = begun.unwrap().unwrap();
+    let _watch = watch(&link);
     let (mut state, mut now) = (lock(&link.state), Instant::now());
     for _ in 0..100_000 {
         now += LOOK;
@@ -103,8 +110,7 @@ fn a_call_that_has_waited_and_cannot_be_sent_leaves_its_place_to_the_next() {
     let ask = async |key: &[u8]| {
         let range = Range { start: key, end: RangeEnd::Open };
         let operation = Operation::Watch { range, after: None };
-        let mut request = Request { id: 0, deadline_ms: 0, operation };
-        link.exchange(&mut request, Deadline::after(Duration::from_secs(1))).await
+        link.exchange(&operation, Deadline::after(Duration::from_secs(1))).await
     };
     let [mut first, mut too_long, mut next] = [b"", &long[..], b""].map(|key| Box::pin(ask(key)));
     for call in [&mut first, &mut too_long, &mut next] {
@@ -134,8 +140,7 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
 #[test]
 fn a_connection_is_not_given_up_while_a_call_waits_for_its_answer() {
     let link = open_link();
-    let mut request = Request { id: 0, deadline_ms: 0, operation: Operation::Ping };
-    let call = link.begin(&mut request, Deadline::after(DEADLINE_MAX), false, false).ok();
+    let call = link.begin(&Operation::Ping, Deadline::after(DEADLINE_MAX), Answers::One, false).ok();
     link.connect_again();
     assert!(lock(&link.state).is_open);
     drop(call);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::request::Operation;
 
 use super::handshake::ConnectError;
 use super::liveness::{LOOK, ServerState};
@@ -173,8 +173,7 @@ impl State {
     /// Queues a request that belongs to no call, so its answer will be dropped. Returns the request's id.
     fn tell(&mut self, operation: Operation<'_>) -> u64 {
         let id = self.slots.insert(None);
-        let mut request = Request { id, deadline_ms: 0, operation };
-        self.queue(id, &mut request, 0).expect("it is short");
+        self.queue(id, &operation, 0).expect("it is short");
         let nobody = self.slots.remove(id);
         debug_assert!(nobody.is_none());
         id

@@ -5,7 +5,7 @@ use std::time::Instant;
 use async_io::Timer;
 
 use super::liveness::LOOK;
-use super::{BeginError, Link, Outgoing, PendingAnswer};
+use super::{Answers, BeginError, Link, Outgoing, PendingAnswer};
 use crate::cluster::deadline::{Deadline, within};
 use crate::model::error::Error;
 use crate::model::lock::lock;
@@ -18,9 +18,9 @@ impl Link {
     pub(super) async fn begin_later(
         &self,
         mut error: BeginError,
-        request: &mut impl Outgoing,
+        operation: &impl Outgoing,
         mut deadline: Deadline,
-        in_parts: bool,
+        answers: Answers,
     ) -> Result<Result<PendingAnswer<'_>, Answer>, Error> {
         // While `waited` is set, this call counts as waiting for a slot. When the value is dropped, a slot
         // that is still reserved for this call goes to the next waiting call.
@@ -49,7 +49,7 @@ impl Link {
             // Some time has passed, and the server must be told the shorter deadline.
             deadline.refresh();
             let was_told = waited.as_ref().is_some_and(|waited| waited.was_told);
-            match self.begin(request, deadline, in_parts, was_told) {
+            match self.begin(operation, deadline, answers, was_told) {
                 Ok(open) => return Ok(Ok(open)),
                 Err(again) => error = again,
             }
