@@ -15,9 +15,9 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_net::TcpStream;
 use quorate_protocol::ClusterId;
 use serde_json::Value as Json;
-use smol::net::TcpStream;
 use smol::{Timer, future};
 
 use super::arguments::{Arguments, Format};

@@ -125,7 +125,7 @@ enum EndReason {
 /// An open connection.
 struct Connection<'a> {
     link: &'a Link,
-    stream: Async<TcpStream>,
+    stream: Arc<Async<TcpStream>>,
     /// The encryption of the connection; `None` without TLS.
     channel: Option<Channel>,
     /// Frames that were queued by calls and taken for sending. The socket has taken the first `written`
@@ -157,7 +157,7 @@ impl<'a> Connection<'a> {
         wakers.drain(..).for_each(Waker::wake);
         Self {
             link,
-            stream: connected.stream,
+            stream: connected.stream.into(),
             channel: connected.channel,
             output: Vec::new(),
             written: 0,
@@ -451,7 +451,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (server, _) = listener.accept().unwrap();
-        (Connected { stream: Async::new(client).unwrap(), channel: None, welcome: welcome() }, server)
+        (Connected { stream: client.try_into().unwrap(), channel: None, welcome: welcome() }, server)
     }
 
     #[test]

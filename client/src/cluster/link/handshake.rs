@@ -1,13 +1,14 @@
 //! Connects to a server.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use async_io::{Async, Timer};
+use async_io::Timer;
+use async_net::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
 use quorate_protocol::{VERSION, frame, limits, parse};
@@ -20,7 +21,7 @@ use crate::model::settings::Settings;
 
 /// A connection on which requests may be sent.
 pub(super) struct Connected {
-    pub(super) stream: Async<TcpStream>,
+    pub(super) stream: TcpStream,
     /// The encryption of the connection; `None` without TLS.
     pub(super) channel: Option<Channel>,
     pub(super) welcome: Welcome,
@@ -94,6 +95,7 @@ impl ServerName {
     }
 }
 
+/// `async_net::resolve` cannot do this: it does not say when the lookup has ended.
 fn search(server: Arc<str>) -> Search {
     Box::pin(smol::unblock(move || {
         let found = server.to_socket_addrs().map(Iterator::collect);
@@ -170,12 +172,12 @@ async fn greet(
     accepted: &(impl Fn() + Sync),
 ) -> Result<Connected, ConnectError> {
     let authentication = authentication(settings, server)?;
-    let mut stream = Async::<TcpStream>::connect(server).await?;
-    if is_its_own(stream.get_ref()) {
+    let mut stream = TcpStream::connect(server).await?;
+    if is_its_own(&stream) {
         return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
     }
     accepted();
-    stream.get_ref().set_nodelay(true)?;
+    stream.set_nodelay(true)?;
     let mut hello = Vec::new();
     Hello { cluster: &settings.cluster, authentication, role: Role::Client }.encode(&mut hello);
     let mut channel = None;
@@ -211,10 +213,7 @@ fn is_its_own(stream: &TcpStream) -> bool {
 
 /// Reads the server's answer, which is exactly one frame. A server sends nothing more before the first
 /// request.
-async fn answer(
-    stream: &mut Async<TcpStream>,
-    mut channel: Option<&mut Channel>,
-) -> Result<Reply, ConnectError> {
+async fn answer(stream: &mut TcpStream, mut channel: Option<&mut Channel>) -> Result<Reply, ConnectError> {
     let mut buffer = vec![0; frame::HEADER_BYTES + limits::HELLO_BYTES_MAX];
     let mut received = Vec::new();
     loop {
@@ -303,12 +302,15 @@ mod tests {
 
     #[test]
     fn a_connection_to_itself_is_known() {
-        let stream = TcpStream::from(net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap());
+        let stream =
+            std::net::TcpStream::from(net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap());
         net::bind(&stream, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         net::connect(&stream, &stream.local_addr().unwrap()).unwrap();
-        assert!(is_its_own(&stream));
+        assert!(is_its_own(&stream.try_into().unwrap()));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(!is_its_own(&TcpStream::connect(listener.local_addr().unwrap()).unwrap()));
+        assert!(!is_its_own(
+            &async_io::block_on(TcpStream::connect(listener.local_addr().unwrap())).unwrap()
+        ));
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use async_io::Async;
 use futures_lite::AsyncWriteExt;
 use quorate_tls::{Session, TlsError};
 
@@ -42,7 +41,7 @@ impl Channel {
     }
 
     /// Sends a message during the handshake.
-    pub(super) async fn send(&mut self, stream: &mut Async<TcpStream>, plain: &[u8]) -> io::Result<()> {
+    pub(super) async fn send(&mut self, stream: &mut async_net::TcpStream, plain: &[u8]) -> io::Result<()> {
         self.session.send(plain, &mut self.output.bytes)?;
         let sent = stream.write_all(&self.output.bytes).await;
         self.output.bytes.clear();
@@ -53,7 +52,7 @@ impl Channel {
     /// next message of the handshake. The outer error comes from decrypting, and the inner one from sending.
     pub(super) async fn receive(
         &mut self,
-        stream: &mut Async<TcpStream>,
+        stream: &mut async_net::TcpStream,
         received: &mut [u8],
         plain: &mut Vec<u8>,
     ) -> Result<io::Result<()>, TlsError> {
