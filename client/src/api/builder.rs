@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::address;
-use crate::cluster::driver::Tasks;
-use crate::cluster::ending::EndingTask;
-use crate::cluster::shared::{Handle, Shared};
+use crate::cluster::shared::Shared;
 use crate::model::credentials::{AccessToken, TlsFiles};
 use crate::model::settings::{Settings, WhenFull};
 use crate::{Client, Consistency, Driver, Error, ReadFrom, SessionToken};
@@ -207,15 +205,10 @@ impl Builder {
             *server = address::checked(server)?.into();
         }
         self.settings.token.as_ref().map_or(Ok(()), AccessToken::check)?;
-        let tasks = Arc::new(Tasks::default());
-        let shared = Arc::new(Shared::new(self.settings, Arc::downgrade(&tasks)));
-        shared.sessions.saw(self.seen.0);
-        let driver = Driver::new(tasks, EndingTask::new(shared.clone()).run());
-        let client = Client {
-            handle: Arc::new(Handle { shared }),
-            deadline: self.deadline,
-            consistency: self.consistency,
-        };
+        let (handle, driver) = Shared::start(self.settings);
+        handle.shared.sessions.saw(self.seen.0);
+        let client =
+            Client { handle: Arc::new(handle), deadline: self.deadline, consistency: self.consistency };
         Ok((client, driver))
     }
 

@@ -84,7 +84,6 @@ impl<const N: usize> From<[u8; N]> for Data<'_> {
     }
 }
 
-/// What a write does.
 #[derive(Clone, Debug)]
 pub(crate) enum WriteKind<'a> {
     Set { key: Data<'a>, value: Data<'a> },

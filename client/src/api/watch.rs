@@ -9,16 +9,15 @@ use std::time::Duration;
 use async_io::Timer;
 use futures_lite::{Stream, StreamExt};
 use quorate_protocol::Index;
-use quorate_protocol::request::{
-    Consistency, InvalidRequest, Operation, OwnedRange, Range, RangeEnd, Token, check_key,
-};
+use quorate_protocol::request::{InvalidRequest, Operation, OwnedRange, Range, RangeEnd, Token, check_key};
 
 use crate::cluster::call::{Call, Policy, Target};
-use crate::cluster::deadline::{Deadline, within};
+use crate::cluster::deadline::within;
 use crate::cluster::link::{Part, Parts};
-use crate::cluster::shared::{Handle, PROBE, PROBE_KEY, Shared};
+use crate::cluster::position;
+use crate::cluster::shared::Handle;
 use crate::model::error::passes;
-use crate::model::lock::lock;
+use crate::model::lock;
 use crate::model::reply::{Answer, Change, Reply};
 use crate::{Error, ErrorKind, Refusal, SessionToken};
 
@@ -74,7 +73,6 @@ pub struct Watch {
 /// The state of a watch, and the change for which the watch has waited.
 type NextChange = (WatchState, Option<Result<Change, Error>>);
 
-/// The state of a watch.
 struct WatchState {
     /// Keeps the client open while the watch exists.
     handle: Arc<Handle>,
@@ -243,7 +241,7 @@ impl WatchState {
         self.next_check.set_after(shared.settings.nodes_pause / CHECKS);
         let is_stuck = self.committed_in_silence.is_some_and(|committed| committed > self.through.index);
         self.committed_in_silence = Some(match self.committed_in_silence {
-            Some(_) if !is_stuck => committed(shared),
+            Some(_) if !is_stuck => position::committed(shared),
             _ => 0,
         });
         is_stuck
@@ -303,29 +301,4 @@ impl WatchState {
             _ => Ok(()),
         }
     }
-}
-
-/// Returns the commit index that the leader has last reported; 0 if it is not known. If the leader was last
-/// asked long ago, also starts a background task that asks again.
-fn committed(shared: &Arc<Shared>) -> Index {
-    if shared.leader_position.is_due(shared.settings.nodes_pause) {
-        let asking = shared.clone();
-        // The call may first have to look up the leader's address and connect. Each of these steps may take
-        // `connect_timeout`, and a call spends only half of its time on connecting: hence the factor 4. The
-        // limit `nodes_pause` makes the call end before the leader is asked again.
-        let connecting = shared.settings.connect_timeout.saturating_mul(4);
-        let deadline = Deadline::after(PROBE.saturating_add(connecting).min(shared.settings.nodes_pause));
-        shared.spawn(async move {
-            let mut call = Call::new(&asking, deadline, Policy::Brief);
-            let operation = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
-            let committed = match call.run(&operation).await {
-                Ok(Reply::Lookup(lookup)) => lookup.token.0,
-                // Perhaps there is no leader, so that no replica gets new entries. With index 0, no replica
-                // counts as stuck.
-                _ => Token::default(),
-            };
-            asking.leader_position.set(committed);
-        });
-    }
-    shared.leader_position.committed().index
 }

@@ -34,7 +34,6 @@ use super::output;
 use super::signals::StopSignals;
 use crate::{Client, Error, Refusal};
 
-/// The most lines in a batch.
 const BATCH_LINES_MAX: usize = 256;
 
 /// The most bytes of keys and values in a batch. Only a batch with a single line may have more.

@@ -11,7 +11,6 @@ use smol::Unblock;
 /// The longest allowed line in bytes. The longest key and value fit into it, even if every byte is escaped.
 const LINE_BYTES_MAX: usize = 8 << 20;
 
-/// The number of bytes that are read from the input at once.
 const READ_BYTES: usize = 256 << 10;
 
 /// The lines of an input end with `\n` or `\r`. To find out which, the input is searched for a `\n` up to
@@ -37,7 +36,6 @@ pub(super) struct Lines<R> {
     number: u64,
 }
 
-/// What ends the lines of the input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LineEnd {
     /// `\n`, or `\r\n` as on Windows.

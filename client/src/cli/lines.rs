@@ -15,7 +15,6 @@ use serde_json::{Map, Value as Json};
 use super::arguments::Format;
 use crate::Mutation;
 
-/// A key and the value to write.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Pair {
     pub(super) key: Vec<u8>,
@@ -23,7 +22,6 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    /// Returns the mutation that sets the key to the value.
     pub(super) fn set(&self) -> Mutation<'_> {
         Mutation::Set { key: &self.key, value: &self.value }
     }

@@ -38,7 +38,6 @@ use self::signals::unless_interrupted;
 use crate::cluster::deadline::Deadline;
 use crate::{Builder, Client, Consistency, Error, KeyValue, NodeId, Role, SessionToken, prefix};
 
-/// The number of keys that a scan requests at once.
 const SCAN_PAGE_ITEMS: usize = 1000;
 
 /// Advice for the user if the outcome of `hand-over` or `admit` is unknown.

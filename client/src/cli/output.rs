@@ -10,7 +10,6 @@ use super::lines::{escaped, insert_bytes};
 use super::safety::{count, nodes, safety};
 use crate::{Change, Expected, KeyValue, Lookup, NodeId, Receipt, SessionToken, WriteResult, Written};
 
-/// The kind of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Set,

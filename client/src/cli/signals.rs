@@ -17,7 +17,6 @@ use super::exit::{Failure, say};
 /// How long a signal may go unnoticed before it ends the process as if it had not been caught.
 const NOTICE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The signals that ask the command to stop.
 pub(super) struct StopSignals {
     signals: Signals,
     /// The number of signals that the command has noticed.

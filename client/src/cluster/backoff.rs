@@ -28,7 +28,6 @@ impl Backoff {
     }
 }
 
-/// The pauses between the tries of one call.
 pub(crate) struct Pauses {
     backoff: Backoff,
     /// How many times the call may still go to another server without a pause.

@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
-use crate::model::lock::lock;
+use crate::model::lock;
 
 /// Tells waiting tasks that something has changed, so that they check again what they wait for.
 #[derive(Default)]

@@ -15,7 +15,7 @@ use std::thread;
 
 use smol::Executor;
 
-use crate::model::lock::lock;
+use crate::model::lock;
 
 /// Runs the connections of a [`Client`](crate::Client): it connects, sends and receives.
 ///
@@ -112,7 +112,6 @@ struct Task {
     waker: Waker,
 }
 
-/// The waker of one task.
 struct TaskWaker {
     was_woken: AtomicBool,
     driver: Arc<DriverWaker>,

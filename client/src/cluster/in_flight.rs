@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
-use crate::model::lock::lock;
+use crate::model::lock;
 
-/// The open calls of a client.
 pub(crate) struct InFlight {
     state: Mutex<State>,
     /// Wakes the tasks that wait for open calls to end. A call that ends wakes them only if the client is

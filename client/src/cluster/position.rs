@@ -1,11 +1,16 @@
 //! [`LeaderPosition`]: shows the client which replicas lack committed entries.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_protocol::request::Token;
+use quorate_protocol::Index;
+use quorate_protocol::request::{Consistency, Operation, Token};
 
-use crate::model::lock::lock;
+use crate::cluster::call::{Call, Policy};
+use crate::cluster::deadline::Deadline;
+use crate::cluster::shared::{PROBE, PROBE_KEY, Shared};
+use crate::model::lock;
+use crate::model::reply::Reply;
 
 /// How far the log was committed when the client last asked the leader. A replica that has applied less is
 /// behind. All watches of the client share this value, so the leader is asked only once for all of them.
@@ -26,14 +31,9 @@ impl LeaderPosition {
         lock(&self.0).committed
     }
 
-    /// Notes the answer of the leader.
-    pub(crate) fn set(&self, committed: Token) {
-        lock(&self.0).committed = committed;
-    }
-
     /// Whether the caller has to ask the leader for its commit index again, because the last request was at
     /// least `pause` ago.
-    pub(crate) fn is_due(&self, pause: Duration) -> bool {
+    fn is_due(&self, pause: Duration) -> bool {
         let now = Instant::now();
         let mut state = lock(&self.0);
         let is_due = state.asked.is_none_or(|asked| now.saturating_duration_since(asked) >= pause);
@@ -42,4 +42,29 @@ impl LeaderPosition {
         }
         is_due
     }
+}
+
+/// Returns the commit index that the leader has last reported; 0 if it is not known. If the leader was last
+/// asked long ago, also starts a background task that asks again.
+pub(crate) fn committed(shared: &Arc<Shared>) -> Index {
+    if shared.leader_position.is_due(shared.settings.nodes_pause) {
+        let asking = shared.clone();
+        // The call may first have to look up the leader's address and connect. Each of these steps may take
+        // `connect_timeout`, and a call spends only half of its time on connecting: hence the factor 4. The
+        // limit `nodes_pause` makes the call end before the leader is asked again.
+        let connecting = shared.settings.connect_timeout.saturating_mul(4);
+        let deadline = Deadline::after(PROBE.saturating_add(connecting).min(shared.settings.nodes_pause));
+        shared.spawn(async move {
+            let mut call = Call::new(&asking, deadline, Policy::Brief);
+            let operation = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
+            let committed = match call.run(&operation).await {
+                Ok(Reply::Lookup(lookup)) => lookup.token.0,
+                // Perhaps there is no leader, so that no replica gets new entries. With index 0, no replica
+                // counts as stuck.
+                _ => Token::default(),
+            };
+            lock(&asking.leader_position.0).committed = committed;
+        });
+    }
+    shared.leader_position.committed().index
 }

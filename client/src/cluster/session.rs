@@ -9,7 +9,7 @@ use quorate_protocol::request::{SessionSequence, Token};
 use crate::cluster::changes::Changes;
 use crate::cluster::retry::{SequenceError, Sequences, WriteId};
 use crate::model::error::Error;
-use crate::model::lock::lock;
+use crate::model::lock;
 
 /// A session in which no write has begun for this long is not used again.
 ///
@@ -28,7 +28,6 @@ pub(crate) enum AckLevel {
     Copies,
 }
 
-/// The client's sessions.
 #[derive(Default)]
 pub(crate) struct Sessions {
     state: Mutex<State>,

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use async_io::Timer;
 use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::request::{Consistency, Operation};
@@ -12,20 +13,20 @@ use quorate_protocol::user;
 use quorate_protocol::{ClusterId, NodeId};
 
 use crate::cluster::deadline::Deadline;
-use crate::cluster::driver::Tasks;
+use crate::cluster::driver::{Driver, Tasks};
 use crate::cluster::in_flight::InFlight;
 use crate::cluster::link::{self, Link, Outgoing};
 use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
 use crate::model::error::{Error, OUT_OF_REACH};
-use crate::model::lock::lock;
+use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
 use crate::model::settings::Settings;
 
 /// The time limit of a probe, which checks whether a server that the client avoids is available again. It is
 /// less than the time between two probes.
-pub(crate) const PROBE: Duration = Duration::from_secs(2);
+pub(super) const PROBE: Duration = Duration::from_secs(2);
 
 /// The key that a client reads to find out how far a node has applied the log. It never exists, and every
 /// client may read it.
@@ -37,7 +38,7 @@ pub(crate) struct Shared {
     pub(crate) sessions: Sessions,
     pub(crate) calls: InFlight,
     pub(crate) leader_position: LeaderPosition,
-    /// Passes new tasks to the [`Driver`](crate::Driver), which runs all background tasks of the client. The
+    /// Passes new tasks to the [`Driver`], which runs all background tasks of the client. The
     /// reference is weak, so that it shows when the driver was dropped.
     tasks: Weak<Tasks>,
 }
@@ -46,7 +47,7 @@ struct Servers {
     route: Route,
     /// The link to each server, in the order of the list of servers.
     links: Vec<Arc<Link>>,
-    /// Whether the [`Driver`](crate::Driver) that runs the client's connections was dropped. A new link could
+    /// Whether the [`Driver`] that runs the client's connections was dropped. A new link could
     /// then never connect.
     is_abandoned: bool,
 }
@@ -63,17 +64,40 @@ impl Drop for Handle {
     }
 }
 
+/// The task that shuts a client down. If the [`Driver`] is dropped before the client is closed, it drops this
+/// task, which then ends all open calls with an error. Nothing else would end them.
+struct EndingTask(Arc<Shared>);
+
+impl EndingTask {
+    /// Waits until the client is closed and no call is open, and then ends all connections.
+    async fn run(self) {
+        future::or(self.0.calls.down_to(0), self.0.follow_nodes()).await;
+        self.0.abandon();
+        let links = lock(&self.0.servers).links.clone();
+        links.iter().for_each(|link| link.finish());
+    }
+}
+
+impl Drop for EndingTask {
+    fn drop(&mut self) {
+        self.0.abandon();
+    }
+}
+
 impl Shared {
-    pub(crate) fn new(settings: Settings, tasks: Weak<Tasks>) -> Self {
-        let route = Route::new(&settings.servers, settings.discovers);
-        Self {
+    /// Creates all that talks to one cluster, and the driver that has to run it.
+    pub(crate) fn start(settings: Settings) -> (Handle, Driver) {
+        let (route, tasks) = (Route::new(&settings.servers, settings.discovers), Arc::default());
+        let shared = Arc::new(Self {
             settings: Arc::new(settings),
             servers: Mutex::new(Servers { route, links: Vec::new(), is_abandoned: false }),
             sessions: Sessions::default(),
             calls: InFlight::new(),
             leader_position: LeaderPosition::default(),
-            tasks,
-        }
+            tasks: Arc::downgrade(&tasks),
+        });
+        let driver = Driver::new(tasks, EndingTask(shared.clone()).run());
+        (Handle { shared }, driver)
     }
 
     /// Reads or changes what is known about the servers.
@@ -132,7 +156,7 @@ impl Shared {
         }
     }
 
-    /// Runs a task in the background, on the client's [`Driver`](crate::Driver). If the driver is gone, the
+    /// Runs a task in the background, on the client's [`Driver`]. If the driver is gone, the
     /// task is dropped.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(tasks) = self.tasks.upgrade() {
@@ -215,9 +239,19 @@ impl Shared {
         future::or(answered, driven).await
     }
 
+    /// Asks again and again which nodes the cluster has. An idle client asks, too: otherwise all nodes that it
+    /// knows could be replaced before its next call.
+    async fn follow_nodes(self: &Arc<Self>) {
+        loop {
+            // The pause is random, so that clients which started together do not ask together.
+            Timer::after(self.settings.nodes_pause.mul_f64(1.0 + fastrand::f64())).await;
+            self.ask_for_nodes().await;
+        }
+    }
+
     /// Asks the leader which nodes the cluster has. If the leader does not answer, for example because it has
     /// no room for another connection, asks all other servers.
-    pub(crate) async fn ask_for_nodes(self: &Arc<Self>) {
+    async fn ask_for_nodes(self: &Arc<Self>) {
         let informants = lock(&self.servers).route.informants();
         for server in &informants {
             if let Ok(welcome) = link::ask_for_welcome(server, &self.settings).await
@@ -285,7 +319,6 @@ impl Shared {
         (servers.route.cluster(), servers.route.nodes().collect())
     }
 
-    /// Returns the number of known servers.
     pub(crate) fn servers_known(&self) -> usize {
         lock(&self.servers).route.addresses().count()
     }
@@ -302,7 +335,7 @@ impl Shared {
             }
             Refusal::NotReady(_) => self.note(link, Route::not_ready).unwrap_or(true),
             Refusal::Stopping => {
-                self.avoid(link);
+                self.mark(link, Route::avoid);
                 true
             }
             _ => false,
@@ -318,28 +351,14 @@ impl Shared {
         }
     }
 
-    /// Makes calls go to other servers, because the server of this link does not answer, or cannot help for
-    /// now. Reads go there again once the server has shown that it is available.
-    pub(crate) fn avoid(self: &Arc<Self>, link: &Arc<Link>) {
-        self.note(link, |route, at| route.avoid(at, Instant::now()));
+    /// Tells the route what a link's server has just shown, with one of its methods such as [`Route::avoid`].
+    pub(super) fn mark(self: &Arc<Self>, link: &Arc<Link>, shown: fn(&mut Route, usize, Instant)) {
+        self.note(link, |route, at| shown(route, at, Instant::now()));
     }
 
-    /// Makes calls go to a server that may know a newer leader, because the leader of this link reaches no
-    /// quorum.
-    pub(crate) fn avoid_without_quorum(self: &Arc<Self>, link: &Arc<Link>) {
-        self.note(link, |route, at| route.avoid_without_quorum(at, Instant::now()));
-    }
-
-    /// Notes that a replica could not answer a read in time, because it has not applied what the client has
-    /// seen. Reads go to other replicas until it has caught up.
+    /// Makes reads go to other replicas until this one has applied what the client has seen.
     pub(crate) fn mark_behind(self: &Arc<Self>, link: &Arc<Link>) {
-        self.note(link, |route, at| route.mark_behind(at, Instant::now()));
-    }
-
-    /// Notes that a replica answers pings but has not answered a read in time. Reads go elsewhere until it
-    /// has caught up.
-    pub(crate) fn mark_slow(self: &Arc<Self>, link: &Arc<Link>) {
-        self.note(link, |route, at| route.mark_slow(at, Instant::now()));
+        self.mark(link, Route::mark_behind);
     }
 
     /// Notes that a server is available again, so that reads go there.
@@ -352,27 +371,19 @@ impl Shared {
         self.note(link, |route, at| route.measured(at, took, Instant::now()));
     }
 
-    /// Returns an error if all servers have refused the client.
     pub(crate) fn refused_by_all(&self) -> Option<Error> {
         lock(&self.servers).route.refused_by_all()
     }
 
-    /// Ends all calls with an error. This is needed when the [`Driver`](crate::Driver) was dropped, because
+    /// Ends all calls with an error. This is needed when the [`Driver`] was dropped, because
     /// the tasks that would end the calls no longer run.
-    pub(crate) fn abandon(&self) {
+    fn abandon(&self) {
         let mut servers = lock(&self.servers);
         servers.is_abandoned = true;
         let links = servers.links.clone();
         drop(servers);
         links.iter().for_each(|link| link.abandon());
         self.sessions.changed.tell_all();
-    }
-
-    /// Ends all links.
-    pub(crate) fn finish(&self) {
-        self.abandon();
-        let links = lock(&self.servers).links.clone();
-        links.iter().for_each(|link| link.finish());
     }
 }
 

@@ -8,8 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::call_error::Failed;
-use super::report::{FailedWrites, GAP_MIN, GAPS_MAX, Gap};
+use super::report::{Failed, FailedWrites, GAP_MIN, GAPS_MAX, Gap};
 
 /// Failed writes are counted together if they were sent within an interval of this length. The length doubles
 /// each time that more than [`INTERVALS_MAX`] intervals have failures.

@@ -4,7 +4,6 @@ use rand_distr::Zipf;
 
 use super::workload::{Distribution, Workload};
 
-/// Chooses the key of each call.
 #[derive(Clone, Debug)]
 pub(super) struct Chooser {
     keys: u64,

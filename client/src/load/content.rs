@@ -12,14 +12,12 @@ use std::ops::RangeInclusive;
 use super::chooser::Chooser;
 use super::workload::{VALUE_BYTES_MIN, Workload};
 
-/// Identifies a call by its client and its sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct CallId {
     pub(super) client: u32,
     pub(super) sequence: u64,
 }
 
-/// Whether a call reads or writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Read,
@@ -61,7 +59,6 @@ impl ContentRules {
         }
     }
 
-    /// The length of the longest value in bytes.
     pub(super) fn value_bytes_max(&self) -> usize {
         *self.value_bytes.end()
     }

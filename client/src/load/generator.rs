@@ -12,12 +12,11 @@ use futures_lite::future;
 use smol::LocalExecutor;
 
 use super::arrivals::{Pacer, Schedule};
-use super::call_error::CallError;
 use super::content::{CallId, Content, ContentRules, Kind};
 use super::control::{Control, Live};
 use super::keys::{KeyPrefix, key};
 use super::record::Record;
-use super::report::{Report, Second};
+use super::report::{CallError, Report, Second};
 use super::tally::{Call, Tally, Window};
 use super::workload::{Arrivals, Workload, WorkloadError};
 
@@ -156,7 +155,6 @@ impl<C> fmt::Debug for LoadTest<'_, C> {
 }
 
 impl<C: Connection + 'static> LoadTest<'_, C> {
-    /// Makes the calls, and returns the report.
     pub(super) fn make_calls(self) -> Report {
         let Self { workload, control, record, rules, executor, callers } = self;
         let run = Rc::new(Run::new(workload, rules, control.clone(), record));

@@ -8,7 +8,6 @@ use thiserror::Error;
 /// The longest [`KeyPrefix`] in bytes.
 pub const KEY_PREFIX_BYTES_MAX: usize = 32;
 
-/// The number of digits in a key.
 const DIGITS: usize = 13;
 
 /// The prefix of all keys of a load test. The default is [`KeyPrefix::DEFAULT`].

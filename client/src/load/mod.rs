@@ -40,7 +40,6 @@
 
 mod answers;
 mod arrivals;
-mod call_error;
 mod chooser;
 mod content;
 mod control;
@@ -53,14 +52,14 @@ mod series;
 mod tally;
 mod workload;
 
-pub use call_error::{CallError, Failed};
 pub use control::{Control, Live};
 pub use generator::{Clients, Connection, Target, run};
 pub use keys::{InvalidPrefix, KEY_PREFIX_BYTES_MAX, Key, KeyPrefix, key, key_number};
 pub use quorate::{QuorateConnection, QuorateTarget, Reads, TlsTarget};
 pub use record::{Record, Violation};
 pub use report::{
-    Calls, FailedWrites, GAP_MIN, GAPS_MAX, Gap, Generator, OTHER_REASONS, REASONS_MAX, Report, Second,
+    CallError, Calls, Failed, FailedWrites, GAP_MIN, GAPS_MAX, Gap, Generator, OTHER_REASONS, REASONS_MAX,
+    Report, Second,
 };
 pub use workload::{
     Arrivals, CLIENTS_MAX, DURATION_MAX, Distribution, EXPONENT_MAX, KEYS_MAX, OPEN_CALLS_MAX,

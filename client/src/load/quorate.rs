@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use smol::LocalExecutor;
 
-use super::call_error::{CallError, Failed};
 use super::generator::{Connection, LoadTest, Target};
-use super::report::Report;
+use super::report::{CallError, Failed, Report};
 use super::workload::OPEN_CALLS_MAX;
 use crate::{Appended, Builder, Client, Consistency, Error, ErrorKind, Unknown};
 

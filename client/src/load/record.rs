@@ -207,7 +207,6 @@ impl Record {
         }
     }
 
-    /// Records a write whose outcome is unknown.
     pub(super) fn leave_unknown(&mut self, write: CallId) {
         if self.is_kept {
             self.unknown.insert(write);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use thiserror::Error;
 
-use super::call_error::{CallError, Failed};
 use super::record::Record;
 use super::workload::DURATION_MAX;
 
@@ -161,7 +161,6 @@ impl Calls {
         }
     }
 
-    /// Counts a failed call.
     pub(super) fn fail(&mut self, error: &CallError) {
         match error.outcome {
             Failed::Refused => self.refused += 1,
@@ -187,6 +186,26 @@ impl Generator {
 fn times() -> Histogram<u64> {
     Histogram::new_with_bounds(1, TIME_MAX.as_nanos() as u64, 3)
         .expect("the bounds are constants that a histogram can have")
+}
+
+/// Why a call was not acknowledged.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("{reason}")]
+pub struct CallError {
+    /// What is known about the call's outcome.
+    pub outcome: Failed,
+    /// The reason in words. It must not contain details that differ from call to call, such as a key, because
+    /// failures are counted by reason.
+    pub reason: String,
+}
+
+/// What is known about a call that was not acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Failed {
+    /// The call was certainly not executed.
+    Refused,
+    /// The call may have been executed, for example if it timed out or the connection was lost.
+    Unknown,
 }
 
 /// Adds a time to a histogram of nanoseconds.

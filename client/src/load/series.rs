@@ -15,7 +15,6 @@ use super::report::{Second, TIME_MAX};
 /// The number of unused histograms that are kept for later seconds.
 const SPARE_MAX: usize = 4;
 
-/// How a call ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum CallEnd {
     Written,

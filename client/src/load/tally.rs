@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use super::answers::Answers;
 use super::arrivals::Arrival;
-use super::call_error::{CallError, Failed};
 use super::content::{CallId, Content, Kind};
 use super::record::Record;
-use super::report::{Calls, Generator, Report, record_time};
+use super::report::{CallError, Calls, Failed, Generator, Report, record_time};
 use super::series::{CallEnd, Series};
 
 /// A call is late if it is sent more than this time after its intended start. If a task was free to send it

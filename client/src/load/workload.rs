@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorate_protocol::limits;
 use thiserror::Error;
 
-use super::call_error::CallError;
 use super::keys::KeyPrefix;
+use super::report::CallError;
 
 /// The most connections of a load test.
 pub const CLIENTS_MAX: u32 = 10_000;

@@ -9,7 +9,7 @@ use quorate_protocol::user;
 use quorate_tls::{Owner, Session, Tls, TlsError};
 
 use crate::model::error::Error;
-use crate::model::lock::lock;
+use crate::model::lock;
 
 /// A token, which should have the form `NAME.SECRET`. Its `Debug` output has only the name.
 #[derive(Clone)]

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::model::credentials::{AccessToken, TlsFiles};
 
-/// The settings that a client's connections share.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) servers: Vec<String>,

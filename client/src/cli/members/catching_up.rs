@@ -74,7 +74,6 @@ fn seen<'a>(status: &'a Status<'a>, node: NodeId) -> Option<Seen<'a>> {
 /// checkpoint and the bytes received so far.
 type Position = (Index, Index, u64);
 
-/// The progress of a node that is catching up.
 struct Progress {
     node: MemberAddress,
     /// Whether a leader has answered the latest status request. Only a leader knows how far the node is.

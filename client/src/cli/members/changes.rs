@@ -165,7 +165,6 @@ pub(super) async fn replace(client: &Client, new: &MemberAddress) -> Result<Memb
     Err(Failure::new(Exit::Later, message))
 }
 
-/// Returns the node that leads, if it is known.
 async fn leader(client: &Client) -> Result<Option<NodeId>, Failure> {
     let status = client.status(false).await.map_err(failure)?;
     let status = status.view();

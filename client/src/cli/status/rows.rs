@@ -18,7 +18,6 @@ const LAG_US_MAX: u64 = 10_000_000;
 /// A server that was asked, or a member that has not answered.
 #[derive(Default)]
 pub(super) struct Row<'a> {
-    /// The number of the node; `None` if unknown.
     pub(super) id: Option<NodeId>,
     /// The address of the node for clients; empty if unknown.
     pub(super) server: &'a str,

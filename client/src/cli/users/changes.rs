@@ -17,7 +17,6 @@ use crate::{Client, Error, Expected, Index, KeyValue, Mutation, WriteResult};
 /// How many times a change is tried if other commands change the same user.
 const TRIES_MAX: u32 = 5;
 
-/// A user with its name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct NamedUser {
     pub(super) name: String,

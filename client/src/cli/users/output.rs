@@ -12,7 +12,6 @@ use super::super::lines::{escaped, insert_bytes};
 use super::super::status::COLUMNS;
 use super::changes::{Changed, NamedUser};
 
-/// Prints all users.
 pub(super) fn users(out: &mut impl Write, format: Format, users: &[NamedUser]) -> io::Result<()> {
     match format {
         Format::Json => users.iter().try_for_each(|user| writeln!(out, "{}", json_of(user))),

@@ -9,6 +9,7 @@ use super::{Call, Policy, Target, opening};
 use crate::cluster::backoff::Pauses;
 use crate::cluster::link::Link;
 use crate::cluster::retry::{RetryDecision, TryFailure};
+use crate::cluster::route::Route;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Awaited};
 
@@ -39,16 +40,16 @@ impl Call<'_> {
             Answer::Lost(how) => TryFailure::Lost(how),
             Answer::LateSent { silent } => {
                 if silent {
-                    self.shared.avoid(link);
+                    self.shared.mark(link, Route::avoid);
                 } else if self.policy.target() == Target::Any {
                     // The replica is alive, but has not answered in time. Perhaps it lacks an entry that the
                     // read needs, and its refusal is still on the way. So send reads to other replicas.
-                    self.shared.mark_slow(link);
+                    self.shared.mark(link, Route::mark_slow);
                 }
                 TryFailure::Late
             }
             Answer::Unconnected(how) => {
-                self.shared.avoid(link); // The connection may still succeed. Ask other servers meanwhile.
+                self.shared.mark(link, Route::avoid); // The connection may still succeed. Ask other servers meanwhile.
                 TryFailure::Unsent(how)
             }
             Answer::LateUnsent => return Err(self.out_of_time()),
@@ -68,13 +69,13 @@ impl Call<'_> {
             // The replica has not applied the entry that the read needs. Further reads go to other replicas
             // while one of them can answer.
             TryFailure::Refused(Refusal::Behind { .. }) => {
-                self.shared.mark_behind(link);
+                self.shared.mark(link, Route::mark_behind);
                 true
             }
             // A replica that is not ready may have no data for a long time, so reads go elsewhere. A leader
             // is ready after a moment, so it is not avoided.
             TryFailure::Refused(Refusal::NotReady(_)) if self.target == Target::Any => {
-                self.shared.avoid(link);
+                self.shared.mark(link, Route::avoid);
                 self.not_ready = Some(link.clone());
                 true
             }
@@ -82,7 +83,7 @@ impl Call<'_> {
             // does not know, so ask them next. After a second refusal for this reason, do not avoid the
             // leader any more: there is probably no other one.
             TryFailure::Refused(Refusal::NoQuorum { .. }) if !self.attempts.lacks_quorum() => {
-                self.shared.avoid_without_quorum(link);
+                self.shared.mark(link, Route::avoid_without_quorum);
                 true
             }
             TryFailure::Refused(refusal) => self.shared.note_refusal(link, refusal),

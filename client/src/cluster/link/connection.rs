@@ -30,7 +30,7 @@ use super::tls::Channel;
 use super::{DEADLINE_GRAIN, Link, State};
 use crate::cluster::backoff::Backoff;
 use crate::model::error::{Error, failure_at, is_permanent};
-use crate::model::lock::lock;
+use crate::model::lock;
 use crate::model::reply::{Answer, Awaited, Reply};
 
 /// The initial size of the read buffer. It grows for longer responses, up to the longest allowed.
@@ -111,7 +111,6 @@ fn lasting(link: &Link, error: &ConnectError) -> Option<Error> {
     }
 }
 
-/// Why the connection has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum EndReason {
     /// The client has closed the connection, because it no longer uses the server.
@@ -122,7 +121,6 @@ enum EndReason {
     Broken,
 }
 
-/// An open connection.
 struct Connection<'a> {
     link: &'a Link,
     stream: Arc<Async<TcpStream>>,
@@ -348,7 +346,6 @@ struct Deadlines {
     wakers: Vec<Waker>,
 }
 
-/// The result of checking the deadlines.
 enum DeadlineCheck {
     Nothing,
     /// The server owes answers and does not even answer a ping.

@@ -30,7 +30,6 @@ pub(super) struct Connected {
 /// The beginning of every error message about TLS.
 pub(crate) const NOT_ENCRYPTED: &str = "no encrypted connection: ";
 
-/// Why there is no connection.
 #[derive(Debug, Error)]
 pub(crate) enum ConnectError {
     #[error(transparent)]

@@ -30,7 +30,6 @@ const ARRIVING_BYTES_MIN: u64 = 56 << 10;
 /// later ones. Without this limit, a client with much to send would notice a dead server only after minutes.
 const ARRIVING_BYTES_MAX: u64 = (frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX) as u64;
 
-/// The result of a check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ServerState {
     Alive,

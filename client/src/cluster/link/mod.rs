@@ -29,7 +29,7 @@ use quorate_protocol::{frame, limits};
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::Deadline;
 use crate::model::error::{Error, failure_at};
-use crate::model::lock::lock;
+use crate::model::lock;
 use crate::model::reply::{Answer, Awaited};
 use crate::model::settings::Settings;
 
@@ -55,7 +55,6 @@ const DEADLINE_GRAIN: Duration = Duration::from_millis(5);
 /// no longer polled.
 const SLOT_RESERVED_MAX: Duration = Duration::from_millis(100);
 
-/// The link to one server.
 pub(crate) struct Link {
     /// `HOST:PORT`.
     pub(crate) address: Arc<str>,
@@ -77,7 +76,6 @@ pub(crate) enum Answers {
     Watch,
 }
 
-/// Why a call cannot begin now.
 enum BeginError {
     NoFreeSlot,
     /// The deadline has passed.
@@ -173,7 +171,6 @@ impl State {
         if std::mem::replace(&mut self.notified, true) { None } else { Some(self.driver.clone()) }
     }
 
-    /// Whether a call can begin without waiting for a slot.
     fn has_free_slot(&mut self) -> bool {
         if self.reserved > 0 && self.reserved_until <= Instant::now() {
             self.reserved = 0;

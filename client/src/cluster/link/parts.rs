@@ -10,7 +10,7 @@ use super::slots::Part;
 use super::{Answers, Link, Outgoing};
 use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
-use crate::model::lock::lock;
+use crate::model::lock;
 use crate::model::reply::Answer;
 
 /// An open call that gets several answers. Dropping it gives up the call.
@@ -47,7 +47,6 @@ impl Link {
 }
 
 impl Parts {
-    /// Returns the link that the answers come from.
     pub(crate) fn link(&self) -> &Arc<Link> {
         &self.link
     }

@@ -264,7 +264,6 @@ impl Slots {
         wakers.extend(slot.waker.take());
     }
 
-    /// Returns the earliest deadline of the open calls.
     pub(super) fn earliest_deadline(&self) -> Option<Instant> {
         let open = |slot: &&Slot| matches!(slot.phase, Phase::Waiting | Phase::Queued { .. });
         self.slots.iter().filter(open).filter_map(|slot| slot.deadline).min()

@@ -11,7 +11,7 @@ use super::liveness::{LOOK, ServerState};
 use super::slots::Phase;
 use super::{DEADLINE_GRAIN, Link, State};
 use crate::model::error::failure_at;
-use crate::model::lock::lock;
+use crate::model::lock;
 use crate::model::reply::Answer;
 
 impl Link {
@@ -93,7 +93,6 @@ impl Link {
 }
 
 impl State {
-    /// Notes a new connection.
     pub(super) fn open(&mut self) {
         self.is_open = true;
         self.shut_until = None;

@@ -8,7 +8,7 @@ use super::liveness::LOOK;
 use super::{Answers, BeginError, Link, Outgoing, PendingAnswer};
 use crate::cluster::deadline::{Deadline, within};
 use crate::model::error::Error;
-use crate::model::lock::lock;
+use crate::model::lock;
 use crate::model::reply::Answer;
 use crate::model::settings::WhenFull;
 
@@ -83,7 +83,6 @@ impl Link {
     }
 }
 
-/// A call that waits for a free slot.
 struct SlotWaiter<'a> {
     link: &'a Link,
     /// Whether a free slot is reserved for this call.

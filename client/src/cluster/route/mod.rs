@@ -33,7 +33,6 @@ use quorate_protocol::{ClusterId, NodeId};
 use crate::model::error::Error;
 use crate::model::settings::ReadFrom;
 
-/// The most servers that a client keeps.
 const SERVERS_MAX: usize = 64;
 
 /// How long a measured latency is valid. A server that the client avoids is probed at the same interval.
@@ -416,7 +415,6 @@ impl Route {
         self.servers[at].was_behind = true;
     }
 
-    /// Returns an error if all servers have refused the client.
     pub(crate) fn refused_by_all(&self) -> Option<Error> {
         let all = self.servers.iter().all(|server| server.refusal.is_some());
         self.servers.last().filter(|_| all)?.refusal.clone()
