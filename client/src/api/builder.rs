@@ -187,6 +187,14 @@ impl Builder {
         self
     }
 
+    /// Sets the time between two probes of a server that the client avoids. Default: 5 s, which is too long for
+    /// tests.
+    #[doc(hidden)]
+    pub fn probe_pause(mut self, pause: Duration) -> Self {
+        self.settings.probe_pause = pause;
+        self
+    }
+
     /// Creates a client and its [`Driver`], the future that runs the client's connections. The caller has to
     /// run the driver, on any executor and any thread.
     ///

@@ -173,7 +173,7 @@ impl Shared {
     pub(crate) fn read_link(self: &Arc<Self>) -> Arc<Link> {
         let (now, read_from) = (Instant::now(), self.settings.read_from);
         let (at, probe) = self.route(|route| {
-            let probe = route.next_probe(now).map(|at| (at, route.was_behind(at)));
+            let probe = route.next_probe(now, self.settings.probe_pause).map(|at| (at, route.was_behind(at)));
             (route.for_read(read_from, now), probe)
         });
         if let Some((at, was_behind)) = probe {

@@ -23,6 +23,8 @@ pub(crate) struct Settings {
     /// between. This is also the shortest time between two requests for the leader's commit index, with which
     /// a watch that receives nothing finds out whether its replica lags behind.
     pub(crate) nodes_pause: Duration,
+    /// The time between two probes of a server that the client avoids.
+    pub(crate) probe_pause: Duration,
     pub(crate) exactly_once: bool,
     pub(crate) read_from: ReadFrom,
 }
@@ -40,6 +42,7 @@ impl Default for Settings {
             connect_timeout: Duration::from_secs(1),
             pause_max: Duration::from_millis(200),
             nodes_pause: Duration::from_secs(20),
+            probe_pause: Duration::from_secs(5),
             exactly_once: true,
             read_from: ReadFrom::default(),
         }

@@ -57,8 +57,7 @@ fn a_scan_goes_through_all_pages() {
 fn answers_in_any_order_find_their_calls() {
     let server = Fake::start();
     let client = client([&server.address]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.pong();
         let ids: Vec<_> = (0..3).map(|_| peer.id()).collect();
         for (revision, id) in ids.into_iter().enumerate().rev() {
@@ -102,14 +101,11 @@ fn what_breaks_a_limit_is_not_sent() {
 fn not_ready_is_tried_again_until_it_is() {
     let server = Fake::start();
     let client = client([&server.address]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         for _ in 0..3 {
-            let id = peer.id();
-            peer.answer(id, Outcome::Refused(Refusal::NotReady("forming".into())));
+            peer.answer_next(Outcome::Refused(Refusal::NotReady("forming".into())));
         }
-        let id = peer.id();
-        peer.answer(id, written(1));
+        peer.answer_next(written(1));
     });
     block_on(client.set("a", "1")).unwrap();
     script.join().unwrap();
@@ -150,8 +146,7 @@ fn no_quorum_is_believed_when_it_is_said_again() {
 fn a_write_whose_connection_dies_has_an_unknown_outcome() {
     let server = Fake::start();
     let client = client([&server.address]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.id();
         peer.close();
     });
@@ -165,11 +160,7 @@ fn a_write_whose_connection_dies_has_an_unknown_outcome() {
 fn an_uncommitted_write_has_an_unknown_outcome() {
     let server = Fake::start();
     let client = client([&server.address]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        let id = peer.id();
-        peer.answer(id, Outcome::Unknown { index: 5, copies: 1 });
-    });
+    let script = server.script(move |mut peer| peer.answer_next(Outcome::Unknown { index: 5, copies: 1 }));
     let error = block_on(client.set("a", "1")).unwrap_err();
     let appended = Some(Appended { index: 5, copies: 1 });
     assert_eq!(error, Error::OutcomeUnknown(Unknown { why: Why::Uncommitted, appended }));
@@ -180,8 +171,7 @@ fn an_uncommitted_write_has_an_unknown_outcome() {
 fn a_write_that_gets_the_answer_to_another_request_has_an_unknown_outcome() {
     let server = Fake::start();
     let client = client([&server.address]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         (0..5).for_each(|_| peer.pong()); // `hand_over` makes two requests: it first asks who leads.
     });
     let unknown = Error::OutcomeUnknown(Unknown { why: Why::BadAnswer, appended: None });
@@ -203,8 +193,7 @@ fn a_read_is_tried_again_on_a_new_connection() {
         peer.id();
         peer.close();
         let mut peer = server.peer();
-        let id = peer.id();
-        peer.answer(id, value(4, b"v"));
+        peer.answer_next(value(4, b"v"));
     });
     assert_eq!(block_on(client.get("a")).unwrap().value.unwrap().revision, 4);
     script.join().unwrap();
@@ -230,8 +219,7 @@ fn a_write_that_lacks_copies_at_the_deadline_has_its_result_also_from_a_distant_
     let have_results = || {
         let server = Fake::start();
         let client = client([&server.address]).with_deadline(Duration::from_secs(2));
-        let script = thread::spawn(move || {
-            let mut peer = server.peer();
+        let script = server.script(move |mut peer| {
             let writes = [(); 2].map(|()| {
                 let body = peer.frame().unwrap();
                 let request = parse::<Request<'_>>(&body).unwrap();
@@ -257,8 +245,7 @@ fn a_write_whose_deadline_passes_before_it_is_polled_again_is_not_sent() {
             let server = Fake::start();
             let builder = Client::builder().servers([&server.address]).exactly_once(exactly_once);
             let (client, driver) = SteppedDriver::of(builder);
-            let script = thread::spawn(move || {
-                let mut peer = server.peer();
+            let script = server.script(move |mut peer| {
                 let mut writes = 0;
                 // On a busy machine, the client asks for a session more than once.
                 while let Some(body) = peer.frame() {
@@ -302,8 +289,7 @@ fn garbage_from_the_server_ends_the_connection() {
         peer.answer(u64::from(u32::MAX), Outcome::Pong);
         assert_eq!(peer.frame(), None, "an answer that nobody asked for");
         let mut peer = server.peer();
-        let id = peer.id();
-        peer.answer(id, value(1, b"v"));
+        peer.answer_next(value(1, b"v"));
     });
     block_on(client.get("a")).unwrap();
     script.join().unwrap();

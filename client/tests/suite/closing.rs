@@ -69,10 +69,8 @@ fn closing_waits_for_calls_that_nobody_polls_until_their_deadlines_and_no_longer
 fn closing_does_not_wait_for_deadlines_of_calls_that_have_ended() {
     let server = Fake::start();
     let client = brief(&client([&server.address]));
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        let id = peer.id();
-        peer.answer(id, value(1, b"v"));
+    let script = server.script(move |mut peer| {
+        peer.answer_next(value(1, b"v"));
         peer
     });
     block_on(client.get("a").deadline(Duration::from_secs(3600))).unwrap();

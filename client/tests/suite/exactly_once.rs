@@ -4,7 +4,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-use crate::fake::calls::{given_time, in_time};
+use crate::fake::calls::{given_time, in_time, patient};
 use crate::fake::{Fake, not_leader, store, value, written};
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::{
@@ -18,7 +18,7 @@ use quorate_protocol::response::Outcome;
 
 fn client(servers: &[&Fake]) -> Client {
     let addresses = servers.iter().map(|server| &server.address);
-    Client::builder().servers(addresses).deadline(Duration::from_secs(10)).connect().unwrap()
+    patient(addresses).connect().unwrap()
 }
 
 fn place(session: u64, sequence: u64, lowest_open: u64) -> Option<SessionSequence> {
@@ -39,12 +39,8 @@ fn a_write_whose_connection_dies_is_sent_again_under_its_number() {
         assert_eq!(peer.write().1, place(9, 1, 1));
         peer.close();
         let mut peer = server.peer();
-        let (id, again) = peer.write();
-        assert_eq!(again, place(9, 1, 1));
-        peer.answer(id, written(20));
-        let (id, next) = peer.write();
-        assert_eq!(next, place(9, 2, 2), "the first has ended");
-        peer.answer(id, written(21));
+        assert_eq!(peer.answer_write(written(20)), place(9, 1, 1));
+        assert_eq!(peer.answer_write(written(21)), place(9, 2, 2), "the first has ended");
     });
     assert_eq!(block_on(client.set("a", "1")).unwrap().revision(), 20);
     assert_eq!(block_on(client.set("b", "2")).unwrap().revision(), 21);
@@ -55,15 +51,13 @@ fn a_write_whose_connection_dies_is_sent_again_under_its_number() {
 fn a_write_that_was_sent_is_unknown_even_if_no_server_lets_the_client_in_any_more() {
     for exactly_once in [true, false] {
         let server = Fake::once(HelloRefusal::OtherCluster("other".into()));
-        let builder = Client::builder().servers([&server.address]).deadline(Duration::from_secs(10));
-        let client = builder.exactly_once(exactly_once).connect().unwrap();
+        let client = patient([&server.address]).exactly_once(exactly_once).connect().unwrap();
         let script = thread::spawn(move || {
             let mut peer = server.peer();
             if exactly_once {
                 peer.open_session(9);
             }
-            let (id, _) = peer.write();
-            peer.answer(id, written(20));
+            peer.answer_write(written(20));
             (server, peer)
         });
         block_on(client.set("a", "1")).unwrap();
@@ -85,19 +79,15 @@ fn a_write_that_was_sent_is_unknown_even_if_no_server_lets_the_client_in_any_mor
 fn a_write_goes_on_at_the_next_leader() {
     let (first, second) = (Fake::start(), Fake::start());
     let client = client(&[&first, &second]);
-    let script = thread::spawn(move || {
-        let mut old = first.peer();
+    let script = first.script(move |mut old| {
         old.open_session(9);
         assert_eq!(old.write().1, place(9, 1, 1));
         old.close();
         // The second server is not the leader yet when the client asks it for the first time.
         let mut new = second.peer();
-        let (id, _) = new.write();
-        new.answer(id, not_leader(None));
+        new.answer_write(not_leader(None));
         // The client has just lost its connection to the first server, so it asks the second one again.
-        let (id, again) = new.write();
-        assert_eq!(again, place(9, 1, 1));
-        new.answer(id, written(20));
+        assert_eq!(new.answer_write(written(20)), place(9, 1, 1));
     });
     assert_eq!(block_on(client.set("a", "1")).unwrap().revision(), 20);
     script.join().unwrap();
@@ -107,8 +97,7 @@ fn a_write_goes_on_at_the_next_leader() {
 fn writes_made_together_share_one_session() {
     let server = Fake::start();
     let client = client(&[&server]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.open_session(9);
         let mut writes = [peer.write(), peer.write()];
         writes.sort_by_key(|(_, place)| place.map(|place| place.sequence));
@@ -124,15 +113,11 @@ fn writes_made_together_share_one_session() {
 fn a_write_that_was_not_done_goes_on_in_another_session_when_its_own_has_expired() {
     let server = Fake::start();
     let client = client(&[&server]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.open_session(9);
-        let (id, _) = peer.write();
-        peer.answer(id, expired());
+        peer.answer_write(expired());
         peer.open_session(30);
-        let (id, anew) = peer.write();
-        assert_eq!(anew, place(30, 1, 1));
-        peer.answer(id, written(31));
+        assert_eq!(peer.answer_write(written(31)), place(30, 1, 1));
     });
     assert_eq!(block_on(client.set("a", "1")).unwrap().revision(), 31);
     script.join().unwrap();
@@ -144,8 +129,7 @@ fn a_server_is_told_only_the_time_that_is_left_of_a_write_that_goes_on_in_anothe
     const WAIT: Duration = Duration::from_millis(800);
     let server = Fake::start();
     let client = client(&[&server]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.open_session(9);
         let [(first, _), (second, _)] = [peer.write(), peer.write()];
         peer.answer(first, expired());
@@ -168,7 +152,7 @@ fn a_server_is_told_only_the_time_that_is_left_of_a_write_that_goes_on_in_anothe
 }
 
 #[test]
-fn a_write_that_may_have_been_done_is_unknown_when_its_session_has_expired() {
+fn a_write_that_may_have_been_done_is_unknown_when_its_session_has_expired_and_the_next_opens_another() {
     let server = Fake::start();
     let client = client(&[&server]);
     let script = thread::spawn(move || {
@@ -177,35 +161,13 @@ fn a_write_that_may_have_been_done_is_unknown_when_its_session_has_expired() {
         peer.write();
         peer.close();
         let mut peer = server.peer();
-        let (id, _) = peer.write();
-        peer.answer(id, expired());
+        assert_eq!(peer.answer_write(expired()), place(9, 1, 1));
+        peer.open_session(30);
+        assert_eq!(peer.answer_write(written(31)), place(30, 1, 1));
     });
     let error = block_on(client.set("a", "1")).unwrap_err();
     let why = Why::Session(SessionError::Expired);
     assert_eq!(error, Error::OutcomeUnknown(Unknown { why, appended: None }));
-    script.join().unwrap();
-}
-
-#[test]
-fn no_further_write_uses_an_expired_session_although_the_outcome_of_the_last_one_is_unknown() {
-    let server = Fake::start();
-    let client = client(&[&server]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        peer.open_session(9);
-        peer.write();
-        peer.close();
-        let mut peer = server.peer();
-        let (id, again) = peer.write();
-        assert_eq!(again, place(9, 1, 1));
-        peer.answer(id, expired());
-        peer.open_session(30);
-        let (id, next) = peer.write();
-        assert_eq!(next, place(30, 1, 1));
-        peer.answer(id, written(31));
-    });
-    let error = block_on(client.set("a", "1")).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::OutcomeUnknown, "{error}");
     assert_eq!(block_on(client.set("b", "2")).unwrap().revision(), 31);
     script.join().unwrap();
 }
@@ -239,16 +201,14 @@ fn a_write_that_may_have_been_done_is_never_told_as_refused() {
 fn a_session_that_cannot_be_opened_is_the_writes_error() {
     let server = Fake::start();
     let client = client(&[&server]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         for _ in 0..2 {
             let (id, ()) = peer.request(|operation| assert_eq!(operation, &Operation::OpenSession));
             peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
         }
         // For the next write, the client tries again to open a session.
         peer.open_session(9);
-        let (id, _) = peer.write();
-        peer.answer(id, written(20));
+        peer.answer_write(written(20));
     });
     assert_eq!(block_on(client.set("a", "1")), Err(Error::Refused(Refusal::NoQuorum { have: 1, need: 2 })));
     block_on(client.set("a", "1")).unwrap();
@@ -259,15 +219,15 @@ fn a_session_that_cannot_be_opened_is_the_writes_error() {
 fn a_write_that_waits_for_copies_is_in_a_session_of_its_own() {
     let server = Fake::start();
     let client = client(&[&server]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.open_session(9);
-        let (id, _) = peer.write();
-        peer.answer(id, written(20));
+        peer.answer_write(written(20));
         peer.open_session(21);
-        let (id, slow) = peer.write();
-        assert_eq!(slow, place(21, 1, 1), "however long it takes, it holds up none of the other session");
-        peer.answer(id, written(22));
+        assert_eq!(
+            peer.answer_write(written(22)),
+            place(21, 1, 1),
+            "however long it takes, it holds up none of the other session"
+        );
     });
     block_on(client.set("a", "1")).unwrap();
     block_on(client.set("b", "2").acks(Acks::All)).unwrap();
@@ -278,11 +238,9 @@ fn a_write_that_waits_for_copies_is_in_a_session_of_its_own() {
 fn closing_ends_the_session() {
     let server = Fake::start();
     let client = client(&[&server]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.open_session(9);
-        let (id, _) = peer.write();
-        peer.answer(id, written(20));
+        peer.answer_write(written(20));
         let ended = Operation::CloseSession { session: 9 };
         let (id, ()) = peer.request(|operation| assert_eq!(operation, &ended));
         peer.answer(id, written(21));
@@ -298,11 +256,9 @@ fn closing_ends_the_session() {
 fn closing_waits_no_hour_for_the_end_of_the_session() {
     let server = Fake::start();
     let client = client(&[&server]).with_deadline(Duration::from_secs(3600));
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.open_session(9);
-        let (id, _) = peer.write();
-        peer.answer(id, written(20));
+        peer.answer_write(written(20));
         peer
     });
     block_on(client.set("a", "1")).unwrap();
@@ -324,14 +280,12 @@ fn a_write_that_is_not_polled_holds_up_no_other_before_there_is_a_session() {
 fn a_write_with_an_hour_has_no_other_wait_that_long_for_the_session() {
     let server = Fake::start();
     let client = client(&[&server]).with_deadline(Duration::from_secs(60));
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         // The server does not answer the first request to open a session, like a leader that was cut off from
         // the other nodes. It still answers pings.
         peer.request(|operation| assert_eq!(operation, &Operation::OpenSession));
         peer.open_session(9);
-        let (id, _) = peer.write();
-        peer.answer(id, written(20));
+        peer.answer_write(written(20));
         peer
     });
     let mut first = Box::pin(client.set("a", "1").deadline(Duration::from_secs(3600)));
@@ -345,13 +299,7 @@ fn a_write_whose_session_finds_no_place_is_refused_at_once_if_that_is_wanted() {
     let server = Fake::with_in_flight_max(1);
     let builder = Client::builder().servers([&server.address]).when_full(WhenFull::Refuse);
     let client = builder.deadline(Duration::from_secs(60)).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        peer.pong();
-        peer
-    });
-    block_on(client.ping()).unwrap();
-    let _silent = script.join().unwrap();
+    let _silent = server.connected(&client);
     let mut open = Box::pin(client.ping());
     assert_eq!(block_on(poll_once(open.as_mut())), None);
     assert_eq!(in_time(client.set("a", "1")), Err(Error::InFlight));
@@ -376,11 +324,9 @@ fn writes_that_wait_for_a_session_say_nothing_of_the_bound_on_calls_in_flight() 
 fn a_write_that_finds_its_sessions_window_full_says_that_too_many_are_in_flight() {
     let server = Fake::start();
     let client = client(&[&server]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.open_session(9);
-        let (id, _) = peer.write();
-        peer.answer(id, written(20));
+        peer.answer_write(written(20));
         peer
     });
     block_on(client.set("a", "1")).unwrap();
@@ -407,8 +353,7 @@ fn after_a_failover_writes_that_may_have_happened_wait_for_a_place_although_new_
     let script = thread::spawn(move || {
         let [mut old, mut new] = [old, new].map(|server| {
             let mut peer = server.peer();
-            let id = peer.id();
-            peer.answer(id, value(1, b"v"));
+            peer.answer_next(value(1, b"v"));
             peer
         });
         old.open_session(9);
@@ -434,20 +379,17 @@ fn a_session_is_opened_also_if_that_takes_longer_than_each_write_may() {
     let server = Fake::start();
     let client = client(&[&server]);
     let (give_up, has_given_up) = channel();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.pong();
         has_given_up.recv().unwrap();
         // Only the last request still counts. Earlier ones belong to tries that the client has given up.
-        let (session, _) = loop {
+        loop {
             let (id, is_opening) = peer.request(|operation| operation == &Operation::OpenSession);
             if !is_opening {
-                peer.answer(id, written(6));
-                break (5, id);
+                return peer.answer(id, written(6));
             }
             peer.answer(id, written(5));
-        };
-        session
+        }
     });
     block_on(client.ping()).unwrap();
     let brief = client.with_deadline(Duration::from_millis(100));
@@ -474,8 +416,7 @@ fn a_session_is_opened_also_if_that_takes_longer_than_half_the_time_of_each_writ
     const TAKES_MS: u32 = 1200;
     let server = Fake::start();
     let client = client(&[&server]).with_deadline(Duration::from_secs(2));
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         // Answer all requests until the client is gone. Some belong to writes that the client has already
         // given up.
         while let Some(body) = peer.frame() {

@@ -68,8 +68,7 @@ fn a_client_that_is_full_refuses_if_that_is_wanted() {
     let server = Fake::with_in_flight_max(1);
     let builder = Client::builder().servers([&server.address]).when_full(WhenFull::Refuse);
     let client = builder.deadline(Duration::from_secs(10)).exactly_once(false).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.pong(); // Now the client knows the server's limit on calls.
         let id = peer.id();
         (peer, id)
@@ -105,8 +104,7 @@ fn an_answer_that_has_come_is_not_too_late_although_nobody_ran_the_driver_or_tol
         let builder = Client::builder().servers([&server.address]).exactly_once(false);
         let (client, driver) = builder.build().unwrap();
         let ((rest, rests), (answered, is_answered)) = (channel(), channel());
-        let script = thread::spawn(move || {
-            let mut peer = server.peer();
+        let script = server.script(move |mut peer| {
             peer.pong();
             let id = peer.id();
             rests.recv().unwrap();

@@ -19,8 +19,7 @@ fn connected(others: &[String]) -> (Client, SteppedDriver, Peer) {
     let server = Fake::hung();
     let servers = [&server.address].into_iter().chain(others);
     let (client, driver) = SteppedDriver::of(Client::builder().servers(servers).exactly_once(false));
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.pong();
         peer
     });

@@ -51,8 +51,7 @@ fn a_change_is_asked_for_again_when_another_node_becomes_leader() {
     let (old_leader, new_leader) = (Fake::start(), cluster(3, 2));
     let client = client([&old_leader.address]);
     let address = new_leader.address.clone();
-    let script = thread::spawn(move || {
-        let mut peer = old_leader.peer();
+    let script = old_leader.script(move |mut peer| {
         let id = change(&mut peer);
         peer.answer(id, Outcome::Unknown { index: 7, copies: 1 });
         let id = change(&mut peer);

@@ -15,17 +15,8 @@ use quorate_protocol::request::{Operation, Request};
 fn calls_above_the_bound_wait_for_a_place() {
     let server = Fake::with_in_flight_max(2);
     let client = client([&server.address]);
+    let mut peer = server.connected(&client); // The client learns the server's limit when it connects.
     block_on(async {
-        // The client learns the server's limit on calls in flight when it connects. So the test makes it
-        // connect first.
-        let script = smol::unblock(move || {
-            let mut peer = server.peer();
-            peer.pong();
-            peer
-        });
-        let (peer, pong) = zip(script, client.ping()).await;
-        pong.unwrap();
-        let mut peer = peer;
         let mut calls = Box::pin(zip(zip(client.set("a", "1"), client.set("b", "2")), client.set("c", "3")));
         assert!(poll_once(calls.as_mut()).await.is_none());
         let late = brief(&client);
@@ -47,13 +38,11 @@ fn a_call_that_is_not_polled_keeps_no_free_place_from_the_next() {
     let server = Fake::with_in_flight_max(1);
     let client = client([&server.address]).with_deadline(Duration::from_secs(5));
     let (polled, are_polled) = channel();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.pong();
         are_polled.recv().unwrap();
         for index in [1, 2] {
-            let id = peer.id();
-            peer.answer(id, written(index));
+            peer.answer_next(written(index));
         }
         peer
     });
@@ -72,8 +61,7 @@ fn who_waits_for_a_place_at_a_server_that_says_nothing_goes_elsewhere() {
     given_time(|deadline| {
         let hung = Fake::with_in_flight_max(1);
         let client = client([hung.address.clone(), store()]);
-        let script = thread::spawn(move || {
-            let mut peer = hung.peer();
+        let script = hung.script(move |mut peer| {
             peer.pong();
             peer
         });
@@ -134,8 +122,7 @@ fn a_server_is_told_only_the_time_that_is_left_of_a_call_that_has_waited_for_a_p
     const WAIT: Duration = Duration::from_millis(400);
     let server = Fake::with_in_flight_max(1);
     let client = client([&server.address]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.pong(); // Now the client knows the server's limit on calls.
         let first = peer.id();
         thread::sleep(WAIT); // This leaves less time for the second call.
@@ -159,8 +146,7 @@ fn a_write_that_is_polled_too_late_to_take_its_free_place_is_not_sent() {
         let server = Fake::with_in_flight_max(1);
         let client = client([&server.address]);
         let (polled, are_polled) = channel();
-        let script = thread::spawn(move || {
-            let mut peer = server.peer();
+        let script = server.script(move |mut peer| {
             peer.pong(); // Now the client knows the server's limit on calls.
             let id = peer.id();
             are_polled.recv().unwrap();
@@ -204,15 +190,13 @@ fn a_call_that_was_answered_and_is_not_polled_keeps_no_place_from_the_next() {
     let server = Fake::with_in_flight_max(1);
     let client = client([&server.address]).with_deadline(Duration::from_secs(5));
     let ((polled, is_polled), (answered, is_answered)) = (channel(), channel());
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         peer.pong();
         let id = peer.id();
         is_polled.recv().unwrap();
         peer.answer(id, written(1));
         answered.send(()).unwrap();
-        let id = peer.id();
-        peer.answer(id, written(2));
+        peer.answer_next(written(2));
         peer
     });
     block_on(client.ping()).unwrap();

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{brief, client, given_time, in_time};
+use crate::fake::calls::{brief, client, given_time, in_time, patient};
 use crate::fake::{Fake, always, nobody, not_leader, refusing, store, value, written};
 use async_io::Timer;
 use futures_lite::future::{block_on, zip};
@@ -20,11 +20,7 @@ fn the_leader_is_followed() {
     let follower = Fake::start();
     let leader = store();
     let client = client([&follower.address]);
-    let script = thread::spawn(move || {
-        let mut peer = follower.peer();
-        let id = peer.id();
-        peer.answer(id, not_leader(Some(&leader)));
-    });
+    let script = follower.script(move |mut peer| peer.answer_next(not_leader(Some(&leader))));
     block_on(client.set("a", "1")).unwrap();
     script.join().unwrap();
     assert!(block_on(client.get("a")).unwrap().value.is_some());
@@ -33,7 +29,7 @@ fn the_leader_is_followed() {
 #[test]
 fn a_node_that_joins_is_found_although_the_connection_to_another_one_stays() {
     let server = Fake::growing(&store());
-    let builder = Client::builder().servers([&server.address]).deadline(Duration::from_secs(10));
+    let builder = patient([&server.address]);
     let builder = builder.connect_timeout(Duration::from_secs(20)).nodes_pause(Duration::from_millis(10));
     let client = builder.connect().unwrap();
     let script = thread::spawn(move || {
@@ -71,15 +67,13 @@ fn a_server_of_these_tests_goes_on_after_a_client_that_was_gone_before_it_said_a
 fn what_is_in_flight_is_answered_before_a_follower_is_left() {
     let (follower, leader) = (Fake::start(), Fake::start());
     let client = client([&follower.address]);
-    let script = thread::spawn(move || {
-        let mut peer = follower.peer();
+    let script = follower.script(move |mut peer| {
         peer.pong();
         let (first, second) = (peer.id(), peer.id());
         peer.answer(second, not_leader(Some(&leader.address)));
         peer.answer(first, written(7));
         let mut peer = leader.peer();
-        let id = peer.id();
-        peer.answer(id, written(8));
+        peer.answer_next(written(8));
     });
     // Connect first, because only calls that find an open connection are sent in the order in which they were
     // made.
@@ -109,14 +103,11 @@ fn writes_that_lack_a_quorum_send_no_later_call_to_a_server_that_hangs() {
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     hung.set_nonblocking(true).unwrap();
     let client = client([leader.address.clone(), follower, hung.local_addr().unwrap().to_string()]);
-    let script = thread::spawn(move || {
-        let mut peer = leader.peer();
+    let script = leader.script(move |mut peer| {
         for _ in 0..4 {
-            let id = peer.id();
-            peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
+            peer.answer_next(Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
         }
-        let id = peer.id();
-        peer.answer(id, written(7));
+        peer.answer_next(written(7));
     });
     for _ in 0..2 {
         let refused = Err(Error::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
@@ -163,8 +154,7 @@ fn a_server_that_hangs_is_left_long_before_a_deadline_of_hours() {
 fn a_server_that_takes_long_and_says_that_it_is_there_is_waited_for() {
     let server = Fake::hung();
     let client = client([server.address.clone(), nobody()]).with_deadline(Duration::from_secs(3600));
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         let id = peer.id();
         for _ in 0..3 {
             let (ping, is_ping) = peer.request(|operation| operation == &Operation::Ping);
@@ -186,8 +176,7 @@ fn a_connection_that_says_nothing_is_replaced() {
         let mut silent = server.peer();
         silent.pong(); // From here on, this server says nothing.
         let mut peer = server.peer();
-        let id = peer.id();
-        peer.answer(id, value(4, b"v"));
+        peer.answer_next(value(4, b"v"));
     });
     block_on(client.ping()).unwrap();
     assert_eq!(block_on(brief(&client).get("a")), Err(Error::Deadline));
@@ -211,8 +200,12 @@ fn the_leader_hands_over_although_a_server_that_has_no_state_is_asked_first() {
 
 /// Returns a client whose reads any replica may answer.
 fn reader<S: Into<String>>(servers: impl IntoIterator<Item = S>, read_from: ReadFrom) -> Client {
-    let builder = Client::builder().servers(servers).deadline(Duration::from_secs(10));
-    builder.consistency(Consistency::Local).read_from(read_from).connect().unwrap()
+    patient(servers)
+        .consistency(Consistency::Local)
+        .read_from(read_from)
+        .probe_pause(Duration::from_millis(200))
+        .connect()
+        .unwrap()
 }
 
 #[test]
@@ -265,10 +258,8 @@ fn what_a_server_has_answered_is_said_although_another_one_is_not_there() {
     given_time(|deadline| {
         let server = Fake::start();
         let client = client([server.address.clone(), nobody()]);
-        thread::spawn(move || {
-            let mut peer = server.peer();
-            let id = peer.id();
-            peer.answer(id, not_leader(None));
+        server.script(move |mut peer| {
+            peer.answer_next(not_leader(None));
             peer.close();
             // From here on, the server closes each connection at once.
         });

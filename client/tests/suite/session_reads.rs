@@ -46,13 +46,11 @@ fn a_follower_that_leaves_the_refusal_of_a_read_to_the_leader_still_gets_reads()
     let follower = Fake::start();
     let (leader, _refused) = always(Refusal::BadRequest("the user may not read this key".into()));
     let client = reader([follower.address.clone(), leader]).read_from(ReadFrom::Spread).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = follower.peer();
+    let script = follower.script(move |mut peer| {
         let id = peer.id();
         let unsure = Refusal::NotReady("as far as it knows, the user may not read this key".into());
         peer.answer(id, Outcome::Refused(unsure));
-        let id = peer.id();
-        peer.answer(id, value(1, b"v"));
+        peer.answer_next(value(1, b"v"));
     });
     // The reads go to both servers in turn.
     let are_answered = [(); 3].map(|()| block_on(client.get("a")).is_ok());
@@ -60,31 +58,28 @@ fn a_follower_that_leaves_the_refusal_of_a_read_to_the_leader_still_gets_reads()
     script.join().unwrap();
 }
 
-/// Takes the next request, which must be a read. Returns its id, and whether it comes from the application.
-/// The application reads only "a", and the client itself reads another key to probe a replica.
-fn read_of_application(peer: &mut Peer) -> (u64, bool) {
-    peer.request(|operation| match operation {
+/// Answers the next request, which must be a read. Returns whether it comes from the application, which reads
+/// only "a". The client itself reads another key to probe a replica.
+fn answer_read(peer: &mut Peer, outcome: Outcome<'_>) -> bool {
+    let (id, is_of_application) = peer.request(|operation| match operation {
         Operation::Get { key, .. } => *key == b"a",
         other => panic!("{other:?} is no read"),
-    })
+    });
+    peer.answer(id, outcome);
+    is_of_application
 }
 
 #[test]
 fn a_replica_that_was_behind_gets_reads_when_it_has_shown_that_it_has_caught_up() {
     let lagging = Fake::start();
-    let client = reader([store(), lagging.address.clone()]).read_from(ReadFrom::Spread).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = lagging.peer();
-        for is_of_application in [true, false] {
-            let (id, is) = read_of_application(&mut peer);
-            assert_eq!(is, is_of_application);
-            peer.answer(id, Outcome::Refused(Refusal::Behind { applied: 1 }));
-        }
-        for is_of_application in [false, true] {
-            let (id, is) = read_of_application(&mut peer);
-            assert_eq!(is, is_of_application);
-            peer.answer(id, value(1, b"v"));
-        }
+    let builder = reader([store(), lagging.address.clone()]).read_from(ReadFrom::Spread);
+    let client = builder.probe_pause(Duration::from_millis(200)).connect().unwrap();
+    let script = lagging.script(move |mut peer| {
+        let behind = || Outcome::Refused(Refusal::Behind { applied: 1 });
+        assert!(answer_read(&mut peer, behind()));
+        assert!(!answer_read(&mut peer, behind()), "a probe comes next");
+        assert!(!answer_read(&mut peer, value(1, b"v")), "a probe that is refused brings no reads back");
+        while !answer_read(&mut peer, value(1, b"v")) {} // On a busy machine, further probes may be on their way.
     });
     let began = Instant::now();
     while !script.is_finished() && began.elapsed() < Duration::from_secs(40) {
@@ -101,8 +96,7 @@ fn a_replica_that_answers_too_late_gets_no_more_reads_while_another_can_answer()
     let client =
         reader(servers).read_from(ReadFrom::Spread).deadline(Duration::from_secs(2)).connect().unwrap();
     // The server answers pings, but nothing else.
-    let script = thread::spawn(move || {
-        let mut peer = late.peer();
+    let script = late.script(move |mut peer| {
         let bodies = std::iter::from_fn(|| peer.frame());
         let is_read = |body: &Vec<u8>| match parse::<Request<'_>>(body).unwrap().operation {
             Operation::Get { key, .. } => key == b"a",
@@ -123,8 +117,7 @@ fn writes_stay_where_the_leader_is_when_it_answers_a_read_too_late() {
     let leader = Fake::start();
     let builder = reader([leader.address.clone(), store()]).exactly_once(false);
     let client = builder.deadline(Duration::from_secs(2)).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = leader.peer();
+    let script = leader.script(move |mut peer| {
         peer.pong();
         let (ping, _read) = (peer.id(), peer.id());
         peer.answer(ping, Outcome::Pong); // This shows that the server is there.
@@ -144,8 +137,7 @@ fn writes_stay_where_the_leader_is_when_it_begins_a_watch_too_late() {
     let (leader, other) = (Fake::start(), Fake::start());
     let builder = reader([&leader.address, &other.address]).exactly_once(false);
     let client = builder.deadline(Duration::from_secs(2)).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = leader.peer();
+    let script = leader.script(move |mut peer| {
         peer.pong();
         let (ping, _watch) = (peer.id(), peer.id());
         peer.answer(ping, Outcome::Pong); // This shows that the server is there.
@@ -153,10 +145,8 @@ fn writes_stay_where_the_leader_is_when_it_begins_a_watch_too_late() {
         let (write, _) = peer.write();
         peer.answer(write, written(7));
     });
-    let begun = thread::spawn(move || {
-        let mut peer = other.peer();
-        let (id, _) = peer.watch();
-        peer.answer(id, changes(11, &[(11, "a")]));
+    let begun = other.script(move |mut peer| {
+        peer.answer_watch(changes(11, &[(11, "a")]));
         peer
     });
     block_on(client.ping()).unwrap();
@@ -174,13 +164,9 @@ fn a_read_finds_the_one_replica_that_does_not_answer_too_late() {
     // These servers answer pings, but nothing else.
     let late = [Fake::start(), Fake::start()];
     let [first, second] = late.each_ref().map(|server| server.address.clone());
-    let client = reader([first, second, store()]).deadline(Duration::from_secs(6)).connect().unwrap();
-    let scripts = late.map(|server| {
-        thread::spawn(move || {
-            let mut peer = server.peer();
-            std::iter::from_fn(|| peer.frame()).count()
-        })
-    });
+    let client = reader([first, second, store()]).deadline(Duration::from_secs(4)).connect().unwrap();
+    let scripts =
+        late.map(|server| server.script(move |mut peer| std::iter::from_fn(|| peer.frame()).count()));
     block_on(client.get("a")).unwrap();
     drop(client);
     assert_eq!(scripts.map(|script| script.join().unwrap()), [1, 1], "each is asked once");
@@ -190,8 +176,7 @@ fn a_read_finds_the_one_replica_that_does_not_answer_too_late() {
 fn a_session_read_sees_what_a_watch_has_shown() {
     let server = Fake::start();
     let client = reader([&server.address]).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         let (id, _) = peer.watch();
         peer.answer(id, changes(10, &[]));
         peer.answer(id, changes(14, &[(11, "a"), (12, "b")]));
@@ -215,10 +200,8 @@ fn a_session_read_sees_what_a_watch_has_shown() {
 fn a_session_read_sees_what_a_watch_does_not_tell_as_it_was_there_before() {
     let server = Fake::start();
     let client = reader([&server.address]).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        let (id, _) = peer.watch();
-        peer.answer(id, changes(10, &[]));
+    let script = server.script(move |mut peer| {
+        peer.answer_watch(changes(10, &[]));
         peer
     });
     let mut watch = client.watch(prefix(b""));
@@ -251,8 +234,7 @@ fn a_read_finds_the_one_replica_that_is_not_behind() {
 fn first_try_of_an_hour(answer: Outcome<'static>, call: impl FnOnce(&Client)) -> Duration {
     let server = Fake::start();
     let client = reader([&server.address]).deadline(Duration::from_secs(3600)).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         let body = peer.frame().unwrap();
         let request = parse::<Request<'_>>(&body).unwrap();
         peer.answer(request.id, Outcome::Refused(Refusal::Behind { applied: 1 }));

@@ -5,10 +5,9 @@ use std::sync::mpsc::channel;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::in_time;
+use crate::fake::calls::{client, in_time, patient};
 use crate::fake::{Fake, changes, node, store, token};
-use async_io::Timer;
-use futures_lite::future::{block_on, or, poll_once};
+use futures_lite::future::{block_on, poll_once};
 use quorate_client::blocking::iter;
 use quorate_client::{
     Acks, Appended, Client, Consistency, Error, ErrorKind, Range, RangeEnd, Receipt, Refusal, SessionToken,
@@ -18,15 +17,10 @@ use quorate_protocol::request::{self, InvalidRequest, Operation, Request};
 use quorate_protocol::response::{Change, NewValue, Outcome, Response};
 use quorate_protocol::{Durability, frame, limits, parse};
 
-fn client(server: &Fake) -> Client {
-    let builder = Client::builder().servers([&server.address]).deadline(Duration::from_secs(10));
-    builder.exactly_once(false).connect().unwrap()
-}
-
 #[test]
 fn a_watch_goes_on_behind_what_it_has_handed_out_when_its_server_is_lost() {
     let server = Fake::start();
-    let client = client(&server);
+    let client = client([&server.address]);
     let script = thread::spawn(move || {
         let mut peer = server.peer();
         let (id, after) = peer.watch();
@@ -50,9 +44,8 @@ fn a_watch_goes_on_behind_what_it_has_handed_out_when_its_server_is_lost() {
 #[test]
 fn the_position_of_a_watch_is_behind_whole_entries() {
     let server = Fake::start();
-    let client = client(&server);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let client = client([&server.address]);
+    let script = server.script(move |mut peer| {
         let (id, after) = peer.watch();
         assert_eq!(after, Some(10));
         peer.answer(id, changes(10, &[]));
@@ -78,11 +71,10 @@ fn the_position_of_a_watch_is_behind_whole_entries() {
 #[test]
 fn the_position_of_a_watch_moves_while_it_waits() {
     let server = Fake::start();
-    let client = client(&server);
+    let client = client([&server.address]);
     let mut watch = client.watch_key(b"a");
     assert_eq!(watch.token(), None);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         let (id, range) = peer.request(|operation| match operation {
             Operation::Watch { range, .. } => {
                 (range.start.to_vec(), range.end.includes(b"a"), range.end.includes(b"a\0"))
@@ -93,10 +85,7 @@ fn the_position_of_a_watch_moves_while_it_waits() {
         peer.answer(id, changes(10, &[]));
         assert!(peer.frame().is_some(), "it is cancelled");
     });
-    while watch.token().is_none() {
-        assert_eq!(block_on(poll_once(watch.next())), None, "nothing has changed");
-        thread::yield_now();
-    }
+    begin(&mut watch);
     assert_eq!(watch.token().unwrap().index(), 10);
     drop(watch);
     script.join().unwrap();
@@ -144,7 +133,7 @@ fn begun_watch(client: &Client) -> Watch {
 #[test]
 fn a_watch_too_many_is_refused_until_another_one_is_dropped() {
     let server = Fake::start();
-    let client = client(&server);
+    let client = client([&server.address]);
     let served = serve_watches(server);
     let mut watches: Vec<_> = (0..limits::WATCHES_MAX).map(|_| begun_watch(&client)).collect();
     let mut one_more = client.watch(prefix(b""));
@@ -174,19 +163,14 @@ fn a_watch_goes_to_a_replica_that_has_a_place_for_it() {
 
 /// Returns the first item of a watch, which must be an error.
 fn first(mut watch: Watch) -> Error {
-    let late = async {
-        Timer::after(Duration::from_secs(20)).await;
-        panic!("it said nothing")
-    };
-    block_on(or(watch.next(), late)).expect("it has no end").unwrap_err()
+    in_time(watch.next()).expect("it has no end").unwrap_err()
 }
 
 #[test]
 fn a_watch_behind_a_token_of_the_future_says_that_the_replicas_are_not_there_yet() {
     let server = Fake::start();
-    let client = client(&server);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let client = client([&server.address]);
+    let script = server.script(move |mut peer| {
         peer.pong();
         let mut told = Vec::new();
         while let Some(body) = peer.frame() {
@@ -221,17 +205,11 @@ fn a_watch_that_finds_no_place_ends_as_other_calls_do() {
         let server = Fake::with_in_flight_max(1);
         let builder = Client::builder().servers([&server.address]).when_full(when_full);
         let client = builder.deadline(Duration::from_secs(60)).connect().unwrap();
-        let script = thread::spawn(move || {
-            let mut peer = server.peer();
-            peer.pong();
-            peer
-        });
-        block_on(client.ping()).unwrap();
+        let mut peer = server.connected(&client);
         let mut open = Box::pin(client.ping());
         assert_eq!(block_on(poll_once(open.as_mut())), None);
         let watch = client.with_deadline(Duration::from_millis(patience)).watch(prefix(b""));
         assert_eq!(first(watch), Error::InFlight);
-        let mut peer = script.join().unwrap();
         peer.pong();
         block_on(open).unwrap();
     }
@@ -239,7 +217,7 @@ fn a_watch_that_finds_no_place_ends_as_other_calls_do() {
 
 #[test]
 fn a_watch_of_nothing_is_wrong_use() {
-    let client = client(&Fake::start());
+    let client = client([Fake::start().address]);
     assert_eq!(first(client.watch_key(b"")), Error::Invalid(InvalidRequest::EmptyKey));
     let long = vec![b'k'; limits::KEY_BYTES_MAX + 1];
     assert_eq!(first(client.watch_key(&long)), Error::Invalid(InvalidRequest::KeyTooLong(long.len())));
@@ -255,11 +233,9 @@ fn a_watch_of_nothing_is_wrong_use() {
 #[test]
 fn a_watch_whose_history_is_lost_ends_and_says_so() {
     let server = Fake::start();
-    let client = client(&server);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        let (id, _) = peer.watch();
-        peer.answer(id, Outcome::Refused(Refusal::HistoryLost { after: 3, oldest: 7 }));
+    let client = client([&server.address]);
+    let script = server.script(move |mut peer| {
+        peer.answer_watch(Outcome::Refused(Refusal::HistoryLost { after: 3, oldest: 7 }));
         peer
     });
     let mut watch = client.watch(prefix(b"")).after("q1-3-3".parse().unwrap());
@@ -273,15 +249,12 @@ fn a_watch_whose_history_is_lost_ends_and_says_so() {
 fn a_watch_goes_on_where_a_replica_remembers_what_another_has_forgotten() {
     let (forgetful, other) = (Fake::start(), Fake::start());
     let addresses = [forgetful.address.clone(), other.address.clone()];
-    let client = Client::builder().servers(addresses).deadline(Duration::from_secs(10)).connect().unwrap();
+    let client = patient(addresses).connect().unwrap();
     let script = thread::spawn(move || {
         let mut peer = forgetful.peer();
-        let (id, _) = peer.watch();
-        peer.answer(id, Outcome::Refused(Refusal::HistoryLost { after: 3, oldest: 7 }));
+        peer.answer_watch(Outcome::Refused(Refusal::HistoryLost { after: 3, oldest: 7 }));
         let mut peer = other.peer();
-        let (id, after) = peer.watch();
-        assert_eq!(after, Some(3));
-        peer.answer(id, changes(4, &[(4, "key")]));
+        assert_eq!(peer.answer_watch(changes(4, &[(4, "key")])), Some(3));
         (forgetful, peer)
     });
     let mut watch = client.watch(prefix(b"")).after("q1-3-3".parse().unwrap());
@@ -294,14 +267,10 @@ fn a_watch_whose_server_hangs_goes_on_elsewhere_whatever_the_deadline() {
     let (hung, other) = (Fake::hung(), Fake::start());
     let addresses = [hung.address.clone(), other.address.clone()];
     let client = Client::builder().servers(addresses).deadline(Duration::from_secs(3600)).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut silent = hung.peer();
-        let (id, _) = silent.watch();
-        silent.answer(id, changes(4, &[]));
+    let script = hung.script(move |mut silent| {
+        silent.answer_watch(changes(4, &[]));
         let mut peer = other.peer();
-        let (id, after) = peer.watch();
-        assert_eq!(after, Some(4));
-        peer.answer(id, changes(5, &[(5, "key")]));
+        assert_eq!(peer.answer_watch(changes(5, &[(5, "key")])), Some(4));
         (silent, peer)
     });
     let mut watch = client.watch(prefix(b""));
@@ -315,10 +284,9 @@ fn a_watch_that_is_not_taken_holds_a_bound_and_goes_on_from_there() {
     // So the watch fills its buffer exactly once, however slow the test is.
     const CHANGES: u64 = 6000;
     let server = Fake::start();
-    let client = client(&server);
+    let client = client([&server.address]);
     let (overrun, is_overrun) = channel();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         let (id, _) = peer.watch();
         let value = [b'v'; 1024];
         let change = |index| Change { index, key: b"key", value: Some(NewValue(&value)) };
@@ -355,8 +323,7 @@ fn a_call_ends_at_its_deadline_also_while_changes_come_without_a_pause() {
     let (client, driver) = Client::builder().servers([&server.address]).build().unwrap();
     let driver = thread::spawn(|| block_on(driver));
     let (ended, has_ended) = channel();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         let (id, _) = peer.watch();
         let mut pages = Vec::new();
         for index in 1..=100 {
@@ -393,9 +360,8 @@ fn receipt(nodes: &[u8], survives_failover: bool) -> Receipt {
 #[test]
 fn progress_tells_each_count_of_copies_and_the_result_last() {
     let server = Fake::start();
-    let client = client(&server);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let client = client([&server.address]);
+    let script = server.script(move |mut peer| {
         let (id, options) = peer.request(|operation| match operation {
             Operation::Write { options, .. } => *options,
             other => panic!("{other:?} is no write"),
@@ -424,9 +390,8 @@ fn progress_tells_each_count_of_copies_and_the_result_last() {
 #[test]
 fn progress_that_breaks_off_tells_what_was_known() {
     let server = Fake::start();
-    let client = client(&server);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let client = client([&server.address]);
+    let script = server.script(move |mut peer| {
         let (id, ()) = peer.request(|_| ());
         peer.answer(id, Outcome::Progress { receipt: receipt(&[1], false) });
         peer.close();
@@ -445,9 +410,8 @@ fn progress_that_breaks_off_tells_what_was_known() {
 #[test]
 fn progress_that_breaks_off_does_not_say_of_a_committed_write_that_it_is_not_committed() {
     let server = Fake::start();
-    let client = client(&server);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let client = client([&server.address]);
+    let script = server.script(move |mut peer| {
         let (id, ()) = peer.request(|_| ());
         peer.answer(id, Outcome::Progress { receipt: receipt(&[1], false) });
         peer.answer(id, Outcome::Progress { receipt: receipt(&[1, 3], true) });
@@ -466,9 +430,8 @@ fn progress_that_breaks_off_does_not_say_of_a_committed_write_that_it_is_not_com
 #[test]
 fn a_write_that_is_stored_but_not_committed_says_so() {
     let server = Fake::start();
-    let client = client(&server);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let client = client([&server.address]);
+    let script = server.script(move |mut peer| {
         let (id, acks) = peer.request(|operation| match operation {
             Operation::Write { options, .. } => options.acks,
             other => panic!("{other:?} is no write"),
@@ -488,8 +451,7 @@ fn session_reads_carry_what_the_client_has_seen_and_what_it_was_given() {
     let builder = Client::builder().servers([&server.address]).consistency(Consistency::Session);
     let given: SessionToken = "q1-2-5".parse().unwrap();
     let client = builder.session_token(given).connect().unwrap();
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         for (asked, seen) in [(5, 8), (8, 8)] {
             let (id, consistency) = peer.request(|operation| match operation {
                 Operation::Get { consistency, .. } => *consistency,
@@ -508,7 +470,7 @@ fn session_reads_carry_what_the_client_has_seen_and_what_it_was_given() {
 
 #[test]
 fn a_client_does_not_wait_for_a_progress_that_has_told_everything() {
-    let client = Client::builder().servers([store()]).deadline(Duration::from_secs(10)).connect().unwrap();
+    let client = patient([store()]).connect().unwrap();
     let mut progress = client.set("a", "1").progress();
     block_on(progress.next()).unwrap().unwrap();
     assert!(progress.result().is_some());

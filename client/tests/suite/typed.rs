@@ -70,8 +70,7 @@ fn a_typed_watch_tells_changes_of_its_types_and_goes_on_behind_others() {
     let server = Fake::start();
     let client = client(&server);
     let names = client.typed::<u8, String>("n/");
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
+    let script = server.script(move |mut peer| {
         let (id, after) = peer.request(|operation| match operation {
             Operation::Watch { range, after } if range.start == b"n/" => *after,
             other => panic!("{other:?} is no watch of the part"),

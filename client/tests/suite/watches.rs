@@ -7,7 +7,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{given_time, in_time};
+use crate::fake::calls::{given_time, in_time, patient};
 use crate::fake::{Fake, Peer, always, changes, nobody, not_leader, refusing, value};
 use futures_lite::future::{block_on, or, poll_once};
 use quorate_client::{Change, Client, Error, ErrorKind, Refusal, Watch, limits, prefix};
@@ -17,7 +17,7 @@ use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::Outcome;
 
 fn client<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Client {
-    Client::builder().servers(servers).deadline(Duration::from_secs(10)).connect().unwrap()
+    patient(servers).connect().unwrap()
 }
 
 fn forgotten() -> Refusal {
@@ -39,13 +39,10 @@ fn a_watch_goes_on_at_a_replica_whose_connection_broke_if_no_other_remembers() {
     let client = client([server.address.clone(), always(forgotten()).0]);
     let script = thread::spawn(move || {
         let mut peer = server.peer();
-        let (id, _) = peer.watch();
-        peer.answer(id, changes(10, &[]));
+        peer.answer_watch(changes(10, &[]));
         peer.close();
         let mut peer = server.peer();
-        let (id, after) = peer.watch();
-        assert_eq!(after, Some(10));
-        peer.answer(id, changes(11, &[(11, "a")]));
+        assert_eq!(peer.answer_watch(changes(11, &[(11, "a")])), Some(10));
         peer
     });
     assert_eq!(next(&mut client.watch(prefix(b""))).unwrap().index, 11);
@@ -66,8 +63,7 @@ fn a_watch_that_only_an_unreachable_replica_could_remember_is_over_at_its_deadli
 fn take_all(server: &Fake, page: fn() -> Outcome<'static>) -> Peer {
     let mut peer = server.peer();
     for _ in 0..limits::WATCHES_MAX {
-        let (id, _) = peer.watch();
-        peer.answer(id, page());
+        peer.answer_watch(page());
     }
     peer
 }
@@ -123,11 +119,8 @@ fn a_watch_passes_by_a_replica_that_keeps_no_history() {
     let (without, _) = always(Refusal::Unsupported("watches: ask another replica".into()));
     let server = Fake::start();
     let watching = client([without.clone(), server.address.clone()]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        let (id, after) = peer.watch();
-        assert_eq!(after, Some(10));
-        peer.answer(id, changes(11, &[(11, "a")]));
+    let script = server.script(move |mut peer| {
+        assert_eq!(peer.answer_watch(changes(11, &[(11, "a")])), Some(10));
         peer
     });
     assert_eq!(next(&mut watch_after_10(&watching)).unwrap().index, 11);
@@ -144,10 +137,8 @@ fn a_watch_finds_the_one_replica_that_has_a_place_for_it() {
     };
     let server = Fake::start();
     let client = client([full(), full(), server.address.clone()]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        let (id, _) = peer.watch();
-        peer.answer(id, changes(11, &[(11, "a")]));
+    let script = server.script(move |mut peer| {
+        peer.answer_watch(changes(11, &[(11, "a")]));
         peer
     });
     assert_eq!(next(&mut client.watch(prefix(b""))).unwrap().index, 11);
@@ -158,12 +149,9 @@ fn a_watch_finds_the_one_replica_that_has_a_place_for_it() {
 fn a_replica_that_had_no_place_for_a_watch_is_asked_again_while_another_cannot_be_reached() {
     let server = Fake::start();
     let client = client([server.address.clone(), nobody()]);
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        let (id, _) = peer.watch();
-        peer.answer(id, Outcome::Refused(Refusal::Overloaded("it already serves 1024 watches".into())));
-        let (id, _) = peer.watch();
-        peer.answer(id, changes(11, &[(11, "a")]));
+    let script = server.script(move |mut peer| {
+        peer.answer_watch(Outcome::Refused(Refusal::Overloaded("it already serves 1024 watches".into())));
+        peer.answer_watch(changes(11, &[(11, "a")]));
         peer
     });
     assert_eq!(next(&mut client.watch(prefix(b""))).unwrap().index, 11);
@@ -183,13 +171,9 @@ fn serve(server: Fake, answer: impl Fn(&Operation<'_>) -> Outcome<'static> + Sen
     });
 }
 
-/// Returns a client whose watches begin at a replica that has applied index 10, and has stopped applying
-/// entries. The leader has committed index 12, and answers watches with `told`.
-fn client_at_a_stuck_replica(told: fn() -> Outcome<'static>) -> Client {
-    let (stuck, leader) = (Fake::start(), Fake::start());
-    let builder = Client::builder().servers([&stuck.address, &leader.address]);
-    let builder = builder.deadline(Duration::from_secs(10)).nodes_pause(Duration::from_millis(50));
-    let address = leader.address.clone();
+/// Lets one server act as a replica that has applied index 10, and has stopped applying entries. It names the
+/// leader by `address`. The leader has committed index 12, and answers watches with `told`.
+fn serve_stuck(stuck: Fake, leader: Fake, address: String, told: fn() -> Outcome<'static>) {
     serve(stuck, move |operation| match operation {
         Operation::Watch { .. } => changes(10, &[]),
         Operation::Cancel { .. } => Outcome::Pong,
@@ -200,6 +184,13 @@ fn client_at_a_stuck_replica(told: fn() -> Outcome<'static>) -> Client {
         Operation::Get { .. } => value(12, b"v"),
         _ => Outcome::Pong,
     });
+}
+
+fn client_at_a_stuck_replica(told: fn() -> Outcome<'static>) -> Client {
+    let (stuck, leader) = (Fake::start(), Fake::start());
+    let builder = patient([&stuck.address, &leader.address]).nodes_pause(Duration::from_millis(50));
+    let address = leader.address.clone();
+    serve_stuck(stuck, leader, address, told);
     builder.connect().unwrap()
 }
 
@@ -266,8 +257,7 @@ fn a_silent_watch_waits_for_the_leader_no_longer_than_until_its_next_question() 
 #[test]
 fn a_silent_watch_does_not_ask_again_at_once_if_the_leader_has_too_many_connections() {
     let (replica, full) = (Fake::start(), refusing(HelloRefusal::TooManyConnections));
-    let builder = Client::builder().servers([&replica.address]).deadline(Duration::from_secs(10));
-    let client = builder.nodes_pause(Duration::from_millis(80)).connect().unwrap();
+    let client = patient([&replica.address]).nodes_pause(Duration::from_millis(80)).connect().unwrap();
     let deadlines = smol::unblock(move || {
         let mut peer = replica.peer();
         let (id, _) = peer.watch();
@@ -314,16 +304,7 @@ fn a_watch_leaves_a_stuck_replica_although_the_leader_is_far_away() {
     let builder = builder.deadline(Duration::from_secs(20)).connect_timeout(Duration::from_secs(5));
     // The client waits for the leader's position for this time, and for a connection for half of it.
     let client = builder.nodes_pause(Duration::from_secs(4)).connect().unwrap();
-    serve(stuck, move |operation| match operation {
-        Operation::Watch { .. } => changes(10, &[]),
-        Operation::Cancel { .. } => Outcome::Pong,
-        _ => not_leader(Some(&address)),
-    });
-    serve(leader, |operation| match operation {
-        Operation::Watch { .. } => changes(12, &[(12, "a")]),
-        Operation::Get { .. } => value(12, b"v"),
-        _ => Outcome::Pong,
-    });
+    serve_stuck(stuck, leader, address, || changes(12, &[(12, "a")]));
     let mut watch = client.watch(prefix(b""));
     assert_eq!(in_time(watch.next()).unwrap().unwrap().index, 12);
 }

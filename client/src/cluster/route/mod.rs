@@ -35,7 +35,7 @@ use crate::model::settings::ReadFrom;
 
 const SERVERS_MAX: usize = 64;
 
-/// How long a measured latency is valid. A server that the client avoids is probed at the same interval.
+/// How long a measured latency is valid, and how long a lost server is not asked where the leader is.
 const MEASURE_AGAIN: Duration = Duration::from_secs(5);
 
 /// After this many failed connections in a row, the client also tries the address that the cluster reports
@@ -197,10 +197,11 @@ impl Route {
         self.servers[..at].iter().any(|other| other.node == Some(node) && other.lost.is_none())
     }
 
-    /// Returns a server that the client avoids, if it is time to probe it. The probe finds out whether the
-    /// server is [available](Self::mark_back) again.
-    pub(crate) fn next_probe(&mut self, now: Instant) -> Option<usize> {
-        let was_lost = |server: &Server| server.lost.is_some() && !server.is_lost(now);
+    /// Returns a server that the client avoids, if its last probe is `pause` ago. The probe finds out whether
+    /// the server is [available](Self::mark_back) again.
+    pub(crate) fn next_probe(&mut self, now: Instant, pause: Duration) -> Option<usize> {
+        let was_lost =
+            |server: &Server| server.lost.is_some_and(|lost| now.saturating_duration_since(lost) >= pause);
         let at =
             (0..self.servers.len()).find(|at| was_lost(&self.servers[*at]) && self.may_answer_reads(*at))?;
         self.servers[at].lost = Some(now);

@@ -233,19 +233,19 @@ fn a_server_that_was_lost_is_probed_now_and_then_and_gets_reads_when_it_is_back(
     let mut route = route(&["a:1", "b:1"]);
     let lost = Instant::now();
     route.lost(0, None, lost);
-    assert_eq!(route.next_probe(lost), None, "it has just been found out");
+    assert_eq!(route.next_probe(lost, MEASURE_AGAIN), None, "it has just been found out");
     let reads = |route: &mut Route, now| {
         [ReadFrom::Nearest, ReadFrom::Spread].map(|read_from| route.for_read(read_from, now))
     };
     for round in 1..3 {
         let now = lost + MEASURE_AGAIN * round;
-        assert_eq!(route.next_probe(now), Some(0));
-        assert_eq!(route.next_probe(now), None, "one at a time");
+        assert_eq!(route.next_probe(now, MEASURE_AGAIN), Some(0));
+        assert_eq!(route.next_probe(now, MEASURE_AGAIN), None, "one at a time");
         assert_eq!(reads(&mut route, now), [1, 1]);
     }
     route.mark_back(0);
     assert_eq!(reads(&mut route, lost + MEASURE_AGAIN * 2), [0, 0]);
-    assert_eq!(route.next_probe(lost + MEASURE_AGAIN * 9), None);
+    assert_eq!(route.next_probe(lost + MEASURE_AGAIN * 9, MEASURE_AGAIN), None);
 }
 
 #[test]

@@ -13,10 +13,14 @@ use smol::LocalExecutor;
 
 use super::Peer;
 
+/// Returns a builder with a deadline that is long enough for a busy machine.
+pub(crate) fn patient<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Builder {
+    Client::builder().servers(servers).deadline(Duration::from_secs(10))
+}
+
 /// Returns a client without sessions, which sends no write twice.
 pub(crate) fn client<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Client {
-    let builder = Client::builder().servers(servers).deadline(Duration::from_secs(10));
-    builder.exactly_once(false).connect().unwrap()
+    patient(servers).exactly_once(false).connect().unwrap()
 }
 
 /// A client's driver that runs only when the test says so. So the test decides what happens first.

@@ -11,9 +11,11 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use futures_lite::future::block_on;
+use quorate_client::Client;
 use quorate_protocol::handshake::{Hello, HelloRefusal, Limits, NodeAddress, Reply, Welcome};
 use quorate_protocol::request::{
     Expected, Mutation, Operation, Request, SessionSequence, Token, Write as Change,
@@ -159,10 +161,28 @@ impl Peer {
         })
     }
 
-    /// Answers a ping.
-    pub(crate) fn pong(&mut self) {
+    /// Answers the next request, whatever it is.
+    pub(crate) fn answer_next(&mut self, outcome: Outcome<'_>) {
         let id = self.id();
-        self.answer(id, Outcome::Pong);
+        self.answer(id, outcome);
+    }
+
+    /// Answers the next request, which must be a write. Returns its number in a session.
+    pub(crate) fn answer_write(&mut self, outcome: Outcome<'_>) -> Option<SessionSequence> {
+        let (id, place) = self.write();
+        self.answer(id, outcome);
+        place
+    }
+
+    /// Answers the next request, which must be a watch. Returns the index after which it continues.
+    pub(crate) fn answer_watch(&mut self, outcome: Outcome<'_>) -> Option<u64> {
+        let (id, after) = self.watch();
+        self.answer(id, outcome);
+        after
+    }
+
+    pub(crate) fn pong(&mut self) {
+        self.answer_next(Outcome::Pong);
     }
 
     pub(crate) fn answer(&mut self, id: u64, outcome: Outcome<'_>) {
@@ -242,6 +262,24 @@ impl Fake {
             }
         });
         Self { address, peers }
+    }
+
+    /// Runs a script for the next connection, in a thread of its own.
+    pub(crate) fn script<T: Send + 'static>(
+        self,
+        script: impl FnOnce(Peer) -> T + Send + 'static,
+    ) -> JoinHandle<T> {
+        thread::spawn(move || script(self.peer()))
+    }
+
+    /// Answers the client's first ping, and returns the connection.
+    pub(crate) fn connected(&self, client: &Client) -> Peer {
+        thread::scope(|scope| {
+            scope.spawn(|| block_on(client.ping()).unwrap());
+            let mut peer = self.peer();
+            peer.pong();
+            peer
+        })
     }
 
     /// Returns the next connection.

@@ -100,6 +100,6 @@ pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T 
             return found;
         }
         assert!(Instant::now() < deadline, "never happened: {what}");
-        thread::yield_now();
+        thread::sleep(Duration::from_millis(2)); // Spinning would take a core from what is awaited.
     }
 }
