@@ -1,5 +1,9 @@
 //! Counts up without losing or repeating a step, even with many processes at once and changes of leader:
-//! `cargo run -p quorate-client --example counter -- 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 10`
+//!
+//! ```sh
+//! quorate-server local --replicas 3 --quorum 2 &
+//! cargo run -p quorate-client --example counter -- 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 10
+//! ```
 //!
 //! Each step is a compare-and-set, which is repeated if another process was faster. If the answer to a step
 //! is lost with its leader, the client sends the step again and gets its first result. So the process never

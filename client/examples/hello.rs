@@ -1,5 +1,9 @@
 //! Writes and reads for three seconds. Kill the leader meanwhile, and the example continues:
-//! `cargo run -p quorate-client --example hello -- 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403`
+//!
+//! ```sh
+//! quorate-server local --replicas 3 --quorum 2 &
+//! cargo run -p quorate-client --example hello -- 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
+//! ```
 
 use quorate_client::blocking::Wait;
 use quorate_client::{Client, Error};

@@ -1,6 +1,7 @@
 //! Writes that are acknowledged as soon as one disk has them, and a later check whether they were kept.
 //!
 //! ```sh
+//! quorate-server local --replicas 3 --quorum 2 &
 //! export SERVERS=127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 //! cargo run --release -p quorate-client --example low_latency -- $SERVERS write
 //! cargo run --release -p quorate-client --example low_latency -- $SERVERS check TOKEN

@@ -1,6 +1,7 @@
 //! A queue of jobs for any number of workers. Each job is done by one of them.
 //!
 //! ```sh
+//! quorate-server local --replicas 3 --quorum 2 &
 //! export SERVERS=127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 //! cargo run -p quorate-client --example queue -- $SERVERS work anna &
 //! cargo run -p quorate-client --example queue -- $SERVERS work ben &

@@ -2,6 +2,7 @@
 //! replica it asks.
 //!
 //! ```sh
+//! quorate-server local --replicas 3 --quorum 2 &
 //! export SERVERS=127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
 //! token=$(cargo run -p quorate-client --example session -- $SERVERS write hello)
 //! cargo run -p quorate-client --example session -- $SERVERS read "$token"

@@ -1,5 +1,9 @@
 //! Keys and values that are numbers, text or any other serde type:
-//! `cargo run -p quorate-client --example typed -- 127.0.0.1:7401`
+//!
+//! ```sh
+//! quorate-server local --replicas 3 --quorum 2 &
+//! cargo run -p quorate-client --example typed -- 127.0.0.1:7401
+//! ```
 
 use std::env;
 

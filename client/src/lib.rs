@@ -17,6 +17,7 @@
 //! ```
 //!
 //! Add the client to an application with `cargo add --path CLONE/client`, where `CLONE` is your clone.
+//! `quorate-server local --replicas 3 --quorum 2` runs a cluster at these addresses.
 //!
 //! In async code, on any executor, await the same calls: `client.set("greeting", "hello").await?`.
 //!
