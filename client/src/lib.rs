@@ -102,14 +102,16 @@ mod cluster;
 pub mod load;
 mod model;
 
+pub use api::Data;
 pub use api::blocking;
 pub use api::builder::Builder;
 pub use api::checked::{CheckedWrite, Conflict};
 pub use api::client::Client;
-pub use api::operations::{Consistency, Data, GetCall, Progress, WriteCall};
+pub use api::read::{Consistency, GetCall};
 pub use api::scan::{Scan, prefix};
 pub use api::typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
 pub use api::watch::Watch;
+pub use api::write::{Progress, WriteCall};
 pub use cluster::driver::Driver;
 #[doc(hidden)]
 pub use cluster::retry;

@@ -1,15 +1,14 @@
-//! [`Client`]: the handle to a cluster, and its calls.
+//! [`Client`]: the handle to a cluster, and the calls about the cluster itself.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use quorate_protocol::health::Health;
-use quorate_protocol::request::{Expected, Mutation, Operation, Range};
+use quorate_protocol::request::{Operation, Range};
 use quorate_protocol::response::{Refusal, Role};
 use quorate_protocol::{ConfigurationChange, Members, NodeId, Term, extension};
 
-use crate::api::operations::{Data, GetCall, WriteCall, WriteKind};
 use crate::api::scan::Scan;
 use crate::api::watch::Watch;
 use crate::cluster::call::{Call, Policy, Target};
@@ -66,60 +65,6 @@ impl Client {
     /// From now on, session reads of this client see the log at least up to the position in `token`.
     pub fn see(&self, token: SessionToken) {
         self.handle.shared.sessions.saw(token.0);
-    }
-
-    /// Reads the value of a key.
-    pub fn get<'a>(&'a self, key: impl Into<Data<'a>>) -> GetCall<'a> {
-        GetCall::new(&self.handle.shared, key.into(), self.consistency, self.deadline)
-    }
-
-    /// Sets the value of a key.
-    pub fn set<'a>(&'a self, key: impl Into<Data<'a>>, value: impl Into<Data<'a>>) -> WriteCall<'a> {
-        let kind = WriteKind::Set { key: key.into(), value: value.into() };
-        WriteCall::new(&self.handle.shared, kind, self.deadline)
-    }
-
-    /// Removes a key. It is not an error if the key is absent.
-    pub fn delete<'a>(&'a self, key: impl Into<Data<'a>>) -> WriteCall<'a> {
-        WriteCall::new(&self.handle.shared, WriteKind::Delete { key: key.into() }, self.deadline)
-    }
-
-    /// Sets the value of a key if the key's current state is as expected. Otherwise the call still returns
-    /// `Ok`: look at [`Written::applied`], or use [`checked`](WriteCall::checked) to get an error instead.
-    pub fn compare_and_set<'a>(
-        &'a self,
-        key: impl Into<Data<'a>>,
-        expected: Expected,
-        value: impl Into<Data<'a>>,
-    ) -> WriteCall<'a> {
-        let kind = WriteKind::CompareAndSet { key: key.into(), expected, value: value.into() };
-        WriteCall::new(&self.handle.shared, kind, self.deadline)
-    }
-
-    /// Applies all mutations in order. If a condition does not hold, none of them is applied, and the call
-    /// still returns `Ok`, as with [`compare_and_set`](Self::compare_and_set).
-    pub fn batch<'a>(&'a self, mutations: Vec<Mutation<'a>>) -> WriteCall<'a> {
-        WriteCall::new(&self.handle.shared, WriteKind::Batch(mutations), self.deadline)
-    }
-
-    /// Applies several writes as one [`batch`](Self::batch): in order, or none of them if a condition does
-    /// not hold. The writes may have [typed](Self::typed) keys and values. Deadline and number of copies are
-    /// those of the batch; the settings of the single writes are ignored.
-    ///
-    /// ```no_run
-    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
-    /// let (names, ages) = (client.typed::<u64, String>("name/"), client.typed::<u64, u8>("age/"));
-    /// client.batch_of([names.set(&7, &"Ada".into())?, ages.set(&7, &36)?]).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Panics
-    ///
-    /// Panics if one of the writes was polled before.
-    pub fn batch_of<'a>(&'a self, writes: impl IntoIterator<Item = WriteCall<'a>>) -> WriteCall<'a> {
-        let kind = WriteKind::BatchOf(writes.into_iter().map(WriteCall::into_kind).collect());
-        WriteCall::new(&self.handle.shared, kind, self.deadline)
     }
 
     /// Reads the keys of a range with their values, in order.

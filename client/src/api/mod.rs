@@ -6,8 +6,79 @@ pub(crate) mod builder;
 pub(crate) mod checked;
 pub(crate) mod client;
 mod debug;
-pub(crate) mod operations;
+pub(crate) mod read;
 mod readable;
 pub(crate) mod scan;
 pub(crate) mod typed;
 pub(crate) mod watch;
+pub(crate) mod write;
+
+use std::borrow::Cow;
+use std::pin::Pin;
+
+use crate::Error;
+
+type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
+/// A key or a value: bytes, borrowed or owned. All common types of bytes and text convert into it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Data<'a>(Cow<'a, [u8]>);
+
+impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a T> for Data<'a> {
+    fn from(bytes: &'a T) -> Self {
+        Self(Cow::Borrowed(bytes.as_ref()))
+    }
+}
+
+impl From<Vec<u8>> for Data<'_> {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(Cow::Owned(bytes))
+    }
+}
+
+impl From<Box<[u8]>> for Data<'_> {
+    fn from(bytes: Box<[u8]>) -> Self {
+        Self(Cow::Owned(bytes.into()))
+    }
+}
+
+impl From<String> for Data<'_> {
+    fn from(text: String) -> Self {
+        Self(Cow::Owned(text.into_bytes()))
+    }
+}
+
+impl<const N: usize> From<[u8; N]> for Data<'_> {
+    fn from(bytes: [u8; N]) -> Self {
+        Self(Cow::Owned(bytes.into()))
+    }
+}
+
+/// The two stages of a call: it is set up, and runs from its first poll on.
+enum Stage<P, R> {
+    Setup(P),
+    Running(R),
+    /// A placeholder while the stage changes.
+    Taken,
+}
+
+impl<P, R> Stage<P, R> {
+    fn change(&mut self, change: impl FnOnce(&mut P)) {
+        if let Self::Setup(parameters) = self {
+            change(parameters);
+        }
+    }
+
+    /// Starts the call if it has not started yet.
+    fn running(&mut self, begin: impl FnOnce(P) -> R) -> &mut R {
+        if let Self::Setup(_) = self
+            && let Self::Setup(parameters) = std::mem::replace(self, Self::Taken)
+        {
+            *self = Self::Running(begin(parameters));
+        }
+        match self {
+            Self::Running(running) => running,
+            _ => unreachable!("it was set up before"),
+        }
+    }
+}

@@ -12,9 +12,10 @@ use quorate_protocol::Index;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::api::operations::{GetCall, WriteCall};
 use crate::api::readable;
-use crate::{Change, Client, Consistency, Error, Expected, Scan, SessionToken, Watch, prefix};
+use crate::{
+    Change, Client, Consistency, Error, Expected, GetCall, Scan, SessionToken, Watch, WriteCall, prefix,
+};
 
 /// A part of the store with keys of one type and values of another, encoded with
 /// [postcard](https://postcard.jamesmunns.com/wire-format).

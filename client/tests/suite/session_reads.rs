@@ -86,6 +86,7 @@ fn a_replica_that_was_behind_gets_reads_when_it_has_shown_that_it_has_caught_up(
         block_on(client.get("a")).unwrap();
         block_on(Timer::after(Duration::from_millis(2))); // The application does something else.
     }
+    drop(client);
     script.join().unwrap();
 }
 

@@ -1,7 +1,5 @@
-//! Single calls: reads and writes that are set up like builders and then awaited.
+//! Writes: their kinds, and the calls that are set up like builders and then awaited.
 
-use std::borrow::Cow;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -10,82 +8,74 @@ use std::time::Duration;
 use futures_lite::{Stream, StreamExt, stream};
 use quorate_protocol::limits;
 use quorate_protocol::request::{
-    self, Acks, Expected, Mutation, Operation, SessionSequence, Token, Write, WriteOptions, check_key,
+    Acks, Expected, Mutation, Operation, SessionSequence, Token, Write, WriteOptions,
 };
 use quorate_protocol::response::{Receipt, WriteResult};
 
-use crate::cluster::call::{Call, Policy, ProgressCall, Target};
+use super::{CallFuture, Data, Stage};
+use crate::cluster::call::{Call, ProgressCall};
 use crate::cluster::in_flight::OpenCall;
 use crate::cluster::session::AckLevel;
 use crate::cluster::shared::Shared;
 use crate::model::error::Appended;
 use crate::model::reply::Reply;
-use crate::{Error, Lookup, Written};
+use crate::{Client, Error, Written};
 
-type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
-
-/// How fresh a read is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Consistency {
-    /// The read sees every write that was committed before the read began. The leader answers.
-    #[default]
-    Linearizable,
-    /// The read sees what this client has written or read before, and never goes backwards, also across
-    /// replicas and failovers. Any replica can answer. Writes acknowledged [below the
-    /// quorum](WriteCall::acks) are not included, because a failover may drop them. To see such a write
-    /// anyway, give [its token](Written::token) to [`Client::see`](crate::Client::see).
-    Session,
-    /// The read sees some committed state, possibly an old one. Any replica answers at once.
-    Local,
-}
-
-impl Consistency {
-    /// Returns the consistency in the form that requests use, and which replicas may answer.
-    pub(crate) fn of(self, shared: &Shared) -> (request::Consistency, Target) {
-        match self {
-            Self::Linearizable => (request::Consistency::Linearizable, Target::Leader),
-            Self::Session => (request::Consistency::Session(shared.sessions.seen()), Target::Any),
-            Self::Local => (request::Consistency::Local, Target::Any),
-        }
+impl Client {
+    /// Sets the value of a key.
+    pub fn set<'a>(&'a self, key: impl Into<Data<'a>>, value: impl Into<Data<'a>>) -> WriteCall<'a> {
+        self.write(WriteKind::Set { key: key.into(), value: value.into() })
     }
-}
 
-/// A key or a value: bytes, borrowed or owned. All common types of bytes and text convert into it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Data<'a>(Cow<'a, [u8]>);
-
-impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a T> for Data<'a> {
-    fn from(bytes: &'a T) -> Self {
-        Self(Cow::Borrowed(bytes.as_ref()))
+    /// Removes a key. It is not an error if the key is absent.
+    pub fn delete<'a>(&'a self, key: impl Into<Data<'a>>) -> WriteCall<'a> {
+        self.write(WriteKind::Delete { key: key.into() })
     }
-}
 
-impl From<Vec<u8>> for Data<'_> {
-    fn from(bytes: Vec<u8>) -> Self {
-        Self(Cow::Owned(bytes))
+    /// Sets the value of a key if the key's current state is as expected. Otherwise the call still returns
+    /// `Ok`: look at [`Written::applied`], or use [`checked`](WriteCall::checked) to get an error instead.
+    pub fn compare_and_set<'a>(
+        &'a self,
+        key: impl Into<Data<'a>>,
+        expected: Expected,
+        value: impl Into<Data<'a>>,
+    ) -> WriteCall<'a> {
+        self.write(WriteKind::CompareAndSet { key: key.into(), expected, value: value.into() })
     }
-}
 
-impl From<Box<[u8]>> for Data<'_> {
-    fn from(bytes: Box<[u8]>) -> Self {
-        Self(Cow::Owned(bytes.into()))
+    /// Applies all mutations in order. If a condition does not hold, none of them is applied, and the call
+    /// still returns `Ok`, as with [`compare_and_set`](Self::compare_and_set).
+    pub fn batch<'a>(&'a self, mutations: Vec<Mutation<'a>>) -> WriteCall<'a> {
+        self.write(WriteKind::Batch(mutations))
     }
-}
 
-impl From<String> for Data<'_> {
-    fn from(text: String) -> Self {
-        Self(Cow::Owned(text.into_bytes()))
+    /// Applies several writes as one [`batch`](Self::batch): in order, or none of them if a condition does
+    /// not hold. The writes may have [typed](Self::typed) keys and values. Deadline and number of copies are
+    /// those of the batch; the settings of the single writes are ignored.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let (names, ages) = (client.typed::<u64, String>("name/"), client.typed::<u64, u8>("age/"));
+    /// client.batch_of([names.set(&7, &"Ada".into())?, ages.set(&7, &36)?]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics if one of the writes was polled before.
+    pub fn batch_of<'a>(&'a self, writes: impl IntoIterator<Item = WriteCall<'a>>) -> WriteCall<'a> {
+        self.write(WriteKind::BatchOf(writes.into_iter().map(WriteCall::into_kind).collect()))
     }
-}
 
-impl<const N: usize> From<[u8; N]> for Data<'_> {
-    fn from(bytes: [u8; N]) -> Self {
-        Self(Cow::Owned(bytes.into()))
+    fn write<'a>(&'a self, kind: WriteKind<'a>) -> WriteCall<'a> {
+        let (shared, deadline) = (&self.handle.shared, self.deadline);
+        WriteCall(Stage::Setup(WriteParameters { shared, kind, acks: Acks::Quorum, deadline }))
     }
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum WriteKind<'a> {
+enum WriteKind<'a> {
     Set { key: Data<'a>, value: Data<'a> },
     Delete { key: Data<'a> },
     CompareAndSet { key: Data<'a>, expected: Expected, value: Data<'a> },
@@ -131,35 +121,6 @@ impl WriteKind<'_> {
 #[must_use = "a write happens when it is awaited"]
 pub struct WriteCall<'a>(Stage<WriteParameters<'a>, CallFuture<'a, Written>>);
 
-/// The two stages of a call: it is set up, and runs from its first poll on.
-enum Stage<P, R> {
-    Setup(P),
-    Running(R),
-    /// A placeholder while the stage changes.
-    Taken,
-}
-
-impl<P, R> Stage<P, R> {
-    fn change(&mut self, change: impl FnOnce(&mut P)) {
-        if let Self::Setup(parameters) = self {
-            change(parameters);
-        }
-    }
-
-    /// Starts the call if it has not started yet.
-    fn running(&mut self, begin: impl FnOnce(P) -> R) -> &mut R {
-        if let Self::Setup(_) = self
-            && let Self::Setup(parameters) = std::mem::replace(self, Self::Taken)
-        {
-            *self = Self::Running(begin(parameters));
-        }
-        match self {
-            Self::Running(running) => running,
-            _ => unreachable!("it was set up before"),
-        }
-    }
-}
-
 struct WriteParameters<'a> {
     shared: &'a Arc<Shared>,
     kind: WriteKind<'a>,
@@ -168,16 +129,12 @@ struct WriteParameters<'a> {
 }
 
 impl<'a> WriteCall<'a> {
-    pub(crate) fn new(shared: &'a Arc<Shared>, kind: WriteKind<'a>, deadline: Duration) -> Self {
-        Self(Stage::Setup(WriteParameters { shared, kind, acks: Acks::Quorum, deadline }))
-    }
-
     /// Returns the operation of the write, to put it into a batch.
     ///
     /// # Panics
     ///
     /// Panics if the write was polled before.
-    pub(crate) fn into_kind(self) -> WriteKind<'a> {
+    fn into_kind(self) -> WriteKind<'a> {
         match self.0 {
             Stage::Setup(parameters) => parameters.kind,
             _ => panic!("this write has already begun: add it to the batch before awaiting it"),
@@ -381,80 +338,9 @@ impl Receipts<'_> {
     }
 }
 
-/// A read of one key that happens when it is awaited.
-///
-/// ```no_run
-/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
-/// use quorate_client::Consistency;
-///
-/// if let Some(found) = client.get("key").consistency(Consistency::Session).await?.value {
-///     println!("{} bytes, revision {}", found.value.len(), found.revision);
-/// }
-/// # Ok(())
-/// # }
-/// ```
-#[must_use = "a read happens when it is awaited"]
-pub struct GetCall<'a>(Stage<GetParameters<'a>, CallFuture<'a, Lookup>>);
-
-struct GetParameters<'a> {
-    shared: &'a Arc<Shared>,
-    key: Data<'a>,
-    consistency: Consistency,
-    deadline: Duration,
-}
-
-impl<'a> GetCall<'a> {
-    pub(crate) fn new(
-        shared: &'a Arc<Shared>,
-        key: Data<'a>,
-        consistency: Consistency,
-        deadline: Duration,
-    ) -> Self {
-        Self(Stage::Setup(GetParameters { shared, key, consistency, deadline }))
-    }
-
-    /// How fresh the read is. Default: the client's consistency.
-    pub fn consistency(mut self, consistency: Consistency) -> Self {
-        self.0.change(|parameters| parameters.consistency = consistency);
-        self
-    }
-
-    /// How long the read may take, retries included. Default: the client's deadline.
-    pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.0.change(|parameters| parameters.deadline = deadline);
-        self
-    }
-}
-
-impl Future for GetCall<'_> {
-    type Output = Result<Lookup, Error>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.running(|parameters| Box::pin(async move { parameters.run().await })).as_mut().poll(cx)
-    }
-}
-
-impl GetParameters<'_> {
-    async fn run(&self) -> Result<Lookup, Error> {
-        let open_call = self.shared.calls.enter(self.deadline)?;
-        let key = &*self.key.0;
-        check_key(key)?;
-        let (consistency, to) = self.consistency.of(self.shared);
-        let mut call = Call::new(self.shared, open_call.deadline, Policy::Harmless(to));
-        match call.run(&Operation::Get { consistency, key }).await? {
-            Reply::Lookup(lookup) => {
-                self.shared.sessions.saw(lookup.token.0);
-                Ok(lookup)
-            }
-            _ => Err(Error::BadAnswer),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Client;
 
     #[test]
     fn a_call_is_small() {
