@@ -453,3 +453,39 @@ fn a_newcomer_names_no_term_for_its_admission_until_it_has_committed_that_far_si
     pass(&mut cluster, 3);
     assert_eq!(named(&mut cluster), (admission, 1));
 }
+
+#[test]
+fn a_restarted_newcomer_helps_to_elect_a_node_although_a_configuration_follows_its_admission() {
+    let mut cluster = cluster(3, 3);
+    let (_, admission) = replace(&mut cluster);
+    let members = cluster.replica(1).members().at(Index::MAX).into_iter().map(|its| ConfiguredMember {
+        node: its.node,
+        role: MemberRole::Voter(its.incarnation),
+        address: format!("host:{}", its.node),
+    });
+    let lowered = configure(&mut cluster, &Configuration::new(2, members.collect()).unwrap()).unwrap();
+
+    // B stores both changes. Node 2 also stores a write, and hears of no commit.
+    cluster.deliver(1, 3);
+    cluster.sync(3);
+    cluster.deliver(3, 1);
+    cut(&mut cluster, 1, 3);
+    let written = cluster.propose(b"precious").unwrap();
+    cluster.sync(1);
+    cluster.deliver(1, 2);
+    cluster.sync(2);
+    cluster.deliver(2, 1);
+    cut(&mut cluster, 1, 2);
+
+    // B applies both changes and restarts. Node 1 is lost.
+    link(&mut cluster, 1, 3);
+    probe(&mut cluster);
+    cluster.isolate(1);
+    assert_eq!((cluster.replica(1).commit(), cluster.replica(3).applied()), (written, lowered));
+    cluster.crash(3);
+    assert!(cluster.replica(2).commit() < admission && cluster.replica(3).commit() < admission);
+    assert!(campaign_with_3(&mut cluster, 2).is_some(), "the election waits for A");
+    write(&mut cluster);
+    assert!(cluster.replica(cluster.leader().unwrap()).commit() > written);
+    assert_agreement(&cluster);
+}
