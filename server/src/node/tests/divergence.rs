@@ -227,3 +227,25 @@ fn a_replica_that_differs_is_outvoted_although_a_member_of_the_majority_has_begu
     wait(&mut world, 3);
     assert_eq!(verdict(&mut world, 2), Some((vec![1, 3], true)));
 }
+
+#[test]
+fn a_replica_that_has_differed_from_a_majority_is_outvoted_also_after_a_checkpoint_has_replaced_its_data() {
+    let mut world = retaining(0);
+    mislead(&mut world, 1, &[3]);
+    world.settle();
+    world.links.remove(&(1, 2));
+    world.links.remove(&(2, 1));
+    wait(&mut world, 2);
+    assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], false)));
+    world.isolate(3);
+    world.meet(1, 2).unwrap();
+    world.meet(2, 1).unwrap();
+    write_checkpoints(&mut world, 3);
+    world.meet(1, 3).unwrap();
+    world.meet(3, 1).unwrap();
+    wait(&mut world, 2);
+    assert_eq!(value(&world.ask(3, get(Consistency::Local, "a"))).1.unwrap().1, "value");
+    world.meet_all();
+    wait(&mut world, 3);
+    assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
+}
