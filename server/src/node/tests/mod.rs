@@ -39,8 +39,7 @@ use quorate_protocol::request::{
 };
 use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, Response, Role, Status, WriteResult};
 use quorate_protocol::{
-    Durability, Incarnation, Index, Leadership, Member, NodeId, NodeSet, Quorums, Term, VERSION, entry,
-    limits, parse,
+    Durability, Incarnation, Index, Leadership, Member, NodeId, Quorums, Term, VERSION, entry, limits, parse,
 };
 use serde::Serialize;
 use tempfile::TempDir;
