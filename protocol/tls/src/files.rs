@@ -129,7 +129,6 @@ fn announces_certificate(line: &str) -> bool {
     !line.starts_with('#') && label.contains("CERTIFICATE-")
 }
 
-/// The private key in a file.
 pub(crate) fn key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
     let text = tidied(bytes);
     if text.contains("ENCRYPTED") {

@@ -163,7 +163,6 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// Reads and checks the files of a directory.
 fn read(directory: &Path, owner: Owner, when_invalid: WhenInvalid) -> Result<Loaded, TlsError> {
     let mut loaded = Loaded::new(directory, owner, Files::read(directory, owner)?, when_invalid)?;
     if loaded.warning.is_none() {

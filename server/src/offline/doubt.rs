@@ -20,7 +20,6 @@ use crate::replica::Membership;
 /// The file in which a backup records the doubt about its source.
 pub(super) const DOUBT: &str = "doubt";
 
-/// The maximum size of the file `doubt` in bytes.
 const FILE_BYTES_MAX: usize = 64;
 
 /// Why a data directory or a backup may lack writes that its cluster has acknowledged.
@@ -116,7 +115,6 @@ impl Doubt {
     }
 }
 
-/// The members that a data directory knows.
 pub(super) fn current_members(
     disk: &dyn Disk,
     directory: &Path,

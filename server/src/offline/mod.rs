@@ -158,7 +158,6 @@ fn wrong_use<T>(message: impl Into<String>) -> Result<T, OfflineError> {
     Err(OfflineError::WrongUse(message.into()))
 }
 
-/// Lists a directory, which must exist.
 pub(crate) fn list_existing(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, OfflineError> {
     disk.list(directory).map_err(|error| unreadable(disk, directory, error))
 }

@@ -47,7 +47,6 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// Whether the restored data directory has users.
     pub(crate) fn has_users(&self, disk: &dyn Disk, directory: &Path) -> bool {
         let (index, mut found) = (self.checkpoint.index, false);
         checkpoint::read_intact(disk, &checkpoint::path(&checkpoints_of(directory), index), index, |item| {

@@ -42,7 +42,6 @@ pub(super) fn key_bytes(key: &[u8]) -> u64 {
     if key.len() <= KEY_BYTES_INLINE { 0 } else { allocation(key.len()) }
 }
 
-/// The memory that is allocated for a value.
 pub(super) fn value_bytes(value: &[u8]) -> u64 {
     allocation(value.len())
 }

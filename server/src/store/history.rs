@@ -95,7 +95,6 @@ impl History {
         self.bytes as u64
     }
 
-    /// The size of one change in bytes.
     pub(super) fn record_bytes(key: &[u8], value_bytes: usize) -> usize {
         HEADER_BYTES + key.len() + value_bytes
     }

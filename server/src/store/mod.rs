@@ -58,7 +58,6 @@ pub use table::AHEAD;
 /// Keys of up to this many bytes need no allocation of their own.
 const KEY_BYTES_INLINE: usize = 16;
 
-/// A key.
 type Key = SmallVec<[u8; KEY_BYTES_INLINE]>;
 
 /// The hash of each key in a write. Most writes have only one key.
@@ -293,7 +292,6 @@ impl Store {
         }
     }
 
-    /// Every session, by its id.
     #[cfg(test)]
     pub(crate) fn all_sessions(&self) -> std::collections::BTreeMap<SessionId, &Session> {
         self.sessions.all()

@@ -124,13 +124,11 @@ impl Session {
         Some(if done.checksum == checksum { Ok(*done) } else { Err(SessionError::SequenceReused) })
     }
 
-    /// The memory of the session in bytes.
     fn bytes(&self) -> u64 {
         EMPTY_BYTES + allocation(self.results.capacity() * size_of::<Done>())
     }
 }
 
-/// All sessions.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     all: BTreeMap<SessionId, Session>,
@@ -155,7 +153,6 @@ pub(super) struct Snapshot {
     last: SessionId,
     /// The old states of sessions that have changed or ended since the snapshot began.
     aside: BTreeMap<SessionId, Session>,
-    /// The estimated memory of `aside` in bytes.
     aside_bytes: u64,
 }
 
@@ -305,7 +302,6 @@ impl Sessions {
         unused.map(ended).take(count_max).collect()
     }
 
-    /// Ends all sessions.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }

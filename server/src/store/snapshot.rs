@@ -24,7 +24,6 @@ pub(super) struct Snapshot {
     /// The old states of the keys that have changed since the snapshot began, and that it has not read yet.
     /// `None` stands for a key that was absent.
     aside: BTreeMap<Key, Option<Stored>>,
-    /// The estimated memory of `aside` in bytes.
     aside_bytes: u64,
     /// The number of keys added since the last call of [`Store::read_snapshot`], if that call stopped because
     /// it had skipped too many keys.
@@ -48,7 +47,6 @@ impl Snapshot {
         }
     }
 
-    /// The estimated memory of the snapshot in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
         self.aside_bytes
     }

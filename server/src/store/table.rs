@@ -53,7 +53,6 @@ struct Part {
     bits: u32,
 }
 
-/// The keys and their stored values.
 #[derive(Debug)]
 pub(super) struct Table {
     parts: Vec<Part>,

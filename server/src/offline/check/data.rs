@@ -19,7 +19,6 @@ use crate::replica::Membership;
 const OBSOLETE: &str = "the disk has damaged this segment: a node starts without it, because the checkpoints \
                         contain its entries; followers get no entries from it";
 
-/// The position of the last entry in the log.
 pub(super) struct LogEnd {
     last: Index,
     pub(super) last_term: Term,
