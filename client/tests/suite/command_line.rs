@@ -1,85 +1,14 @@
-//! Tests of `quorate`: the output and exit codes of writes and reads.
+//! Tests of `quorate` that need more than a transcript: servers that refuse or hesitate, signals and pipes.
 
-use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
-use crate::commands::{end, ended, ends_with, error, quorate, quorate_fed, start, stdout};
+use crate::commands::{end, ends_with, error, quorate, start};
 use crate::fake::{Fake, Peer, always, nobody, node, receipt, store, value};
-use assert_cmd::Command;
 use quorate_protocol::request::{Acks, Operation};
 use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, WriteResult};
 use rustix::process::{Pid, Signal, kill_process};
-
-#[test]
-fn set_get_delete_and_get_again() {
-    let server = store();
-    let text = stdout(quorate(&server, &["set", "a", "1"]).success());
-    assert_eq!(text, "committed at index 1 on nodes 1 and 2 (fsync); survives the loss of any 1 node\n");
-    assert_eq!(stdout(quorate(&server, &["get", "a"]).success()), "1\n");
-    quorate(&server, &["delete", "a"]).success();
-    let absent = quorate(&server, &["get", "a", "--format", "json"]).code(3);
-    assert_eq!(stdout(absent), "{\"key\":\"a\",\"revision\":null,\"token\":\"q1-1-2\",\"value\":null}\n");
-    let absent = quorate(&server, &["get", "a"]).code(3).stdout("");
-    assert_eq!(error(&absent), "quorate: the key is absent\n");
-    let text = stdout(quorate(&server, &["delete", "a"]).success());
-    assert!(text.starts_with("the key was absent; committed at index 3 on nodes 1 and 2"), "{text}");
-}
-
-#[test]
-fn values_are_any_bytes() {
-    let server = store();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(["--servers", &server, "set", "a", "-"]).write_stdin(&b"\xff\x00\n"[..]).assert().success();
-    quorate(&server, &["get", "a"]).success().stdout(&b"\xff\x00\n\n"[..]);
-    quorate(&server, &["get", "a", "--raw"]).success().stdout(&b"\xff\x00\n"[..]);
-    quorate(&server, &["get", "a", "--raw", "--format", "json"]).code(2);
-    let json = stdout(quorate(&server, &["get", "a", "--format", "json"]).success());
-    let expected = r#"{"key":"a","revision":1,"token":"q1-1-1","value":null,"value_hex":"ff000a"}"#;
-    assert_eq!(json.trim_end(), expected);
-}
-
-#[test]
-fn keys_and_values_of_the_command_line_are_any_bytes() {
-    let server = store();
-    let run = |arguments: &[&[u8]]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["--servers", &server]).args(arguments.iter().map(|bytes| OsStr::from_bytes(bytes)));
-        command.assert().success()
-    };
-    run(&[b"set", b"k\xff", b"\xfe"]);
-    run(&[b"get", b"k\xff"]).stdout(&b"\xfe\n"[..]);
-    run(&[b"scan", b"k\xff"]).stdout("k\\xff\t\\xfe\n");
-    run(&[b"cas", b"k\xff", b"\xfd", b"--revision", b"1"]);
-    run(&[b"get", b"k\xff"]).stdout(&b"\xfd\n"[..]);
-    run(&[b"delete", b"k\xff"]);
-    run(&[b"scan"]).stdout("");
-}
-
-#[test]
-fn a_compare_and_set_that_fails_says_what_is_there() {
-    let server = store();
-    quorate(&server, &["cas", "a", "1", "--revision", "absent"]).success();
-    let failed = quorate(&server, &["cas", "a", "2", "--revision", "absent"]).code(1).stdout("");
-    assert!(error(&failed).contains("the key has revision 1, not absent"));
-    let failed = quorate(&server, &["cas", "a", "2", "--revision", "7", "--format", "json"]).code(1);
-    assert!(stdout(failed).contains("\"revision\":1"));
-    quorate(&server, &["cas", "a", "2", "--revision", "1"]).success();
-}
-
-#[test]
-fn a_scan_prints_a_prefix_up_to_a_limit() {
-    let server = store();
-    for (key, value) in [("a", "0"), ("b1", "x"), ("b2", "tab\there"), ("b3", "z")] {
-        quorate(&server, &["set", key, value]).success();
-    }
-    assert_eq!(stdout(quorate(&server, &["scan", "b", "--limit", "2"])), "b1\tx\nb2\ttab\\there\n");
-    let json = stdout(quorate(&server, &["scan", "a", "--format", "json"]));
-    assert_eq!(json.trim_end(), r#"{"key":"a","revision":1,"token":"q1-1-4","value":"0"}"#);
-    assert_eq!(stdout(quorate(&server, &["scan"])).lines().count(), 4);
-}
 
 #[test]
 fn a_reader_that_has_seen_enough_is_no_error() {
@@ -91,40 +20,6 @@ fn a_reader_that_has_seen_enough_is_no_error() {
     let scan = scan.args(["--servers", &server, "scan"]).stdout(writer).stderr(Stdio::piped());
     let output = scan.spawn().unwrap().wait_with_output().unwrap();
     assert_eq!((output.status.code(), output.stderr.as_slice()), (Some(0), &b""[..]));
-}
-
-/// Runs a command whose standard output is a full disk.
-#[cfg(target_os = "linux")]
-fn quorate_unheard(server: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
-    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let command = command.args(["--servers", server]).args(arguments).stdin(Stdio::null());
-    ended(command.stdout(full).stderr(Stdio::piped()).spawn().unwrap().wait_with_output().unwrap())
-}
-
-#[test]
-#[cfg(target_os = "linux")]
-fn help_that_cannot_be_printed_is_an_error() {
-    let (code, _, said) = quorate_unheard("127.0.0.1:1", &["--help"]);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("write the output"), "{said}");
-}
-
-#[test]
-#[cfg(target_os = "linux")]
-fn a_write_whose_result_cannot_be_printed_is_not_said_to_be_undone() {
-    let server = store();
-    for write in
-        [["set", "a", "1"].as_slice(), &["delete", "b"], &["hand-over"], &["admit", "2"], &["import"]]
-    {
-        let (code, _, stderr) = quorate_unheard(&server, write);
-        assert_eq!(code, Some(5), "{write:?}: {stderr}");
-        assert!(stderr.contains("the command itself has succeeded"), "{stderr}");
-    }
-    quorate(&server, &["get", "a"]).success().stdout("1\n");
-    let cas = ["cas", "a", "2", "--revision", "absent"];
-    assert_eq!(quorate_unheard(&server, &cas).0, Some(1), "that it was not done comes first");
-    assert_eq!(quorate_unheard(&server, &["get", "a"]).0, Some(1), "a read has done nothing");
 }
 
 /// Takes the next request, which must be a write, and returns its id. Checks the number of copies it waits
@@ -238,12 +133,7 @@ fn the_result_of_a_write_counts_although_nobody_reads_it() {
 }
 
 #[test]
-fn a_hand_over_prints_the_term_and_its_errors_tell_what_to_do() {
-    let server = store();
-    let text = stdout(quorate(&server, &["hand-over", "--to", "2"]).success());
-    assert_eq!(text, "leadership transferred: another node leads now, in term 4\n");
-    let json = stdout(quorate(&server, &["hand-over", "--format", "json"]).success());
-    assert_eq!(json, "{\"leader\":null,\"term\":4}\n", "the status of the fake is of an earlier term");
+fn the_errors_of_a_hand_over_tell_what_to_do() {
     let (configured, _refused) = always(Refusal::BadRequest("the leader is configured".into()));
     assert!(error(&quorate(&configured, &["hand-over"]).code(1)).contains("configured"));
     let (alone, _refused) = always(Refusal::NotReady("no other replica became leader".into()));
@@ -259,8 +149,8 @@ fn a_hand_over_prints_the_term_and_its_errors_tell_what_to_do() {
         unknown.contains("which nodes are not admitted") && !unknown.contains("read the key"),
         "{unknown}"
     );
-    quorate(&server, &["hand-over", "--to", "0"]).code(2);
-    quorate(&server, &["hand-over", "--to", "64"]).code(2);
+    quorate(&nobody(), &["hand-over", "--to", "0"]).code(2);
+    quorate(&nobody(), &["hand-over", "--to", "64"]).code(2);
 }
 
 #[test]
@@ -306,39 +196,5 @@ fn a_write_that_is_interrupted_says_that_its_outcome_is_unknown_and_ends_by_the_
         let said = String::from_utf8(ended.stderr).unwrap();
         assert_eq!(ended.status.signal(), Some(Signal::INT.as_raw()), "a shell's loop ends, too: {said}");
         assert!(said.contains("may still be made") && said.contains("read the key before"), "{said}");
-    }
-}
-
-#[test]
-fn a_value_that_is_too_long_is_told_by_the_limit_that_it_breaks() {
-    let refused = quorate_fed(&nobody(), &["set", "k", "-"], vec![0; 3 << 20]).code(2);
-    let said = error(&refused);
-    assert!(said.contains("more than 1048576 bytes") && !said.contains("1048577"), "{said}");
-}
-
-#[test]
-fn what_looks_like_a_request_for_help_is_written_as_it_is_given() {
-    let server = store();
-    for value in ["-h", "--help", "-V", "--version", "-5"] {
-        quorate(&server, &["set", "k", value]).success();
-        quorate(&server, &["get", "k"]).success().stdout(format!("{value}\n"));
-        quorate(&server, &["set", "k", "x"]).success();
-        quorate(&server, &["set", "k", "--", value]).success();
-        quorate(&server, &["get", "k"]).success().stdout(format!("{value}\n"));
-    }
-    for (key, value) in [("first", "-h"), ("second", "--help")] {
-        quorate(&server, &["cas", key, value, "--revision", "absent"]).success();
-        quorate(&server, &["get", key]).success().stdout(format!("{value}\n"));
-    }
-    for wrong in [["set", "k", "--acks"].as_slice(), &["get", "-k"], &["delete", "-k"]] {
-        quorate(&server, wrong).code(2);
-    }
-    quorate(&server, &["get", "--", "-k"]).code(3);
-    // For `get -h` and `delete -h`, the program cannot know whether `-h` is a key. It prints the help, which
-    // says how to give such a key.
-    for command in ["get", "delete"] {
-        assert!(stdout(quorate(&server, &[command, "-h"]).success()).contains("write `--` before a key"));
-        quorate(&server, &["set", "--", "-h", "1"]).success();
-        quorate(&server, &[command, "--", "-h"]).success();
     }
 }

@@ -58,9 +58,17 @@ fn a_watch_tells_every_change_across_a_failover_and_goes_on_in_another_process()
 }
 
 #[test]
-fn a_watch_behind_what_no_replica_has_yet_says_so() {
-    let cluster = cluster();
-    let servers = servers(&cluster);
+fn commands_work_with_each_replica_of_a_cluster() {
+    let mut cluster = cluster();
+    status_shows_sessions_and_watches(&cluster);
+    a_watch_behind_what_no_replica_has_yet_says_so(&cluster);
+    a_token_goes_from_a_write_to_a_session_read_at_each_replica(&cluster);
+    a_hand_over_names_the_new_leader(&cluster);
+    copies_beyond_the_quorum_are_waited_for_and_said_to_be_missing(&mut cluster);
+}
+
+fn a_watch_behind_what_no_replica_has_yet_says_so(cluster: &TestCluster) {
+    let servers = servers(cluster);
     let written = json(quorate(&servers, &["set", "a", "1", "--format", "json"]));
     let future = format!("{}0", written["token"].as_str().unwrap());
     let watch = ["--servers", &servers, "--timeout", "1s", "watch", "--after", &future];
@@ -124,10 +132,8 @@ fn lines_are_imported_while_the_leader_is_killed_and_exported_the_same() {
     assert!(quorate(&servers, &["export"]).printed() == lines, "every line is there once, as it was");
 }
 
-#[test]
-fn a_token_goes_from_a_write_to_a_session_read_at_each_replica() {
-    let cluster = cluster();
-    let written = json(quorate(&servers(&cluster), &["set", "a", "1", "--format", "json"]));
+fn a_token_goes_from_a_write_to_a_session_read_at_each_replica(cluster: &TestCluster) {
+    let written = json(quorate(&servers(cluster), &["set", "a", "1", "--format", "json"]));
     let token = written["token"].as_str().unwrap();
     let index = |token: &str| token.parse::<SessionToken>().unwrap().index();
     for node in cluster.nodes() {
@@ -145,10 +151,8 @@ fn a_token_goes_from_a_write_to_a_session_read_at_each_replica() {
     }
 }
 
-#[test]
-fn copies_beyond_the_quorum_are_waited_for_and_said_to_be_missing() {
-    let mut cluster = cluster();
-    let servers = servers(&cluster);
+fn copies_beyond_the_quorum_are_waited_for_and_said_to_be_missing(cluster: &mut TestCluster) {
+    let servers = servers(cluster);
     let all = json(quorate(&servers, &["set", "a", "1", "--acks", "all", "--format", "json"]));
     assert_eq!(all["holders"], Json::from(vec![1, 2, 3]));
     let progress = quorate(&servers, &["set", "a", "2", "--progress"]).printed();
@@ -177,10 +181,8 @@ fn copies_beyond_the_quorum_are_waited_for_and_said_to_be_missing() {
     assert_eq!(code, Some(1), "a condition is known only when it is committed");
 }
 
-#[test]
-fn status_shows_sessions_and_watches() {
-    let cluster = cluster();
-    let servers = servers(&cluster);
+fn status_shows_sessions_and_watches(cluster: &TestCluster) {
+    let servers = servers(cluster);
     let leader = cluster.address(cluster.leader().unwrap()).unwrap();
     let client = quorate_client::Client::connect(cluster.addresses()).unwrap();
     futures_lite::future::block_on(client.set("a", "1")).unwrap();
@@ -196,10 +198,8 @@ fn status_shows_sessions_and_watches() {
     watch.wait().unwrap();
 }
 
-#[test]
-fn a_hand_over_names_the_new_leader() {
-    let cluster = cluster();
-    let servers = servers(&cluster);
+fn a_hand_over_names_the_new_leader(cluster: &TestCluster) {
+    let servers = servers(cluster);
     // If another election follows at once, the command cannot name the leader.
     wait_for("the text names the leader", || {
         quorate(&servers, &["hand-over"]).printed().starts_with("leadership transferred: node ").then_some(())

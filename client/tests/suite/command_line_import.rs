@@ -1,62 +1,17 @@
 //! Tests of `quorate export` and `import`: keys as lines, in all forms in which people save them.
 
-use std::ffi::OsStr;
 use std::io::Write;
-use std::os::unix::ffi::OsStrExt;
 use std::process::Child;
 use std::time::Instant;
 
-use crate::commands::{DEADLINE, end, end_by_itself, ended, error, quorate, quorate_fed, start, stdout};
+use crate::commands::{DEADLINE, end, end_by_itself, quorate, quorate_fed, start, stdout};
 use crate::fake::{Fake, Peer, store, written};
-use assert_cmd::Command;
+use crate::programs::wait_for;
 use quorate_command_line::hangup;
 use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Outcome, Refusal};
 use rustix::process::{Pid, Signal, kill_process};
-
-/// Returns every possible byte, and text that looks like an escape.
-fn every_byte() -> Vec<u8> {
-    let every: Vec<u8> = (0..=255).collect();
-    [&every[..], "\\x41 gr\u{85}ün\\".as_bytes()].concat()
-}
-
-#[test]
-fn what_was_exported_is_imported_as_the_same_bytes() {
-    let (from, to) = (store(), store());
-    let key = OsStr::from_bytes(b"k\xff\t\\");
-    let mut set = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    set.args(["--servers", &from, "set"]).arg(key).arg("-").write_stdin(every_byte()).assert().success();
-    quorate(&from, &["set", "empty", ""]).success();
-    quorate(&from, &["set", "k", "text"]).success();
-    for format in ["text", "json"] {
-        let export = quorate(&from, &["export", "--format", format]).success();
-        assert!(error(&export).contains("3 keys; not a snapshot"));
-        let lines = export.get_output().stdout.clone();
-        let imported = quorate_fed(&to, &["import", "--format", format], &lines[..]).success();
-        let count = if format == "text" { "3 lines written, 0 skipped" } else { "\"written\":3" };
-        assert!(stdout(imported).contains(count));
-        quorate(&to, &["export", "--format", format]).success().stdout(lines);
-        let mut get = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let got = get.args(["--servers", &to, "get"]).arg(key).assert().success();
-        got.stdout([every_byte(), b"\n".into()].concat());
-        quorate(&to, &["delete", "k"]).success();
-    }
-    let export = quorate(&from, &["export", "k", "--format", "json"]).success();
-    assert!(error(&export).contains("2 keys") && stdout(export).starts_with(r#"{"key":"k","value":"text"}"#));
-}
-
-#[test]
-fn what_a_scan_printed_can_be_imported() {
-    let (from, to) = (store(), store());
-    quorate(&from, &["set", "a", "1"]).success();
-    for format in ["text", "json"] {
-        let lines = quorate(&from, &["scan", "--format", format]).success().get_output().stdout.clone();
-        quorate_fed(&to, &["import", "--format", format], lines).success();
-        quorate(&to, &["get", "a"]).success().stdout("1\n");
-        quorate(&to, &["delete", "a"]).success();
-    }
-}
 
 #[test]
 fn an_import_of_many_lines_writes_each_and_the_later_of_two_with_one_key() {
@@ -77,37 +32,11 @@ fn an_import_of_many_lines_writes_each_and_the_later_of_two_with_one_key() {
 }
 
 #[test]
-fn an_import_stops_at_the_first_bad_line_or_skips_it() {
-    let server = store();
-    let lines = "a\t1\nb\t2\nno tab\nc\t3\n\td\ne\t\\q\n";
-    let stopped = quorate_fed(&server, &["import"], lines).code(2).stdout("2 lines written, 0 skipped\n");
-    let message = error(&stopped);
-    assert!(message.contains("line 3: there is no tab") && message.contains("--skip-bad"), "{message}");
-    quorate(&server, &["export"]).stdout("a\t1\nb\t2\n");
-    let skipped = quorate_fed(&server, &["import", "--skip-bad"], lines).success();
-    let said = String::from_utf8(skipped.get_output().stderr.clone()).unwrap();
-    assert!(["line 3 ", "line 5 ", "line 6 "].iter().all(|line| said.contains(line)), "{said}");
-    assert!(said.contains("a key must have at least one byte"), "{said}");
-    assert_eq!(stdout(skipped), "3 lines written, 3 skipped\n");
-    quorate(&server, &["export"]).stdout("a\t1\nb\t2\nc\t3\n");
-    let long = [b"k\t".as_slice(), &vec![b'v'; 9 << 20], b"\nf\t4\n"].concat();
-    let skipped = quorate_fed(&server, &["import", "--skip-bad"], long).success();
-    assert_eq!(stdout(skipped), "1 line written, 1 skipped\n");
-}
-
-#[test]
 fn a_line_that_comes_alone_is_written_at_once() {
     let server = store();
     let mut import = start(&server, &["import"]);
     import.stdin.as_mut().unwrap().write_all(b"a\t1\n").unwrap();
-    let mut found = false;
-    for _ in 0..1000 {
-        found = quorate(&server, &["get", "a"]).get_output().status.success();
-        if found {
-            break;
-        }
-    }
-    assert!(found);
+    wait_for("the key", || quorate(&server, &["get", "a"]).try_success().ok());
     assert_eq!(end(import).1, "1 line written, 0 skipped\n");
 }
 
@@ -208,29 +137,6 @@ fn an_import_whose_lines_are_refused_says_so_although_no_other_line_comes() {
     assert!(stderr.contains("some lines may already be written: continue with line 1"), "{stderr}");
 }
 
-#[test]
-fn an_import_whose_input_cannot_be_read_says_where_to_go_on() {
-    let server = store();
-    let directory = std::fs::File::open(env!("CARGO_MANIFEST_DIR")).unwrap();
-    let mut import = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let import = import.args(["--servers", &server, "import"]).stdin(directory).output().unwrap();
-    let (code, stdout, stderr) = ended(import);
-    assert_eq!((code, stdout.as_str()), (Some(1), "0 lines written, 0 skipped\n"), "{stderr}");
-    assert!(stderr.contains("directory") && stderr.contains("no line is written yet"), "{stderr}");
-}
-
-#[test]
-fn a_carriage_return_before_the_newline_is_of_the_line_and_within_a_value_it_is_refused() {
-    let server = store();
-    quorate_fed(&server, &["import"], "a\t1\r\nb\t2\\r\r\nd\t\r\n").success();
-    quorate(&server, &["export"]).success().stdout("a\t1\nb\t2\\r\nd\t\n");
-    let refused = quorate_fed(&server, &["import"], "e\t1\r\nc\tx\ry\r\n").code(2);
-    assert!(error(&refused).contains(r"line 2: there is a control character: remove it, or write it as \r"));
-    let json = "{\"key\":\"j\",\"value\":\"1\"}\r\n";
-    quorate_fed(&server, &["import", "--format", "json"], json).success();
-    quorate(&server, &["get", "j"]).success().stdout("1\n");
-}
-
 /// Returns the same lines in the forms in which editors and spreadsheets save them.
 fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let marked = format!("\u{feff}{text}");
@@ -253,31 +159,5 @@ fn lines_are_the_same_however_they_were_saved() {
             assert!(imported.status.success(), "{how}: {}", String::from_utf8_lossy(&imported.stderr));
             quorate(&server, &["export", "--format", format]).success().stdout(text.to_owned());
         }
-    }
-}
-
-#[test]
-fn quotes_around_keys_and_values_are_kept_and_remarked_on_once() {
-    let server = store();
-    let lines = "\"a\"\t\"1\"\n\"b\"\t\"2\"\n";
-    let imported = quorate_fed(&server, &["import"], lines).success();
-    assert!(error(&imported).contains("line 1 has quotes around its key and value"));
-    quorate(&server, &["export"]).success().stdout(lines);
-}
-
-#[test]
-fn what_no_export_writes_is_refused_with_its_line_and_cause() {
-    for (file, cause) in [
-        (&b"a\t1\nb\tZ\xfcrich\n"[..], "line 2: byte 4 is 0xFC, which is not UTF-8"),
-        (b"a\t1\nb\t1\t2\n", "line 2: there is a third column"),
-        (b"a\t1\nset\t11\tb\t2\n", "line 2: it comes from `quorate watch`"),
-        (b"a\t1\nMy keys\n", "line 2: there is no tab"),
-        (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
-    ] {
-        let server = store();
-        let said = error(&quorate_fed(&server, &["import"], file).code(2));
-        assert!(said.contains(cause), "{said}");
-        let before = if cause.starts_with("line") { "a\t1\n" } else { "" };
-        quorate(&server, &["export"]).success().stdout(before);
     }
 }

@@ -12,6 +12,7 @@ use quorate_client::{
     Client, ConfigurationChange, Consistency, ErrorKind, Mutation, NodeId, Range, RangeEnd,
 };
 use quorate_protocol::user;
+use quorate_server::testing::TestCluster;
 
 /// A user, its command, and the right that it lacks. `ADDRESS` stands for an address where no node listens.
 /// The input has the keys `a/1` and `b/1`.
@@ -74,6 +75,16 @@ fn commands(parent: &[&str]) -> Vec<String> {
 }
 
 #[test]
+fn each_help_fits_a_terminal_of_80_columns() {
+    for command in commands(&[]).iter().map(String::as_str).chain([""]) {
+        for help in ["-h", "--help"] {
+            let text = quorate("", &command.split_whitespace().chain([help]).collect::<Vec<_>>()).printed();
+            assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+        }
+    }
+}
+
+#[test]
 fn each_command_is_documented_and_was_tried_without_its_right() {
     let commands = commands(&[]);
     let page = include_str!("../../../docs/using/command-line.md");
@@ -91,7 +102,7 @@ fn each_command_is_documented_and_was_tried_without_its_right() {
 }
 
 #[test]
-fn a_command_without_its_right_does_nothing_and_names_the_right() {
+fn users_can_do_only_what_their_rights_allow() {
     let cluster = cluster();
     let servers = &servers(&cluster);
     let root = &add("", servers, &["root", "--admin"]);
@@ -103,6 +114,17 @@ fn a_command_without_its_right_does_nothing_and_names_the_right() {
     ]
     .map(|user| (user[0], add(root, servers, user)))
     .into();
+    a_call_of_the_library_without_its_right_fails_and_names_the_right(&cluster, &tokens["app"]);
+    a_command_without_its_right_does_nothing_and_names_the_right(servers, root, &tokens);
+    an_import_names_the_line_whose_key_the_user_may_not_write(servers, root);
+    a_user_without_rights_sees_the_status_and_a_stranger_only_the_members(&cluster, root);
+}
+
+fn a_command_without_its_right_does_nothing_and_names_the_right(
+    servers: &str,
+    root: &str,
+    tokens: &BTreeMap<&str, String>,
+) {
     for key in ["a/1", "b/1"] {
         quorate_as(root, servers, &["set", key, "x"]).printed();
     }
@@ -130,11 +152,8 @@ fn a_command_without_its_right_does_nothing_and_names_the_right() {
     quorate_as(&tokens["writer"], servers, &["set", "a/1", "y", "--progress"]).printed();
 }
 
-#[test]
-fn a_user_without_any_right_sees_the_state_of_the_cluster_and_a_stranger_only_its_members() {
-    let cluster = cluster();
-    let servers = &servers(&cluster);
-    let root = &add("", servers, &["root", "--admin"]);
+fn a_user_without_rights_sees_the_status_and_a_stranger_only_the_members(cluster: &TestCluster, root: &str) {
+    let servers = &servers(cluster);
     let idle = &add(root, servers, &["idle"]);
     for command in FOR_EVERY_USER {
         quorate_as(idle, servers, &[command]).printed();
@@ -149,12 +168,8 @@ fn a_user_without_any_right_sees_the_state_of_the_cluster_and_a_stranger_only_it
     assert!(told.contains("'quorate users new-token gone'"), "{told}");
 }
 
-#[test]
-fn an_import_names_the_line_whose_key_the_user_may_not_write() {
-    let cluster = cluster();
-    let servers = &servers(&cluster);
-    let root = &add("", servers, &["root", "--admin"]);
-    let app = &add(root, servers, &["app", "--write", "a/"]);
+fn an_import_names_the_line_whose_key_the_user_may_not_write(servers: &str, root: &str) {
+    let app = &add(root, servers, &["importer", "--write", "a/"]);
     let input = tempfile::NamedTempFile::new().unwrap();
     // The line that is skipped counts, too.
     fs::write(input.path(), "a/1\tx\nno tab\na/3\tx\na/4\tx\nb/5\tx\na/6\tx\nb/7\tx\n").unwrap();
@@ -165,7 +180,7 @@ fn an_import_names_the_line_whose_key_the_user_may_not_write() {
         );
         (code != OUTCOME_UNKNOWN).then_some(said)
     });
-    assert!(said.contains("refused at line 5: user \"app\" may not write"), "{said}");
+    assert!(said.contains("refused at line 5: user \"importer\" may not write"), "{said}");
     assert!(said.ends_with("continue with line 5\n"), "{said}");
     let written = quorate_as(root, servers, &["scan", "a/"]).printed();
     assert!(written.starts_with("a/1\tx\na/3\tx\na/4\tx\n"), "{written}");
@@ -174,13 +189,8 @@ fn an_import_names_the_line_whose_key_the_user_may_not_write() {
 /// All keys from `a/5` up to those that begin with `b`.
 const BEYOND: Range<'static> = Range { start: b"a/5", end: RangeEnd::Before(b"b") };
 
-#[test]
-fn a_call_of_the_library_without_its_right_fails_and_names_the_right() {
-    let cluster = cluster();
-    let servers = &servers(&cluster);
-    let root = &add("", servers, &["root", "--admin"]);
-    let app = add(root, servers, &["app", "--read", "a/", "--write", "a/"]);
-    let builder = || Client::builder().servers(cluster.addresses()).deadline(PATIENCE).token(&app);
+fn a_call_of_the_library_without_its_right_fails_and_names_the_right(cluster: &TestCluster, app: &str) {
+    let builder = || Client::builder().servers(cluster.addresses()).deadline(PATIENCE).token(app);
     let client = builder().connect().unwrap();
     let without_session = builder().exactly_once(false).connect().unwrap();
     let set = |key: &'static [u8]| Mutation::Set { key, value: b"x" };

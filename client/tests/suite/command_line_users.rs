@@ -45,46 +45,6 @@ fn a_cluster_gets_users_without_a_pause() {
 }
 
 #[test]
-fn the_last_user_is_removed_only_if_the_cluster_is_meant_to_be_open() {
-    let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
-    let servers = servers(&cluster);
-    let root = &add("", &servers, &["root", "--admin"]);
-    quorate_as(root, &servers, &["users", "remove", "anonymous"]).printed();
-    assert!(refused(root, &servers, &["users", "remove", "root"]).contains("add --open-cluster"));
-    assert!(refused("", &servers, &["set", "a", "1"]).contains("takes only clients with a token"));
-    assert_eq!(
-        ended(|| quorate_as(root, &servers, &["users", "remove", "root", "--open-cluster"])).0,
-        Some(0)
-    );
-    quorate(&servers, &["set", "a", "1"]).printed();
-}
-
-#[test]
-fn a_token_is_exchanged_without_a_pause() {
-    let cluster = cluster();
-    let servers = servers(&cluster);
-    let root = &add("", &servers, &["root", "--admin"]);
-    let old = &add(root, &servers, &["app", "--read", "a"]);
-    quorate_as(root, &servers, &["set", "a", "1"]).printed();
-    let new_token = ["users", "new-token", "app"];
-    let new = quorate_as(root, &servers, &new_token).printed().trim_end().to_owned();
-    for token in [old, &new] {
-        assert_eq!(quorate_as(token, &servers, &["get", "a"]).printed(), "1\n");
-    }
-    assert!(refused(root, &servers, &new_token).contains("--drop-old"));
-    let drop_old = [&new_token[..], &["--drop-old"]].concat();
-    quorate_as(root, &servers, &drop_old).printed();
-    assert!(refused(root, &servers, &drop_old).contains("none was ended"), "the only token stays valid");
-    assert_eq!(quorate_as(&new, &servers, &["get", "a"]).printed(), "1\n");
-    assert!(refused(old, &servers, &["get", "a"]).contains("'quorate users new-token app'"));
-
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), new).unwrap();
-    let path = file.path().to_str().unwrap();
-    assert_eq!(quorate_as("wrong", &servers, &["--token-file", path, "get", "a"]).printed(), "1\n");
-}
-
-#[test]
 fn a_client_with_the_certificate_of_a_user_needs_no_token() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new("test", Validity::days(1)).unwrap();

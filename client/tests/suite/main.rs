@@ -13,6 +13,7 @@ mod command_line_members;
 mod command_line_rights;
 mod command_line_settings;
 mod command_line_status;
+mod command_line_transcripts;
 mod command_line_users;
 mod command_line_watch;
 mod commands;
@@ -31,5 +32,7 @@ mod released;
 mod servers;
 mod session_reads;
 mod streams;
+#[path = "../../../server/tests/suite/transcript.rs"]
+mod transcript;
 mod typed;
 mod watches;

@@ -7,18 +7,19 @@ use std::path::Path;
 use std::process::Output;
 
 use crate::support::{Addresses, PATIENCE, PROGRAM, Server, assert_serves, client, command, wait_for};
+use crate::transcript::Shell;
 use rustix::process::Signal;
 
-/// Runs a server that is expected to end by itself.
-fn run(arguments: &str, directory: &Path) -> Output {
+/// Runs the program, which is expected to end by itself.
+pub(crate) fn run(arguments: &str, directory: &Path) -> Output {
     let mut command = command("timeout");
-    command.args(["30", PROGRAM]).args(arguments.split_whitespace()).current_dir(directory);
+    command.args(["60", PROGRAM]).args(arguments.split_whitespace()).current_dir(directory);
     // If the server starts by mistake, it must not use the default port.
     command.env("QUORATE_LISTEN", "127.0.0.1:0").env("RUST_LOG", "error").output().unwrap()
 }
 
 /// Expects this exit code, and a single line of output that contains these words.
-fn assert_refused(output: &Output, code: i32, words: &[&str]) {
+pub(crate) fn assert_refused(output: &Output, code: i32, words: &[&str]) {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{errors}");
     assert_eq!(errors.lines().count(), 1, "{errors}");
@@ -27,26 +28,37 @@ fn assert_refused(output: &Output, code: i32, words: &[&str]) {
     assert!(output.stdout.is_empty());
 }
 
-fn start(arguments: &str, directory: &Path) -> Server {
+/// Compares the program with one of `tests/transcripts`.
+fn check(transcript: &str, directory: &Path, variables: &[(&str, &str)]) {
+    let start = r#"QUORATE_LISTEN=127.0.0.1:0 RUST_LOG=${RUST_LOG-error} timeout 60 "$PROGRAM""#;
+    Shell { program: PROGRAM, start, directory, variables, world: &|_| String::new() }.check(transcript);
+}
+
+pub(crate) fn start(arguments: &str, directory: &Path) -> Server {
     let mut command = command(PROGRAM);
     command.args(arguments.split_whitespace()).current_dir(directory);
     Server::start(command, &directory.join("log"))
 }
 
-/// The options of node 1 of three, without --quorum.
-fn one_of_three(addresses: &Addresses) -> String {
-    let replica = |node| format!("--replica {node}={}", addresses.peer(node));
-    let [first, second, third] = [1, 2, 3].map(replica);
-    format!("--listen {} {first} {second} {third}", addresses.client(1))
+/// The options that name three replicas.
+fn replicas(addresses: &Addresses) -> String {
+    [1, 2, 3].map(|node| format!("--replica {node}={}", addresses.peer(node))).join(" ")
 }
 
 #[test]
-fn without_settings_it_is_a_cluster_of_one_in_the_working_directory() {
+fn without_settings_it_is_a_cluster_of_one_that_owns_its_directory() {
     let directory = tempfile::tempdir().unwrap();
-    // All other settings have their defaults. The test sets the port, because the default port may be in use.
-    let mut server = start("--listen 127.0.0.1:0", directory.path());
+    let path = directory.path();
+    // The default port may be in use.
+    let mut server = start("--listen 127.0.0.1:0", path);
     assert_serves(&client(server.announced_address()));
-    assert!(directory.path().join("quorate-data").is_dir());
+    let holder = format!("in use by pid {}, node 1", server.id());
+    assert_refused(
+        &run("--data quorate-data", path),
+        3,
+        &[&holder, "stop that process, or use another directory"],
+    );
+    assert_serves(&client(server.announced_address()));
 }
 
 #[test]
@@ -74,74 +86,23 @@ fn a_start_says_in_one_line_what_recovery_has_found_and_done() {
 }
 
 #[test]
-fn a_second_process_on_a_directory_names_the_first() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut server = start("--listen 127.0.0.1:0 --data here", directory.path());
-    assert_serves(&client(server.announced_address()));
-    let output = run("--listen 127.0.0.1:0 --data here", directory.path());
-    let holder = format!("in use by pid {}, node 1", server.id());
-    assert_refused(&output, 3, &[&holder, "stop that process, or use another directory"]);
-    assert_serves(&client(server.announced_address()));
-}
-
-#[test]
-fn a_directory_made_with_other_settings_is_refused_with_both_values() {
+fn what_cannot_work_is_refused_as_the_transcript_says() {
     let directory = tempfile::tempdir().unwrap();
     let addresses = Addresses::take();
-    let replicas = one_of_three(&addresses);
-    let mut server = start(&format!("--id 1 --quorum 2 {replicas}"), directory.path());
-    // The server waits for the other replicas, so it has stored only its identity.
-    crate::support::wait_for("the identity", || {
-        server.assert_running();
-        directory.path().join("quorate-data/identity").exists().then_some(())
-    });
-    crate::support::wait_for("the announcement", || server.log().contains("clients at").then_some(()));
+    let replicas = replicas(&addresses);
+    let node = format!("--id 1 --quorum 2 {replicas}");
+    let mut server = start(&format!("{node} --listen 127.0.0.1:0"), directory.path());
+    // The server waits for the other replicas, so it stores only its identity.
+    wait_for("the identity", || directory.path().join("quorate-data/identity").exists().then_some(()));
+    server.wait_logged("clients at");
     server.signal(Signal::TERM);
     assert_eq!(server.wait_end().code(), Some(0), "{}", server.log());
-    for (changed, words) in [
-        ("--id 2 --quorum 2", ["node \"1\"", "not \"2\""]),
-        ("--id 1 --quorum 3", ["quorum \"2\"", "not \"3\""]),
-        ("--id 1 --quorum 2 --cluster other", ["quorate", "other"]),
-        ("--id 1 --quorum 2 --leader 3", ["elected leader\"", "leader 3\""]),
-        ("--id 1 --quorum 2 --durability os", ["fsync", "os"]),
-    ] {
-        let output = run(&format!("{changed} {replicas}"), directory.path());
-        let both = [words[0], words[1], "start with the settings that it was made with"];
-        assert_refused(&output, 3, &both);
-    }
-    let alone = run("--listen 127.0.0.1:0", directory.path());
-    assert_refused(&alone, 3, &["replicas"]);
-}
-
-#[test]
-fn a_directory_with_other_files_is_refused_and_left_alone() {
-    let directory = tempfile::tempdir().unwrap();
-    let photos = directory.path().join("photos");
-    fs::create_dir(&photos).unwrap();
-    fs::write(photos.join("cat.jpg"), "a cat").unwrap();
-    let output = run("--listen 127.0.0.1:0 --data photos", directory.path());
-    assert_refused(&output, 3, &["cat.jpg", "use another directory"]);
-    assert_eq!(fs::read_dir(&photos).unwrap().count(), 1);
-}
-
-#[test]
-fn a_file_in_place_of_a_directory_is_called_a_file() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path();
-    let mut server = start("--listen 127.0.0.1:0 --data data", path);
-    assert_serves(&client(server.announced_address()));
-    assert!(run("backup data copy", path).status.success());
-    fs::write(path.join("notes"), "mine").unwrap();
-    for (arguments, code) in [
-        ("--data notes", 1),
-        ("--data notes/below/data", 1),
-        ("check notes", 2),
-        ("backup data notes", 2),
-        ("backup data notes --every 1h", 1),
-        ("restore copy --data notes", 2),
-    ] {
-        assert_refused(&run(arguments, path), code, &[": notes is a file, but a directory is needed"]);
-    }
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [peer, client, taken] =
+        [addresses.peer(1), addresses.client(1), taken.local_addr().unwrap()].map(|at| at.to_string());
+    let variables =
+        [("NODE", &*node), ("REPLICAS", &replicas), ("PEER", &peer), ("CLIENT", &client), ("TAKEN", &taken)];
+    check("refusals", directory.path(), &variables);
 }
 
 #[test]
@@ -156,7 +117,7 @@ fn a_name_with_an_invisible_character_gets_a_warning_and_still_works() {
 fn a_wrong_setting_ends_with_code_2_and_what_to_change_before_anything_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let addresses = Addresses::take();
-    let replicas = one_of_three(&addresses);
+    let replicas = replicas(&addresses);
     let three = |rest: &str| format!("{replicas} {rest}");
     let (first, second) = (addresses.peer(1), addresses.peer(2));
     let two = format!("--id 1 --quorum 2 --replica 1={first} --replica 2={second}");
@@ -202,27 +163,6 @@ fn a_wrong_setting_ends_with_code_2_and_what_to_change_before_anything_is_writte
 }
 
 #[test]
-fn two_uses_of_one_port_are_refused_with_what_was_given() {
-    let directory = tempfile::tempdir().unwrap();
-    let addresses = Addresses::take();
-    let own = addresses.peer(1);
-    let replicas = format!("--id 1 --quorum 1 --replica 1={own} --replica 2={}", addresses.peer(2));
-    let output = run(&format!("{replicas} --listen {own}"), directory.path());
-    assert_refused(&output, 2, &[&format!("--listen {own} and --replica 1={own} use the same port")]);
-    let other = addresses.client(1);
-    let output = run(&format!("{replicas} --listen {other} --listen-peers {other}"), directory.path());
-    assert_refused(&output, 2, &[&format!("--listen {other} and --listen-peers {other} use the same port")]);
-    for (http, given) in [(own, format!("--replica 1={own}")), (other, format!("--listen {other}"))] {
-        let output = run(&format!("{replicas} --listen {other} --http {http}"), directory.path());
-        assert_refused(&output, 2, &[&format!("{given} and --http {http} use the same port")]);
-    }
-    let (named, own) = (format!("localhost:{}", own.port()), format!("127.0.0.1:{}", own.port()));
-    let replicas = format!("--id 1 --quorum 1 --replica 1={own} --replica 2={}", addresses.peer(2));
-    let output = run(&format!("{replicas} --listen {named}"), directory.path());
-    assert_refused(&output, 2, &[&format!("--listen {named} and --replica 1={own} use the same port")]);
-}
-
-#[test]
 fn replicas_reach_a_server_at_another_address_than_it_listens_on() {
     let directory = tempfile::tempdir().unwrap();
     let addresses = Addresses::take();
@@ -245,46 +185,6 @@ fn replicas_reach_a_server_at_another_address_than_it_listens_on() {
         servers.iter_mut().for_each(Server::assert_running);
         clients.iter().any(|client| smol::block_on(client.set("key", "value")).is_ok()).then_some(())
     });
-}
-
-#[test]
-fn a_wrong_option_ends_with_code_2_and_is_named() {
-    let directory = tempfile::tempdir().unwrap();
-    for arguments in ["--quroum 2", "surplus", "--id many", "--durability maybe"] {
-        let output = run(arguments, directory.path());
-        assert_eq!(output.status.code(), Some(2), "{arguments}");
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(errors.contains(arguments.split(' ').next_back().unwrap()) || errors.contains("--quroum"));
-        assert!(output.stdout.is_empty());
-    }
-}
-
-#[test]
-fn a_taken_port_is_a_wrong_setting() {
-    let directory = tempfile::tempdir().unwrap();
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap().to_string();
-    let output = run(&format!("--listen {address}"), directory.path());
-    assert_refused(&output, 2, &["cannot listen on", &address]);
-    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
-}
-
-#[test]
-fn a_wrong_file_is_refused_in_one_line_that_says_where() {
-    let directory = tempfile::tempdir().unwrap();
-    for (text, words) in [
-        ("quroum = 2\n", ["quroum", "line 1"]),
-        ("id = 1\nquorum = \"two\"\n", ["\"two\"", "line 2"]),
-        ("id = \n", ["wrong.toml", "line 1"]),
-        ("durability = \"maybe\"\n", ["maybe", "line 1"]),
-        ("id = 1\r\n\r\nquorum = -1\r\n", ["quorum is \"-1\": give a whole number", "line 3"]),
-    ] {
-        fs::write(directory.path().join("wrong.toml"), text).unwrap();
-        assert_refused(&run("--config wrong.toml", directory.path()), 2, &words);
-    }
-    fs::write(directory.path().join("wrong.toml"), b"id = 1\ncluster = \"Z\xFCrich\"\n").unwrap();
-    let output = run("--config wrong.toml", directory.path());
-    assert_refused(&output, 2, &["wrong.toml", "line 2", "0xFC", "save the text as UTF-8"]);
 }
 
 #[test]
@@ -333,7 +233,7 @@ fn a_flag_comes_before_the_environment_and_that_before_the_file() {
 fn systemd_is_told_of_the_start_while_the_others_are_missing() {
     let directory = tempfile::tempdir().unwrap();
     let addresses = Addresses::take();
-    let forming = format!("--id 1 --quorum 2 {}", one_of_three(&addresses));
+    let forming = format!("--id 1 --quorum 2 --listen {} {}", addresses.client(1), replicas(&addresses));
     let (member, own) = (addresses.client(2), addresses.peer(4));
     let joining = format!("--id 4 --join {member} --listen {} --listen-peers {own}", addresses.client(4));
     for (name, arguments) in [("forming", forming), ("joining", joining)] {
@@ -413,45 +313,16 @@ fn every_help_text_fits_a_terminal_of_80_columns() {
 }
 
 #[test]
-fn help_and_version_go_to_standard_output_and_are_no_errors() {
-    let directory = tempfile::tempdir().unwrap();
-    for (flag, words) in [("--help", "Exit codes"), ("--version", env!("CARGO_PKG_VERSION"))] {
-        let output = run(flag, directory.path());
-        assert_eq!(output.status.code(), Some(0));
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(text.contains(words), "{text}");
-        assert!(output.stderr.is_empty());
-    }
+fn it_tells_about_itself_as_the_transcript_says() {
+    check("help", tempfile::tempdir().unwrap().path(), &[("VERSION", env!("CARGO_PKG_VERSION"))]);
 }
 
 #[test]
-fn help_that_cannot_be_written_is_a_failure_unless_its_reader_has_ended() {
+fn help_whose_reader_has_ended_is_no_failure() {
     for flag in ["--help", "--version"] {
-        let full = fs::File::options().write(true).open("/dev/full").unwrap();
-        assert_refused(&command(PROGRAM).arg(flag).stdout(full).output().unwrap(), 1, &["cannot print"]);
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let output = command(PROGRAM).arg(flag).stdout(writer).output().unwrap();
         assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     }
-}
-
-#[test]
-fn it_tells_shells_and_man_about_itself() {
-    let directory = tempfile::tempdir().unwrap();
-    let printed = |arguments: &str| {
-        let output = run(arguments, directory.path());
-        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    };
-    for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-        let text = printed(&format!("completions {shell}"));
-        assert!(["restore", "election-timeout-ms"].iter().all(|word| text.contains(word)), "{shell}: {text}");
-    }
-    let page = printed("man");
-    assert!(page.contains(".TH quorate-server 1") && page.contains("QUORATE_QUORUM"), "{page}");
-    let page = printed("man dump");
-    assert!(page.contains(".TH quorate-server-dump 1") && page.contains("\\-\\-batches"), "{page}");
-    assert_refused(&run("man dunp", directory.path()), 2, &["no command \"dunp\"", "--help"]);
-    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }

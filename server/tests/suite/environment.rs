@@ -1,10 +1,8 @@
 //! Tests of settings from the environment, as people, compose files and service managers set them.
 
-use std::fs;
 use std::path::Path;
-use std::process::Output;
 
-use crate::support::{PROGRAM, Server, assert_serves, client, command, wait_for};
+use crate::support::{PROGRAM, Server, assert_serves, client, command};
 
 /// Every variable that a program of a release reads.
 const RELEASED: [&str; 35] = [
@@ -54,15 +52,8 @@ fn start(variables: &[(&str, &str)], directory: &Path) -> Server {
     server
 }
 
-/// The output of a server that ends by itself.
-fn run(variables: &[(&str, &str)], directory: &Path) -> Output {
-    let mut command = command("timeout");
-    command.args(["30", PROGRAM, "--listen", "127.0.0.1:0"]).current_dir(directory);
-    command.envs(variables.iter().copied()).output().unwrap()
-}
-
 #[test]
-fn a_name_that_is_no_setting_is_told_whatever_is_logged() {
+fn a_name_that_is_no_setting_is_told() {
     let directory = tempfile::tempdir().unwrap();
     let variables =
         [("QUORATE_REPLICA", "1=127.0.0.1:1"), ("QUORATE_DATA_DIR", "elsewhere"), ("RUST_LOG", "info")];
@@ -72,15 +63,8 @@ fn a_name_that_is_no_setting_is_told_whatever_is_logged() {
             "quorate-server: the variable {wrong} is not a setting, and has no effect: \
              did you mean {right}?\n"
         );
-        wait_for("the remark", || server.log().contains(&line).then_some(()));
+        server.wait_logged(&line);
     }
-    // The warning about the variable appears before the error, because the misspelt variable may be the cause
-    // of the error.
-    let output =
-        run(&[("QUORATE_REPLICA", "x"), ("QUORATE_QUORUM", "2"), ("RUST_LOG", "off")], directory.path());
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert_eq!((output.status.code(), errors.lines().count()), (Some(2), 2), "{errors}");
-    assert!(errors.contains("QUORATE_REPLICAS?\nquorate-server: --quorum is 2"), "{errors}");
 }
 
 #[test]
@@ -89,35 +73,6 @@ fn an_empty_variable_is_not_given_and_every_released_name_is_known() {
     let server = start(&RELEASED.map(|name| (name, "")), directory.path());
     assert!(directory.path().join("quorate-data").is_dir());
     assert!(!server.log().contains("is not a setting"), "{}", server.log());
-}
-
-#[test]
-fn a_wrong_value_is_refused_under_the_name_of_its_variable() {
-    let directory = tempfile::tempdir().unwrap();
-    let output = run(&[("QUORATE_ID", "first")], directory.path());
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(2), "{errors}");
-    assert!(errors.contains("invalid value 'first' for 'QUORATE_ID'"), "{errors}");
-}
-
-#[test]
-fn quotes_and_line_ends_in_a_value_are_shown_and_refused() {
-    let directory = tempfile::tempdir().unwrap();
-    for (name, value, shown) in [
-        ("QUORATE_DATA", "\"/srv/q\"", r#""\"/srv/q\"""#),
-        ("QUORATE_DATA", "d\r", r#""d\r""#),
-        ("QUORATE_CLUSTER", "'prod'", r#""'prod'""#),
-        ("QUORATE_ADVERTISE", "127.0.0.1:7401\r", r#""127.0.0.1:7401\r""#),
-    ] {
-        let output = run(&[(name, value)], directory.path());
-        let errors = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{errors}");
-        assert!(
-            errors.contains(&format!("{name} has the value {shown}")) && !errors.contains('\r'),
-            "{errors}"
-        );
-    }
-    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }
 
 #[test]

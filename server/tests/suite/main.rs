@@ -30,4 +30,5 @@ mod surroundings;
 mod taken;
 mod testing;
 mod tls;
+mod transcript;
 mod unread_log;

@@ -5,22 +5,20 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
+use crate::command_line::{self, assert_refused, run};
 use crate::support::{Addresses, Cluster, PROGRAM, Server, client, command, wait_for};
 use quorate_client::{Client, Consistency};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-/// Settings for small segments and frequent checkpoints.
-const SMALL: [&str; 6] = ["--segment-mib", "4", "--checkpoint-mib", "1", "--checkpoint-mib-per-second", "0"];
+use Damage::{Cut, Flip, Remove};
 
-fn tool(arguments: &[&str], directory: &Path) -> Output {
-    let mut command = command("timeout");
-    command.args(["60", PROGRAM]).args(arguments).current_dir(directory);
-    command.output().unwrap()
-}
+/// Settings for small segments. The MiB of entries between two checkpoints must follow.
+const SMALL: &str = "--segment-mib 4 --checkpoint-mib-per-second 0 --checkpoint-mib";
 
 fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
@@ -35,18 +33,28 @@ fn assert_prints(output: &Output, code: i32, words: &[&str]) {
     }
 }
 
-/// Expects this exit code, and a single line of errors that contains these words.
-fn assert_refused(output: &Output, code: i32, words: &[&str]) {
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{errors}");
-    assert_eq!(errors.lines().count(), 1, "{errors}");
-    assert!(errors.starts_with("quorate-server: "), "{errors}");
-    assert!(words.iter().all(|word| errors.contains(word)), "{words:?} in {errors}");
-    assert!(output.stdout.is_empty());
+/// What happens to a file.
+#[derive(Clone, Copy)]
+enum Damage {
+    Flip(u64),
+    Cut(u64),
+    Remove,
 }
 
-/// Damages a directory.
-type Damage<'a> = Box<dyn Fn(&Path) + 'a>;
+impl Damage {
+    fn to(self, path: &Path) {
+        let file = OpenOptions::new().read(true).write(true).open(path).unwrap();
+        match self {
+            Flip(offset) => {
+                let mut byte = [0];
+                file.read_exact_at(&mut byte, offset).unwrap();
+                file.write_all_at(&[byte[0] ^ 0x10], offset).unwrap();
+            }
+            Cut(length) => file.set_len(length).unwrap(),
+            Remove => fs::remove_file(path).unwrap(),
+        }
+    }
+}
 
 /// Starts a cluster of one with its data in `directory/data`.
 fn start(directory: &Path) -> (Server, Client) {
@@ -55,11 +63,8 @@ fn start(directory: &Path) -> (Server, Client) {
 
 /// Like [`start`], with a checkpoint after every `checkpoint_mib` MiB of entries.
 fn start_with(directory: &Path, checkpoint_mib: &str) -> (Server, Client) {
-    let mut command = command(PROGRAM);
-    command.args(["--listen", "127.0.0.1:0", "--data", "data"]).current_dir(directory);
-    command.args(["--segment-mib", "4", "--checkpoint-mib", checkpoint_mib]);
-    command.args(["--checkpoint-mib-per-second", "0"]);
-    let mut server = Server::start(command, &directory.join("log"));
+    let mut server =
+        command_line::start(&format!("--listen 127.0.0.1:0 --data data {SMALL} {checkpoint_mib}"), directory);
     let client = client(server.announced_address());
     (server, client)
 }
@@ -69,14 +74,21 @@ fn stop(mut server: Server) {
     assert_eq!(server.wait_end().code(), Some(0), "{}", server.log());
 }
 
-/// The directory of a stopped node, with at least `segments` segments and two checkpoints.
-fn stopped(segments: usize) -> TempDir {
+/// A directory whose `data` is of a stopped node, with at least three segments and two checkpoints.
+fn stopped() -> TempDir {
+    static FILES: LazyLock<Contents> = LazyLock::new(run_and_stop);
+    let directory = tempfile::tempdir().unwrap();
+    write(&FILES, &directory.path().join("data"));
+    directory
+}
+
+fn run_and_stop() -> Contents {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let value = vec![b'v'; 256 << 10];
     let mut written = 0;
     // A running server removes old segments with a delay, so the files are counted only when no server runs.
-    while files(&data, "log", ".log").len() < segments || files(&data, "checkpoint", ".ckpt").len() < 2 {
+    while files(&data, "log", ".log").len() < 3 || files(&data, "checkpoint", ".ckpt").len() < 2 {
         let (server, client) = start_with(directory.path(), "6");
         for number in written..written + 20 {
             smol::block_on(client.set(format!("filler-{}", number % 4), &value)).unwrap();
@@ -86,7 +98,7 @@ fn stopped(segments: usize) -> TempDir {
         smol::block_on(client.delete("key-0")).unwrap();
         stop(server);
     }
-    directory
+    contents(&data)
 }
 
 /// The files in a subdirectory of a data directory, oldest first.
@@ -98,33 +110,33 @@ fn files(data: &Path, part: &str, suffix: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Every file below a directory, with its bytes.
-fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+/// Every file below a directory, by its path from there.
+type Contents = BTreeMap<PathBuf, Vec<u8>>;
+
+fn contents(directory: &Path) -> Contents {
     let mut found = BTreeMap::new();
-    for entry in fs::read_dir(directory).unwrap() {
+    for entry in fs::read_dir(directory).into_iter().flatten() {
         let path = entry.unwrap().path();
+        let name = Path::new(name(&path));
         if path.is_dir() {
-            found.extend(contents(&path));
+            found.extend(contents(&path).into_iter().map(|(below, bytes)| (name.join(below), bytes)));
         } else {
-            found.insert(path.clone(), fs::read(&path).unwrap());
+            found.insert(name.into(), fs::read(&path).unwrap());
         }
     }
     found
 }
 
-fn copy_directory(from: &Path, to: &Path) {
-    for (path, bytes) in contents(from) {
-        let path = to.join(path.strip_prefix(from).unwrap());
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, bytes).unwrap();
+fn write(contents: &Contents, directory: &Path) {
+    for (path, bytes) in contents {
+        fs::create_dir_all(directory.join(path).parent().unwrap()).unwrap();
+        fs::write(directory.join(path), bytes).unwrap();
     }
 }
 
-fn flip(path: &Path, offset: u64) {
-    let file = OpenOptions::new().read(true).write(true).open(path).unwrap();
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, offset).unwrap();
-    file.write_all_at(&[byte[0] ^ 0x10], offset).unwrap();
+/// The paths of [`files`] from the data directory.
+fn names(data: &Path, part: &str, suffix: &str) -> Vec<String> {
+    files(data, part, suffix).iter().map(|path| format!("{part}/{}", name(path))).collect()
 }
 
 fn json(output: &Output) -> serde_json::Value {
@@ -137,9 +149,9 @@ fn name(path: &Path) -> &str {
 
 #[test]
 fn a_healthy_directory_has_nothing_wrong_and_is_not_changed_by_looking() {
-    let directory = stopped(2);
+    let directory = stopped();
     let before = contents(directory.path());
-    let checked = tool(&["check", "data"], directory.path());
+    let checked = run("check data", directory.path());
     let words = [
         "cluster     quorate",
         "1 replica, quorum 1",
@@ -150,15 +162,15 @@ fn a_healthy_directory_has_nothing_wrong_and_is_not_changed_by_looking() {
         "nothing is wrong",
     ];
     assert_prints(&checked, 0, &words);
-    let report = json(&tool(&["check", "data", "--format", "json"], directory.path()));
+    let report = json(&run("check data --format json", directory.path()));
     assert_eq!(report["ok"], true);
     assert_eq!(report["checkpoints"].as_array().unwrap().len(), 2);
     assert_eq!(report["identity"]["members"][0]["node"], 1);
     assert!(report["log"]["last"].as_u64() >= report["log"]["committed"].as_u64());
-    let dumped = tool(&["dump", "data"], directory.path());
+    let dumped = run("dump data", directory.path());
     assert_prints(&dumped, 0, &["delete \"key-0\"", "= \"small\""]);
-    assert_prints(&tool(&["dump", "data", "--checkpoint"], directory.path()), 0, &["\"filler-0\" = \"vvv"]);
-    assert_prints(&tool(&["backup", "data", "copy"], directory.path()), 0, &["known to be committed up to"]);
+    assert_prints(&run("dump data --checkpoint", directory.path()), 0, &["\"filler-0\" = \"vvv"]);
+    assert_prints(&run("backup data copy", directory.path()), 0, &["known to be committed up to"]);
     fs::remove_dir_all(directory.path().join("copy")).unwrap();
     assert!(before == contents(directory.path()), "a tool has changed the directory");
     // The server can still use the directory.
@@ -169,98 +181,55 @@ fn a_healthy_directory_has_nothing_wrong_and_is_not_changed_by_looking() {
 
 #[test]
 fn each_kind_of_damage_is_named_with_file_and_offset_and_all_of_them_at_once() {
-    let directory = stopped(3);
-    let healthy = directory.path().join("data");
-    let segments: Vec<String> =
-        files(&healthy, "log", ".log").iter().map(|path| name(path).to_owned()).collect();
-    let checkpoints: Vec<String> =
-        files(&healthy, "checkpoint", ".ckpt").iter().map(|path| name(path).to_owned()).collect();
-    let (first, second) = (&segments[0], &segments[1]);
-    let newest = checkpoints.last().unwrap();
-    let length = fs::metadata(healthy.join("checkpoint").join(newest)).unwrap().len();
-    let footer = format!("{newest} at offset {}: the end of the file is damaged or missing", length - 76);
-    let batch = format!("log/{first} at offset 4096: an invalid batch, followed by a valid one at offset ");
-    let header = format!("log/{second} at offset 0: no segment header");
-    let gap = format!(
-        "but a segment with entry {} follows",
-        segments[2].trim_start_matches('0').trim_end_matches(".log")
-    );
-    let damages: Vec<(&str, Damage<'_>, Vec<&str>)> = vec![
+    let directory = stopped();
+    let path = directory.path();
+    let data = path.join("data");
+    let healthy = contents(&data);
+    let [first, second, third, ..] = &names(&data, "log", ".log")[..] else { panic!("too few segments") };
+    let newest = &names(&data, "checkpoint", ".ckpt").pop().unwrap();
+    let length = fs::metadata(data.join(newest)).unwrap().len();
+    let footer = format!(" at offset {}: the end of the file is damaged or missing", length - 76);
+    let third = third.trim_start_matches("log/").trim_start_matches('0').trim_end_matches(".log");
+    let gap = format!("but a segment with entry {third} follows");
+    let damages: [(&str, Damage, &[&str]); 8] = [
+        (newest, Flip(100), &[newest, "at offset 48: a block's checksum is wrong"]),
+        ("vote-b", Flip(30), &["vote-b at offset 0: its checksum is wrong", "the other copy counts"]),
         (
-            "identity",
-            Box::new(|data| flip(&data.join("identity"), 30)),
-            vec!["identity at offset 0: its checksum is wrong"],
+            first,
+            Flip(4096 + 100),
+            &[&format!("{first} at offset 4096: an invalid batch, followed by a valid")],
         ),
-        (
-            "vote",
-            Box::new(|data| flip(&data.join("vote-b"), 30)),
-            vec!["vote-b at offset 0: its checksum is wrong", "the other copy counts"],
-        ),
-        (
-            "block",
-            Box::new(|data| flip(&data.join("checkpoint").join(newest), 100)),
-            vec![newest, "at offset 48: a block's checksum is wrong"],
-        ),
-        ("footer", Box::new(|data| flip(&data.join("checkpoint").join(newest), length - 30)), vec![&footer]),
-        ("batch", Box::new(|data| flip(&data.join("log").join(first), 4096 + 100)), vec![&batch]),
-        ("header", Box::new(|data| flip(&data.join("log").join(second), 20)), vec![&header]),
-        (
-            "gap",
-            Box::new(|data| fs::remove_file(data.join("log").join(second)).unwrap()),
-            vec![first, "the log ends here at entry", &gap],
-        ),
-        (
-            "short",
-            Box::new(|data| {
-                OpenOptions::new()
-                    .write(true)
-                    .open(data.join("log").join(second))
-                    .unwrap()
-                    .set_len(9000)
-                    .unwrap()
-            }),
-            vec![second, "at offset 9000: the file ends here"],
-        ),
+        (second, Flip(20), &[&format!("{second} at offset 0: no segment header")]),
+        ("identity", Flip(30), &["identity at offset 0: its checksum is wrong"]),
+        (newest, Flip(length - 30), &[&format!("{newest}{footer}")]),
+        (second, Remove, &[first, "the log ends here at entry", &gap]),
+        (second, Cut(9000), &[second, "at offset 9000: the file ends here"]),
     ];
-    for (kind, damage, words) in &damages {
-        let data = directory.path().join(kind);
-        copy_directory(&healthy, &data);
-        damage(&data);
+    // The check must not stop at the first problem.
+    for together in damages.chunks(1).chain([&damages[..4]]) {
+        write(&healthy, &data);
+        together.iter().for_each(|(file, damage, _)| damage.to(&data.join(file)));
         let before = contents(&data);
-        let mut all = vec!["WRONG: "];
-        all.extend(words);
-        assert_prints(&tool(&["check", kind], directory.path()), 1, &all);
-        assert!(before == contents(&data), "{kind}: check has changed it");
+        let checked = run("check data", path);
+        together.iter().for_each(|(.., words)| assert_prints(&checked, 1, words));
+        assert_prints(&checked, 1, &[if together.len() == 4 { "4 things are wrong" } else { "WRONG: " }]);
+        assert!(before == contents(&data), "check has changed the directory");
     }
     // About the damaged checkpoint, `check` reports that the older checkpoint and the log still hold all
     // data. So a server must start with this data.
-    let alone = directory.path().join("alone");
-    copy_directory(&directory.path().join("block"), &alone.join("data"));
+    write(&healthy, &data);
+    Flip(100).to(&data.join(newest));
     for _ in 0..2 {
-        let (server, client) = start(&alone);
+        let (server, client) = start(path);
         assert!(smol::block_on(client.get("key-1")).unwrap().value.is_some());
         stop(server);
-        assert_prints(&tool(&["check", "data"], &alone), 0, &["nothing is wrong"]);
+        assert_prints(&run("check data", path), 0, &["nothing is wrong"]);
     }
-    // The check must not stop at the first problem.
-    let data = directory.path().join("all");
-    copy_directory(&healthy, &data);
-    let together = ["vote", "block", "batch", "header"];
-    let chosen = damages.iter().filter(|(kind, ..)| together.contains(kind));
-    let words: Vec<&str> = chosen
-        .flat_map(|(_, damage, words)| {
-            damage(&data);
-            words.clone()
-        })
-        .collect();
-    let checked = tool(&["check", "all"], directory.path());
-    assert_prints(&checked, 1, &words);
-    assert!(stdout(&checked).contains("4 things are wrong"), "{}", stdout(&checked));
 }
 
 #[test]
 fn what_a_crash_leaves_is_noted_and_not_wrong() {
-    let directory = stopped(2);
+    let directory = stopped();
     let data = directory.path().join("data");
     let newest = files(&data, "log", ".log").pop().unwrap();
     let bytes = fs::read(&newest).unwrap();
@@ -273,7 +242,7 @@ fn what_a_crash_leaves_is_noted_and_not_wrong() {
     let torn =
         format!("note: log/{} at offset {end}: a write of 24 bytes that a crash has torn", name(&newest));
     let words = [&torn, "note: log/roll.tmp", "note: identity.tmp", "99999.tmp", "nothing is wrong"];
-    assert_prints(&tool(&["check", "data"], directory.path()), 0, &words.map(|word| word as &str));
+    assert_prints(&run("check data", directory.path()), 0, &words.map(|word| word as &str));
     // The server must start on a state that the check has accepted, and truncate the torn end.
     let (server, client) = start(directory.path());
     assert!(smol::block_on(client.get("key-1")).unwrap().value.is_some());
@@ -285,76 +254,65 @@ fn what_a_crash_leaves_is_noted_and_not_wrong() {
 /// acknowledged, so the loss must be noticed.
 #[test]
 fn a_log_or_its_end_that_is_missing_is_missed_by_check_backup_and_the_server_alike() {
-    let directory = stopped(3);
-    let healthy = directory.path().join("data");
-    let newest = files(&healthy, "log", ".log").pop().unwrap();
-    let newest = format!("log/{}", name(&newest));
-    let removed: Vec<(&str, Damage<'_>, &str)> = vec![
-        ("directory", Box::new(|data| fs::remove_dir_all(data.join("log")).unwrap()), "log"),
-        (
-            "files",
-            Box::new(|data| {
-                fs::remove_dir_all(data.join("log")).unwrap();
-                fs::create_dir(data.join("log")).unwrap();
-            }),
-            "log",
-        ),
-        ("newest", Box::new(|data| fs::remove_file(data.join(&newest)).unwrap()), &newest),
-        (
-            "segments",
-            Box::new(|data| {
-                files(data, "log", ".log").iter().for_each(|path| fs::remove_file(path).unwrap());
-            }),
-            &newest,
-        ),
-        ("note", Box::new(|data| fs::remove_file(data.join("log/newest")).unwrap()), "log/newest"),
-    ];
-    for (kind, remove, missing) in removed {
-        let path = directory.path().join(kind);
-        copy_directory(&healthy, &path.join("data"));
-        remove(&path.join("data"));
-        let log = path.join("data/log");
-        let left = || if log.exists() { contents(&log) } else { BTreeMap::new() };
-        let before = left();
+    let directory = stopped();
+    let path = directory.path();
+    let data = path.join("data");
+    let healthy = contents(&data);
+    let newest = &*names(&data, "log", ".log").pop().unwrap();
+    for (removed, missing) in [
+        ("log", "log"),
+        ("log/*", "log"),
+        (newest, newest),
+        ("log/*.log", newest),
+        ("log/newest", "log/newest"),
+    ] {
+        write(&healthy, &data);
+        assert!(
+            command("sh")
+                .args(["-c", &format!("rm -r {removed}")])
+                .current_dir(&data)
+                .status()
+                .unwrap()
+                .success()
+        );
+        let before = contents(&data.join("log"));
         let wrong = format!("WRONG: {missing}: ");
         let words = [wrong.as_str(), " is missing", "no node starts with this directory (exit code 4)"];
-        assert_prints(&tool(&["check", "data"], &path), 1, &words);
-        assert!(!tool(&["backup", "data", "copy"], &path).status.success(), "{kind}: a backup of the rest");
+        assert_prints(&run("check data", path), 1, &words);
+        assert!(!run("backup data copy", path).status.success(), "{removed}: a backup of the rest");
         fs::remove_dir_all(path.join("copy")).unwrap();
-        let mut command = command(PROGRAM);
-        command.args(["--listen", "127.0.0.1:0", "--data", "data"]).current_dir(&path);
-        let mut server = Server::start(command, &path.join("printed"));
-        assert_eq!(server.wait_end().code(), Some(4), "{kind}: {}", server.log());
-        assert!(server.log().contains(&format!("{missing}: ")), "{kind}: {}", server.log());
-        assert!(before == left(), "{kind}: what is left of the log was changed");
+        let mut server = command_line::start("--listen 127.0.0.1:0 --data data", path);
+        assert_eq!(server.wait_end().code(), Some(4), "{removed}: {}", server.log());
+        assert!(server.log().contains(&format!("{missing}: ")), "{removed}: {}", server.log());
+        assert!(before == contents(&data.join("log")), "{removed}: what is left of the log was changed");
     }
 }
 
 #[test]
 fn a_dump_goes_on_behind_what_is_damaged_and_a_closed_pipe_ends_it_quietly() {
-    let directory = stopped(2);
+    let directory = stopped();
     let data = directory.path().join("data");
     let lines = |output: &Output| stdout(output).lines().filter(|line| !line.starts_with("--")).count();
-    let whole = tool(&["dump", "data"], directory.path());
-    let log = json(&tool(&["check", "data", "--format", "json"], directory.path()))["log"].clone();
+    let whole = run("dump data", directory.path());
+    let log = json(&run("check data --format json", directory.path()))["log"].clone();
     let (first, last) = (log["first"].as_u64().unwrap(), log["last"].as_u64().unwrap());
     assert_eq!(lines(&whole) as u64, last - first + 1);
     let [from, to] = [last - 3, last - 1].map(|index| index.to_string());
-    assert_eq!(lines(&tool(&["dump", "data", "--from", &from, "--to", &to], directory.path())), 3);
-    let batches = tool(&["dump", "data", "--batches", "--from", &from], directory.path());
+    assert_eq!(lines(&run(&format!("dump data --from {from} --to {to}"), directory.path())), 3);
+    let batches = run(&format!("dump data --batches --from {from}"), directory.path());
     assert_prints(&batches, 0, &["segment from entry", "no entries; durable up to "]);
 
-    flip(&files(&data, "log", ".log")[0], 4096 + 100);
-    let damaged = tool(&["dump", "data"], directory.path());
+    Flip(4096 + 100).to(&files(&data, "log", ".log")[0]);
+    let damaged = run("dump data", directory.path());
     assert_prints(&damaged, 1, &["!! ", "is damaged at offset 4096"]);
     let left = stdout(&damaged).lines().filter(|line| !line.starts_with("!!")).count() as u64;
     assert!(left > 0 && left < last - first + 1, "{left} of {}", last - first + 1);
     assert!(stdout(&damaged).lines().last().unwrap().starts_with(&format!("{last:>10}")));
 
     let newest = files(&data, "checkpoint", ".ckpt").pop().unwrap();
-    let keys = stdout(&tool(&["dump", "data", "--checkpoint"], directory.path())).lines().count();
-    flip(&newest, fs::metadata(&newest).unwrap().len() - 100);
-    let damaged = tool(&["dump", "data", "--checkpoint"], directory.path());
+    let keys = stdout(&run("dump data --checkpoint", directory.path())).lines().count();
+    Flip(fs::metadata(&newest).unwrap().len() - 100).to(&newest);
+    let damaged = run("dump data --checkpoint", directory.path());
     assert_prints(&damaged, 1, &["!! ", "a block's checksum is wrong", "filler-0"]);
     assert!(stdout(&damaged).lines().count() < keys + 2);
 
@@ -371,7 +329,7 @@ fn a_dump_goes_on_behind_what_is_damaged_and_a_closed_pipe_ends_it_quietly() {
 
 #[test]
 fn wrong_use_is_told_before_anything_is_written() {
-    let directory = stopped(1);
+    let directory = stopped();
     let path = directory.path();
     fs::create_dir(path.join("empty")).unwrap();
     fs::create_dir(path.join("full")).unwrap();
@@ -379,41 +337,49 @@ fn wrong_use_is_told_before_anything_is_written() {
     fs::write(path.join("new.toml"), "# two copies\nquorum = 2\n").unwrap();
     let joined = "id = 3\njoin = \"127.0.0.1:7401\"\nlisten-peers = \"127.0.0.1:7503\"\ndata = \"new\"\n";
     fs::write(path.join("joined.toml"), joined).unwrap();
+    assert_prints(&run("backup data copy", path), 0, &[]);
     let before = contents(path);
     for (arguments, code, words) in [
-        (&["check", "nowhere"][..], 2, "cannot read nowhere"),
-        (&["check", "full"], 2, "neither a data directory nor a backup"),
-        (&["dump", "empty"], 2, "neither a data directory nor a backup"),
-        (&["dump", "data", "--from", "9", "--to", "3"], 2, "after"),
-        (&["dump", "data", "--checkpoint", "3"], 2, "there is no checkpoint"),
-        (&["backup", "data", "full"], 2, "full is not empty, it has \"cat.jpg\""),
-        (&["backup", "empty", "new"], 2, "not a data directory"),
-        (&["restore", "empty", "--data", "new"], 2, "is not a backup"),
-        (&["restore", "data", "--data", "new"], 2, "is a data directory, not a backup"),
-        (&["restore", "data", "--data", "new", "--quorum", "2"], 2, "there is no other replica"),
-        (&["restore", "data", "--data", "new", "--config", "new.toml"], 2, "new.toml has quorum at line 2"),
-        (&["restore", "data", "--config", "joined.toml"], 2, "joined.toml has join at line 2"),
+        ("check nowhere", 2, "cannot read nowhere"),
+        ("check full", 2, "neither a data directory nor a backup"),
+        ("dump empty", 2, "neither a data directory nor a backup"),
+        ("dump data --from 9 --to 3", 2, "after"),
+        ("dump data --checkpoint 3", 2, "there is no checkpoint"),
+        ("backup data full", 2, "full is not empty, it has \"cat.jpg\""),
+        ("backup empty new", 2, "not a data directory"),
+        ("restore empty --data new", 2, "is not a backup"),
+        ("restore data --data new", 2, "is a data directory, not a backup"),
+        ("restore data --data new --quorum 2", 2, "there is no other replica"),
+        ("restore data --data new --config new.toml", 2, "new.toml has quorum at line 2"),
+        ("restore data --config joined.toml", 2, "joined.toml has join at line 2"),
     ] {
-        assert_refused(&tool(arguments, path), code, &[words]);
+        assert_refused(&run(arguments, path), code, &[words]);
     }
     for arguments in [
-        &["check"][..],
-        &["backup", "data"],
-        &["backup", "data", "new", "--keep", "3"],
-        &["backup", "data", "new", "--every", "6"],
-        &["--id", "1", "check", "data"],
-        &["check", "data", "x"],
+        "check",
+        "backup data",
+        "backup data new --keep 3",
+        "backup data new --every 6",
+        "--id 1 check data",
+        "check data x",
     ] {
-        assert_eq!(tool(arguments, path).status.code(), Some(2), "{arguments:?}");
+        assert_eq!(run(arguments, path).status.code(), Some(2), "{arguments:?}");
+    }
+    for (arguments, code) in [
+        ("--data new.toml", 1),
+        ("--data new.toml/below/data", 1),
+        ("check new.toml", 2),
+        ("backup data new.toml", 2),
+        ("backup data new.toml --every 1h", 1),
+        ("restore copy --data new.toml", 2),
+    ] {
+        assert_refused(&run(arguments, path), code, &[": new.toml is a file, but a directory is needed"]);
     }
     assert!(before == contents(path) && !path.join("new").exists());
     // Settings in the environment are for servers. Of the offline commands, only `restore` uses them.
     let mut with_environment = command(PROGRAM);
     with_environment.args(["check", "data"]).env("QUORATE_ID", "70").env("QUORATE_CONFIG", "nowhere");
     assert_prints(&with_environment.current_dir(path).output().unwrap(), 0, &["nothing is wrong"]);
-    for subcommand in ["check", "dump", "backup", "restore"] {
-        assert_prints(&tool(&[subcommand, "--help"], path), 0, &["Exit codes"]);
-    }
 }
 
 #[test]
@@ -422,52 +388,45 @@ fn a_running_nodes_directory_is_not_checked_but_its_backup_is() {
     let (server, client) = start(directory.path());
     smol::block_on(client.set("key", "value")).unwrap();
     let holder = format!("in use by pid {}, node 1", server.id());
-    assert_refused(
-        &tool(&["check", "data"], directory.path()),
-        3,
-        &[&holder, "make a backup and check the backup"],
-    );
-    assert_prints(&tool(&["backup", "data", "copy"], directory.path()), 0, &["entries 1 to 2"]);
-    assert_prints(&tool(&["check", "copy"], directory.path()), 0, &["backup copy", "nothing is wrong"]);
-    assert_prints(&tool(&["dump", "copy"], directory.path()), 0, &["set \"key\" = \"value\""]);
+    assert_refused(&run("check data", directory.path()), 3, &[&holder, "make a backup and check the backup"]);
+    assert_prints(&run("backup data copy", directory.path()), 0, &["entries 1 to 2"]);
+    assert_prints(&run("check copy", directory.path()), 0, &["backup copy", "nothing is wrong"]);
+    assert_prints(&run("dump copy", directory.path()), 0, &["set \"key\" = \"value\""]);
     stop(server);
 }
 
 #[test]
 fn a_backup_that_is_unfinished_or_damaged_is_refused_and_no_node_runs_on_one() {
-    let directory = stopped(2);
+    let directory = stopped();
     let path = directory.path();
-    assert_prints(&tool(&["backup", "data", "good"], path), 0, &["checkpoint  entry"]);
+    assert_prints(&run("backup data good", path), 0, &["checkpoint  entry"]);
     let good = path.join("good");
-    let restore = |from: &str| tool(&["restore", from, "--data", "new"], path);
+    let restore = |from: &str| run(&format!("restore {from} --data new"), path);
 
-    let mut on_backup = command("timeout");
-    on_backup.args(["30", PROGRAM, "--listen", "127.0.0.1:0", "--data", "good"]).current_dir(path);
-    let refused = on_backup.env("RUST_LOG", "error").output().unwrap();
-    assert_refused(&refused, 3, &["good is a backup", "quorate-server restore good --data DIR"]);
+    assert_refused(
+        &run("--data good", path),
+        3,
+        &["good is a backup", "quorate-server restore good --data DIR"],
+    );
 
-    copy_directory(&good, &path.join("unfinished"));
+    write(&contents(&good), &path.join("unfinished"));
     fs::rename(path.join("unfinished/backup"), path.join("unfinished/backup.tmp")).unwrap();
     assert_refused(&restore("unfinished"), 2, &["was not finished: make it again"]);
-    assert_prints(&tool(&["check", "unfinished"], path), 1, &["the backup was not finished"]);
+    assert_prints(&run("check unfinished", path), 1, &["the backup was not finished"]);
 
-    let last = files(&good, "log", ".log").pop().unwrap();
-    let checkpoint = files(&good, "checkpoint", ".ckpt").pop().unwrap();
-    let damages: [(&str, Damage<'_>); 4] = [
-        ("no-log", Box::new(|to| fs::remove_file(to.join("log").join(name(&last))).unwrap())),
-        (
-            "no-checkpoint",
-            Box::new(|to| fs::remove_file(to.join("checkpoint").join(name(&checkpoint))).unwrap()),
-        ),
-        ("rotten", Box::new(|to| flip(&to.join("log").join(name(&last)), 4096 + 80))),
-        ("manifest", Box::new(|to| flip(&to.join("backup"), 40))),
-    ];
-    for (kind, damage) in damages {
-        copy_directory(&good, &path.join(kind));
-        damage(&path.join(kind));
+    let last = &*names(&good, "log", ".log").pop().unwrap();
+    let checkpoint = &*names(&good, "checkpoint", ".ckpt").pop().unwrap();
+    for (kind, file, damage) in [
+        ("no-log", last, Remove),
+        ("no-checkpoint", checkpoint, Remove),
+        ("rotten", last, Flip(4096 + 80)),
+        ("manifest", "backup", Flip(40)),
+    ] {
+        write(&contents(&good), &path.join(kind));
+        damage.to(&path.join(kind).join(file));
         let refused = restore(kind);
         assert_eq!(refused.status.code(), Some(1), "{kind}");
-        assert_prints(&tool(&["check", kind], path), 1, &["WRONG", "cannot be restored"]);
+        assert_prints(&run(&format!("check {kind}"), path), 1, &["WRONG", "cannot be restored"]);
     }
     assert_refused(&restore("manifest"), 1, &["backup is damaged", "'quorate-server check' says what to do"]);
     assert!(!path.join("new").exists());
@@ -497,7 +456,6 @@ fn backups_of_a_loaded_node_hold_every_acknowledged_write_while_it_rolls_and_che
     let (end, acknowledged, index) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
     let mut segments = std::collections::BTreeSet::new();
     let mut checkpoints = std::collections::BTreeSet::new();
-    smol::block_on(client.set("first", "x")).unwrap(); // The server listens before it has any data to copy.
     thread::scope(|scope| {
         scope.spawn(|| load(&client, &end, &acknowledged, &index));
         // The server announces its address before it has any data to back up.
@@ -507,16 +465,14 @@ fn backups_of_a_loaded_node_hold_every_acknowledged_write_while_it_rolls_and_che
         while rounds < 12 || segments.len() < 4 || checkpoints.len() < 4 {
             let before = index.load(Ordering::Acquire);
             let to = format!("backup-{rounds}");
-            assert_prints(&tool(&["backup", "data", &to], path), 0, &["known to be committed up to"]);
-            let checked = tool(&["check", &to, "--format", "json"], path);
+            assert_prints(&run(&format!("backup data {to}"), path), 0, &["known to be committed up to"]);
+            let checked = run(&format!("check {to} --format json"), path);
             assert_eq!(checked.status.code(), Some(0), "{}", stdout(&checked));
             let report = json(&checked);
             let last = report["backup"]["last"].as_u64().unwrap();
             assert!(last >= before, "entry {before} was acknowledged, the backup ends at {last}");
-            segments.extend(files(&path.join(&to), "log", ".log").iter().map(|path| name(path).to_owned()));
-            checkpoints.extend(
-                files(&path.join(&to), "checkpoint", ".ckpt").iter().map(|path| name(path).to_owned()),
-            );
+            segments.extend(names(&path.join(&to), "log", ".log"));
+            checkpoints.extend(names(&path.join(&to), "checkpoint", ".ckpt"));
             fs::remove_dir_all(path.join(&to)).unwrap();
             rounds += 1;
             assert!(rounds < 2000, "the node neither rolls nor checkpoints: {segments:?} {checkpoints:?}");
@@ -538,15 +494,15 @@ impl Restored {
     }
 
     fn arguments(&self, node: u8) -> Vec<String> {
-        let small = SMALL.map(str::to_owned);
+        let small = SMALL.split(' ').chain(["1"]).map(str::to_owned);
         self.cluster.arguments(node).into_iter().chain(small).collect()
     }
 
     fn restore(&self, node: u8, from: &Path) -> Output {
-        let arguments = self.arguments(node);
-        let mut all = vec!["restore", from.to_str().unwrap()];
-        all.extend(arguments.iter().map(String::as_str));
-        tool(&all, self.cluster.directory.path())
+        run(
+            &format!("restore {} {}", from.display(), self.arguments(node).join(" ")),
+            self.cluster.directory.path(),
+        )
     }
 
     fn start(&mut self) {
@@ -580,7 +536,7 @@ fn three_nodes_restored_from_a_running_nodes_backup_have_every_write_acknowledge
             (files(&directory.path().join("data"), "checkpoint", ".ckpt").len() == 2).then_some(())
         });
         before = acknowledged.load(Ordering::Acquire);
-        assert_prints(&tool(&["backup", "data", "copy"], directory.path()), 0, &[]);
+        assert_prints(&run("backup data copy", directory.path()), 0, &[]);
         end.store(true, Ordering::Release);
     });
     stop(server);
@@ -594,7 +550,7 @@ fn three_nodes_restored_from_a_running_nodes_backup_have_every_write_acknowledge
         let checkpoint = files(&restored.data(node), "checkpoint", ".ckpt").pop().unwrap();
         hashes.push(fs::read(checkpoint).unwrap());
         assert_prints(
-            &tool(&["check", restored.data(node).to_str().unwrap()], directory.path()),
+            &run(&format!("check {}", restored.data(node).display()), directory.path()),
             0,
             &["origin", "not formed yet"],
         );
@@ -630,7 +586,7 @@ fn three_nodes_restored_from_a_running_nodes_backup_have_every_write_acknowledge
     for round in 0..2 {
         restored.stop();
         for node in 1..=3 {
-            let checked = tool(&["check", restored.data(node).to_str().unwrap()], directory.path());
+            let checked = run(&format!("check {}", restored.data(node).display()), directory.path());
             assert_prints(&checked, 0, &["; formed", "nothing is wrong"]);
         }
         restored.start();
@@ -643,8 +599,8 @@ fn three_nodes_restored_from_a_running_nodes_backup_have_every_write_acknowledge
 
 #[test]
 fn a_restored_cluster_restarts_before_its_first_own_checkpoint() {
-    let directory = stopped(1);
-    assert_prints(&tool(&["backup", "data", "copy"], directory.path()), 0, &[]);
+    let directory = stopped();
+    assert_prints(&run("backup data copy", directory.path()), 0, &[]);
     let mut restored = Restored::new();
     for node in 1..=3 {
         assert_prints(&restored.restore(node, &directory.path().join("copy")), 0, &[]);
@@ -657,19 +613,19 @@ fn a_restored_cluster_restarts_before_its_first_own_checkpoint() {
         restored.stop();
     }
     // A backup of the restored cluster can be restored as well.
-    assert_prints(&tool(&["backup", restored.data(1).to_str().unwrap(), "second"], directory.path()), 0, &[]);
-    assert_prints(&tool(&["restore", "second", "--data", "third"], directory.path()), 0, &["restored third"]);
+    assert_prints(&run(&format!("backup {} second", restored.data(1).display()), directory.path()), 0, &[]);
+    assert_prints(&run("restore second --data third", directory.path()), 0, &["restored third"]);
 }
 
 #[test]
 fn nodes_that_were_not_restored_from_the_same_backup_form_no_cluster() {
-    let directory = stopped(1);
+    let directory = stopped();
     let path = directory.path();
-    assert_prints(&tool(&["backup", "data", "first"], path), 0, &[]);
+    assert_prints(&run("backup data first", path), 0, &[]);
     let (server, client) = start(path);
     smol::block_on(client.set("later", "x")).unwrap();
     stop(server);
-    assert_prints(&tool(&["backup", "data", "second"], path), 0, &[]);
+    assert_prints(&run("backup data second", path), 0, &[]);
 
     let mut restored = Restored::new();
     assert_prints(&restored.restore(1, &path.join("first")), 0, &[]);

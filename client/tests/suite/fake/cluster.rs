@@ -15,6 +15,7 @@ use quorate_protocol::{
 use super::{Peer, listen, node, not_leader, status, written};
 
 /// What the leader knows.
+#[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) leader: NodeId,
     pub(crate) configuration: Configuration,
