@@ -2,6 +2,7 @@
 //! test can detect that bug.
 //!
 //! [`with`] switches a mutant on for one thread of a test, and [`shows`] checks that a test detects one.
+//! Each mutant has a test that needs no lucky seed, so a plain `cargo test` finds all of them.
 //! Outside of tests [`is_on`] is always false, and the compiler removes all mutants.
 
 /// A known bug.
@@ -150,13 +151,12 @@ pub(crate) const fn is_on(_: Mutant) -> bool {
 }
 
 #[cfg(test)]
-pub(crate) use switched::{is_on, shows, with};
+pub(crate) use switched::{finds, is_on, shows, with};
 
 #[cfg(test)]
 mod switched {
     use std::cell::Cell;
     use std::panic::{AssertUnwindSafe, catch_unwind};
-    use std::time::Instant;
 
     use super::Mutant;
 
@@ -181,19 +181,15 @@ mod switched {
         test()
     }
 
-    /// Checks that `test` passes, and that it fails while the known bug `mutant` is switched on. Prints how
-    /// soon the test fails.
+    /// Checks that `test` passes, and that it fails while the known bug `mutant` is switched on.
     pub(crate) fn shows(mutant: Mutant, test: impl Fn()) {
         test();
-        let began = Instant::now();
-        let failed = catch_unwind(AssertUnwindSafe(|| with(mutant, &test)));
-        let Err(panic) = failed else { panic!("the test does not detect {mutant:?}") };
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        println!(
-            "{mutant:?}: detected after {:.2} s: {}",
-            began.elapsed().as_secs_f32(),
-            text.unwrap_or_default()
-        );
+        finds(mutant, test);
+    }
+
+    /// Like [`shows`], if another test checks that `test` passes.
+    pub(crate) fn finds(mutant: Mutant, test: impl FnOnce()) {
+        let run = catch_unwind(AssertUnwindSafe(|| with(mutant, test)));
+        assert!(run.is_err(), "the test does not detect {mutant:?}");
     }
 }

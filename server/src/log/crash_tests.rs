@@ -10,6 +10,7 @@ use quorate_protocol::{Durability, Index, Term};
 use super::tests::append;
 use super::*;
 use crate::disk::simulated::{Call, Failure, Fault, Images, Kept, Replay, SimDisk, next_random};
+use crate::sim::sample;
 
 const SETTINGS: LogSettings = LogSettings {
     segment_bytes: SEGMENT_BYTES_MIN,
@@ -119,7 +120,7 @@ fn run(seed: u64) {
 
 #[test]
 fn what_was_durable_survives_every_crash_and_nothing_else_appears() {
-    for seed in 1..=1000 {
+    for seed in sample(1..=1000, 50) {
         run(seed);
     }
 }

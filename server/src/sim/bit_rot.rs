@@ -19,7 +19,7 @@ use super::crash_points::ALONE;
 use super::history::History;
 use super::node::{DATA, Found, SimNode, recover};
 use super::script::Script;
-use super::{Random, is_exhaustive};
+use super::{Random, sample};
 
 const LOG: &str = "/log";
 const LOG_BYTES: u64 = 64 << 10;
@@ -121,17 +121,10 @@ fn flipped(bytes: &[u8], bit: usize) -> Vec<u8> {
     bytes
 }
 
-/// All of `0..end`, or a sample. The sample's step is odd, so it does not always meet the same position in a
-/// block.
-fn tried(end: usize, sample: usize) -> impl Iterator<Item = usize> {
-    let stride = if is_exhaustive() { 1 } else { (end / sample).max(1) | 1 };
-    (0..end).step_by(stride)
-}
-
 pub(super) fn flip_bits_of_a_log() {
     let log = OneSegment::new();
     let (mut count, mut damaged) = (0, 0);
-    for bit in tried(log.bytes.len() * 8, 4000) {
+    for bit in sample(0..log.bytes.len() * 8, 200) {
         let is_found = log.judge(flipped(&log.bytes, bit), &|| format!("bit {bit}"));
         (count, damaged) = (count + 1, damaged + u64::from(is_found));
     }
@@ -152,7 +145,7 @@ fn lost_swapped_and_doubled_blocks_of_a_log_are_found_or_make_no_difference() {
         let blocks = log.bytes.len() / size;
         let block = |number: usize| &log.bytes[number * size..(number + 1) * size];
         let mut random = Random::new(size as u64);
-        for number in 0..blocks {
+        for number in sample(0..blocks, 16) {
             let other = random.below(blocks as u64) as usize;
             let with = |changes: &[(usize, &[u8])]| {
                 let mut bytes = log.bytes.clone();
@@ -175,7 +168,7 @@ fn lost_swapped_and_doubled_blocks_of_a_log_are_found_or_make_no_difference() {
 fn a_log_that_is_cut_at_any_byte_is_found() {
     let log = OneSegment::new();
     let mut count = 0;
-    for length in tried(log.bytes.len(), 1000) {
+    for length in sample(0..log.bytes.len(), 100) {
         let is_found = log.judge(log.bytes[..length].to_vec(), &|| format!("cut to {length}"));
         assert!(is_found, "cut to {length}: not found");
         count += 1;
@@ -189,7 +182,7 @@ fn what_rots_in_an_open_log_is_not_served() {
     let (opened, _, disk) = open_log(log.images.clone()).unwrap();
     let reader = opened.reader();
     let mut damaged = 0;
-    for bit in tried(log.bytes.len() * 8, 2000) {
+    for bit in sample(0..log.bytes.len() * 8, 100) {
         disk.replace(&log.path, flipped(&log.bytes, bit));
         let mut next = reader.first();
         let mut at = 0;
@@ -268,12 +261,12 @@ fn a_checkpoint_with_any_flipped_bit_or_cut_at_any_byte_is_gone_back_behind() {
     let newest = directory.files("checkpoint").pop().unwrap();
     let bytes = directory.bytes(&newest);
     let mut count = 0;
-    for bit in tried(bytes.len() * 8, 500) {
+    for bit in sample(0..bytes.len() * 8, 20) {
         let what = || format!("bit {bit} of the checkpoint");
         assert!(!directory.judge(&newest, flipped(&bytes, bit), &what), "{}: not opened", what());
         count += 1;
     }
-    for length in tried(bytes.len(), 200) {
+    for length in sample(0..bytes.len(), 10) {
         let what = || format!("the checkpoint cut to {length}");
         assert!(!directory.judge(&newest, bytes[..length].to_vec(), &what), "{}: not opened", what());
         count += 1;
@@ -292,7 +285,7 @@ fn a_vote_with_any_flipped_bit_or_cut_at_any_byte_is_the_same_promise_and_withou
     let mut count = 0;
     for (vote, other) in [(&votes[0], &votes[1]), (&votes[1], &votes[0])] {
         let bytes = directory.bytes(vote);
-        for bit in tried(bytes.len() * 8, 400) {
+        for bit in sample(0..bytes.len() * 8, 15) {
             let what = || format!("bit {bit} of {}", vote.display());
             assert!(!directory.judge(vote, flipped(&bytes, bit), &what), "{}: not opened", what());
             let mut both = Directory { images: directory.images.clone(), found: directory.found.clone() };
@@ -300,7 +293,7 @@ fn a_vote_with_any_flipped_bit_or_cut_at_any_byte_is_the_same_promise_and_withou
             assert!(both.judge(vote, flipped(&bytes, bit), &what), "{}: opened without a vote", what());
             count += 2;
         }
-        for length in 0..bytes.len() {
+        for length in sample(0..bytes.len(), 10) {
             let what = || format!("{} cut to {length}", vote.display());
             assert!(!directory.judge(vote, bytes[..length].to_vec(), &what), "{}: not opened", what());
             count += 1;
@@ -314,10 +307,10 @@ fn an_identity_with_any_flipped_bit_or_cut_at_any_byte_is_refused() {
     let directory = Directory::new();
     let path = Path::new(DATA).join("identity");
     let bytes = directory.bytes(&path);
-    for bit in tried(bytes.len() * 8, 400) {
+    for bit in sample(0..bytes.len() * 8, 15) {
         assert!(directory.judge(&path, flipped(&bytes, bit), &|| format!("bit {bit}")), "bit {bit}");
     }
-    for length in 0..bytes.len() {
+    for length in sample(0..bytes.len(), 10) {
         let what = || format!("cut to {length}");
         assert!(directory.judge(&path, bytes[..length].to_vec(), &what), "{}", what());
     }
@@ -330,7 +323,7 @@ fn blocks_of_any_file_lost_or_swapped_are_found_or_make_no_difference() {
     for path in ["log", "checkpoint"].iter().flat_map(|name| directory.files(name)) {
         let bytes = directory.bytes(&path);
         let blocks = bytes.len() / 512;
-        for number in tried(blocks, 25) {
+        for number in sample(0..blocks, 4) {
             let other = (number * 31 + 17) % blocks;
             let what = || format!("block {number} of {}, and {other}", path.display());
             let mut lost = bytes.clone();

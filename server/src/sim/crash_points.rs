@@ -89,8 +89,13 @@ pub(super) struct Effort {
 }
 
 impl Effort {
-    const SAMPLE: Self =
-        Self { change_stride: 5, combinations: 4, torn_stride: 499, tears_edges: false, recovery_stride: 23 };
+    const SAMPLE: Self = Self {
+        change_stride: 101,
+        combinations: 2,
+        torn_stride: 1999,
+        tears_edges: false,
+        recovery_stride: 41,
+    };
     /// Enough to find a bug that shows in many places.
     pub(super) const QUICK: Self = Self {
         change_stride: 7,
@@ -386,8 +391,8 @@ pub(super) const FOLLOWER: Shape = Shape { id: 2, m: 3, n: 2 };
 pub(super) const ALONE: Shape = Shape { id: 1, m: 1, n: 1 };
 
 /// The recorded runs: a follower whose leaders change, and a leader with clients.
-pub(super) fn recordings() -> [Recording; 2] {
-    [record(FOLLOWER, 1, 700), record(ALONE, 2, 500)]
+pub(super) fn recordings() -> impl Iterator<Item = Recording> {
+    [(FOLLOWER, 1, 700), (ALONE, 2, 500)].into_iter().map(|(shape, seed, steps)| record(shape, seed, steps))
 }
 
 /// A follower whose leaders change, and whose segments are prepared ahead.
@@ -398,7 +403,7 @@ pub(super) fn recording_with_prepared_segments() -> Recording {
 #[test]
 fn whatever_a_crash_keeps_a_node_finds_everything_durable_and_nothing_else() {
     let effort = if is_exhaustive() { Effort::EVERYTHING } else { Effort::SAMPLE };
-    for recording in recordings().into_iter().chain([recording_with_prepared_segments()]) {
+    for recording in recordings().chain([recording_with_prepared_segments()]) {
         let Recording { history, changes, rolls, .. } = &recording;
         println!(
             "{:?}: {} changes to the disk, {rolls} rolls, {} checkpoints, {} truncations, {} promises, {} entries \

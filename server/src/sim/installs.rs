@@ -269,7 +269,8 @@ impl Recording {
     fn try_crashes(&self) -> u64 {
         let (mut random, mut known) = (Random::new(5), Known::default());
         let mut replay = Replay::new(self.before.clone(), &self.changes);
-        let (combinations, torn_stride) = if is_exhaustive() { (64, 13) } else { (3, 997) };
+        let (combinations, torn_stride, goes_on_stride) =
+            if is_exhaustive() { (64, 13, 7) } else { (1, 4999, 61) };
         let mut states = 0;
         for changes in 0..=self.changes.len() {
             let now = replay.after(changes).clone();
@@ -281,7 +282,7 @@ impl Recording {
             crashed.extend(torn.map(|torn| torn.crashed(Kept::Everything)));
             for images in crashed {
                 states += 1;
-                self.check(&images, changes, states % 7 == 0, &mut known);
+                self.check(&images, changes, states % goes_on_stride == 0, &mut known);
             }
         }
         states
@@ -335,5 +336,5 @@ pub(super) fn try_installs(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn a_crash_while_a_checkpoint_is_installed_leaves_what_was_there_or_what_it_leads_to() {
-    try_installs(if is_exhaustive() { 1..20 } else { 1..3 });
+    try_installs(if is_exhaustive() { 1..20 } else { 1..2 });
 }

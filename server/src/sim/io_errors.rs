@@ -13,9 +13,9 @@ use crate::node::NodeError;
 
 use super::crash_points::{ALONE, FOLLOWER};
 use super::history::History;
-use super::is_exhaustive;
 use super::node::{Shape, SimNode, recover};
 use super::script::Script;
+use super::{is_exhaustive, sample};
 
 /// Limit of the tested calls of each kind.
 const NUMBER_MAX: u64 = 500;
@@ -119,17 +119,16 @@ fn whichever_call_to_the_disk_fails_nothing_acknowledged_is_lost() {
     let mut ends: BTreeMap<(Failure, End), u64> = BTreeMap::new();
     for shape in [FOLLOWER, ALONE] {
         for (call, count) in calls(shape) {
-            let numbers = 1..=count.min(NUMBER_MAX);
-            let stride = if is_exhaustive() { 1 } else { (count.min(NUMBER_MAX) / 5).max(1) as usize };
-            for number in numbers.step_by(stride) {
-                for failure in Failure::ALL {
-                    for for_ever in [false, true] {
-                        let Run { end, faults } = run(shape, Fault { call, number, failure, for_ever });
-                        assert!(faults > 0, "the fault has happened");
-                        *ends.entry((failure, end)).or_default() += 1;
-                        runs += 1;
-                    }
-                }
+            let faults = (1..=count.min(NUMBER_MAX)).flat_map(|number| {
+                let of =
+                    move |failure| [false, true].map(|for_ever| Fault { call, number, failure, for_ever });
+                Failure::ALL.into_iter().flat_map(of)
+            });
+            for fault in sample(faults, 1) {
+                let Run { end, faults } = run(shape, fault);
+                assert!(faults > 0, "the fault has happened");
+                *ends.entry((fault.failure, end)).or_default() += 1;
+                runs += 1;
             }
         }
     }
@@ -138,8 +137,10 @@ fn whichever_call_to_the_disk_fails_nothing_acknowledged_is_lost() {
         println!("{failure:?}: {end:?} {count} times");
     }
     let count = |failure, end| ends.get(&(failure, end)).copied().unwrap_or(0);
-    assert!(count(Failure::Broken, End::Stopped) > 0 && count(Failure::ReadOnly, End::Stopped) > 0);
-    assert!(count(Failure::Full, End::WentOn) > 0 && count(Failure::Full, End::Waits) > 0);
+    if is_exhaustive() {
+        assert!(count(Failure::Broken, End::Stopped) > 0 && count(Failure::ReadOnly, End::Stopped) > 0);
+        assert!(count(Failure::Full, End::WentOn) > 0 && count(Failure::Full, End::Waits) > 0);
+    }
     assert_eq!(count(Failure::Short, End::Stopped) + count(Failure::Short, End::Waits), 0);
 }
 
@@ -148,7 +149,7 @@ fn a_node_whose_sync_failed_acknowledges_nothing_more_and_stops() {
     for shape in [FOLLOWER, ALONE] {
         // The reason does not matter: a sync that found no room has failed like any other.
         for failure in [Failure::Broken, Failure::Full, Failure::ReadOnly, Failure::NoDescriptor] {
-            for number in [20, 57, 101] {
+            for number in sample([20, 57, 101], 1) {
                 let fault = Fault { call: Call::Sync, number, failure, for_ever: false };
                 assert_eq!(run(shape, fault).end, End::Stopped, "{fault:?}");
             }
@@ -166,16 +167,17 @@ fn a_recovery_whose_calls_fail_loses_nothing() {
         let history = node.into_history();
         for killed in [disk.images(), disk.images().crashed(Kept::Random(3))] {
             for call in Call::ALL {
-                for number in (1..60).step_by(if is_exhaustive() { 1 } else { 7 }) {
-                    for failure in Failure::ALL {
-                        runs += u64::from(fail_recovery(&history, shape, &killed, call, number, failure));
-                    }
+                // A recovery makes only a few calls of most kinds.
+                let numbers = if is_exhaustive() { 1..60 } else { 1..3 };
+                let cases = numbers.flat_map(|number| Failure::ALL.map(|failure| (number, failure)));
+                for (number, failure) in sample(cases, 1) {
+                    runs += u64::from(fail_recovery(&history, shape, &killed, call, number, failure));
                 }
             }
         }
     }
     println!("{runs} recoveries with a failing call: 0 lost, 0 invented");
-    assert!(runs > 100);
+    assert!(runs > 20);
 }
 
 /// Recovers with a fault, cuts the power, and recovers without the fault. Returns whether the fault has

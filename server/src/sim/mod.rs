@@ -30,8 +30,18 @@ mod sessions;
 mod vanished;
 
 /// Whether the tests must try everything, not only a sample.
-fn is_exhaustive() -> bool {
+pub(crate) fn is_exhaustive() -> bool {
     std::env::var_os("QUORATE_EXHAUSTIVE").is_some_and(|value| value != "0")
+}
+
+/// All cases if the tests try everything. Otherwise `count` of them, which are the same in every run.
+pub(crate) fn sample<T>(cases: impl IntoIterator<Item = T>, count: usize) -> Vec<T> {
+    let mut cases: Vec<T> = cases.into_iter().collect();
+    if is_exhaustive() || cases.len() <= count {
+        return cases;
+    }
+    let mut random = Random::new(cases.len() as u64);
+    (0..count).map(|_| cases.swap_remove(random.below(cases.len() as u64) as usize)).collect()
 }
 
 /// Random numbers that follow from a seed.

@@ -1,7 +1,7 @@
 //! Switches on known bugs of storage one by one, and checks that a test finds each. The module `cluster` does
 //! the same for most known bugs.
 
-use crate::mutant::{Mutant, shows};
+use crate::mutant::{Mutant, finds};
 
 use super::bit_rot::flip_bits_of_a_log;
 use super::crash_points::{
@@ -25,95 +25,95 @@ fn crash_points_with_prepared_segments() {
 
 #[test]
 fn crash_points_find_an_acknowledgement_before_the_sync() {
-    shows(Mutant::AckBeforeSync, crash_points);
+    finds(Mutant::AckBeforeSync, crash_points);
 }
 
 #[test]
 fn crash_points_find_a_segment_whose_name_is_not_synced() {
-    shows(Mutant::SegmentNameNotSynced, crash_points);
+    finds(Mutant::SegmentNameNotSynced, crash_points);
 }
 
 #[test]
 fn crash_points_find_a_checkpoint_whose_name_is_not_synced() {
-    shows(Mutant::CheckpointNameNotSynced, crash_points);
+    finds(Mutant::CheckpointNameNotSynced, crash_points);
 }
 
 #[test]
 fn crash_points_find_log_that_goes_before_its_checkpoint_is_durable() {
-    shows(Mutant::LogDroppedEarly, crash_points);
+    finds(Mutant::LogDroppedEarly, crash_points);
 }
 
 #[test]
 fn crashes_of_an_install_find_log_that_goes_before_its_checkpoint_is_durable() {
-    shows(Mutant::LogDroppedEarly, || try_installs(1..2));
+    finds(Mutant::LogDroppedEarly, || try_installs(1..2));
 }
 
 #[test]
 fn crashes_of_an_install_find_log_that_goes_although_the_checkpoint_leads_to_it() {
-    shows(Mutant::MatchingLogRestarted, || try_installs(1..2));
+    finds(Mutant::MatchingLogRestarted, || try_installs(1..2));
 }
 
 #[test]
 fn crashes_of_an_install_find_segments_that_go_while_they_are_noted() {
-    shows(Mutant::NewestNotLowered, || try_installs(1..2));
+    finds(Mutant::NewestNotLowered, || try_installs(1..2));
 }
 
 #[test]
 fn crash_points_find_segments_that_go_while_they_are_noted() {
-    shows(Mutant::NewestNotLowered, crash_points);
+    finds(Mutant::NewestNotLowered, crash_points);
 }
 
 #[test]
 fn vanished_files_find_a_missing_log_that_is_begun_anew() {
-    shows(Mutant::MissingLogBegunAnew, try_losses);
+    finds(Mutant::MissingLogBegunAnew, try_losses);
 }
 
 #[test]
 fn vanished_files_find_segments_that_are_not_noted() {
-    shows(Mutant::NewestNotNoted, try_losses);
+    finds(Mutant::NewestNotNoted, try_losses);
 }
 
 #[test]
 fn crash_points_find_an_entry_applied_twice() {
-    shows(Mutant::ReplayFromCheckpoint, crash_points);
+    finds(Mutant::ReplayFromCheckpoint, crash_points);
 }
 
 #[test]
 fn crash_points_find_sessions_that_are_not_in_the_checkpoint() {
-    shows(Mutant::SessionsNotInCheckpoint, crash_points);
+    finds(Mutant::SessionsNotInCheckpoint, crash_points);
 }
 
 #[test]
 fn crash_points_find_a_promise_that_is_not_synced() {
-    shows(Mutant::VoteNotSynced, crash_points);
+    finds(Mutant::VoteNotSynced, crash_points);
 }
 
 #[test]
 fn crash_points_find_a_tail_that_is_not_written_again() {
-    shows(Mutant::TailNotWrittenAgain, crash_points);
+    finds(Mutant::TailNotWrittenAgain, crash_points);
 }
 
 #[test]
 fn bit_rot_finds_damage_that_is_cut_as_a_torn_tail() {
-    shows(Mutant::DamageCutAsTorn, flip_bits_of_a_log);
+    finds(Mutant::DamageCutAsTorn, flip_bits_of_a_log);
 }
 
 #[test]
 fn a_leader_of_many_terms_finds_a_stale_sync_that_counts() {
-    shows(Mutant::StaleSyncCounted, || drop(record(FOLLOWER, 1, 700)));
+    finds(Mutant::StaleSyncCounted, || drop(record(FOLLOWER, 1, 700)));
 }
 
 #[test]
 fn followers_that_are_faster_find_a_commit_without_the_leaders_own_disk() {
-    shows(Mutant::CommitWithoutOwnDisk, || drop(record(LEADER, 1, 300)));
+    finds(Mutant::CommitWithoutOwnDisk, || drop(record(LEADER, 1, 300)));
 }
 
 #[test]
 fn crash_points_find_a_segment_that_is_taken_into_use_before_it_is_whole() {
-    shows(Mutant::PreparedTakenEarly, crash_points_with_prepared_segments);
+    finds(Mutant::PreparedTakenEarly, crash_points_with_prepared_segments);
 }
 
 #[test]
 fn crash_points_find_a_segment_that_is_filled_with_zeros_while_it_is_in_use() {
-    shows(Mutant::PreparedFilledInUse, crash_points_with_prepared_segments);
+    finds(Mutant::PreparedFilledInUse, crash_points_with_prepared_segments);
 }

@@ -69,7 +69,7 @@ fn try_loss(
 /// Removes files from each state that the disk had during a run. The next start must report the loss, unless
 /// nothing that was acknowledged is lost.
 pub(super) fn try_losses() {
-    let stride = if is_exhaustive() { 1 } else { 29 };
+    let stride = if is_exhaustive() { 1 } else { 211 };
     for recording in recordings() {
         let mut replay = Replay::new(Images::default(), &recording.changes);
         let mut marks = recording.history.marks.iter().peekable();

@@ -8,6 +8,7 @@ use quorate_protocol::response::Obstacle;
 use crate::directory::trace_disk::TraceDisk;
 
 use super::*;
+use crate::mutant::{Mutant, shows};
 
 /// A cluster in which node 2 has a new disk and has caught up, while the leader's disk is full.
 fn replaced(admits_replaced: bool) -> World {
@@ -24,13 +25,15 @@ fn replaced(admits_replaced: bool) -> World {
 
 #[test]
 fn while_the_leaders_disk_is_full_no_replica_is_admitted() {
-    let mut world = replaced(false);
-    let last = world.status(1).status().last;
-    let admit = Operation::Admit { node: node_id(2) };
-    assert_eq!(world.ask(1, admit.clone()).refusal(), Refusal::Blocked(Obstacle::DiskFull));
-    assert_eq!(world.status(1).status().last, last, "nothing is appended");
-    world.event(1, Event::Log(LogEvent::Resumed));
-    world.ask(1, admit).receipt();
+    shows(Mutant::AdmitsWithFullDisk, || {
+        let mut world = replaced(false);
+        let last = world.status(1).status().last;
+        let admit = Operation::Admit { node: node_id(2) };
+        assert_eq!(world.ask(1, admit.clone()).refusal(), Refusal::Blocked(Obstacle::DiskFull));
+        assert_eq!(world.status(1).status().last, last, "nothing is appended");
+        world.event(1, Event::Log(LogEvent::Resumed));
+        world.ask(1, admit).receipt();
+    });
 }
 
 #[test]

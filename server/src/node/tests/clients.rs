@@ -6,6 +6,7 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 
 use super::*;
+use crate::mutant::{Mutant, shows};
 
 fn page(answer: &Answer) -> (Vec<String>, bool) {
     let Outcome::Page { items, more, .. } = answer.outcome() else { panic!("{:?}", answer.outcome()) };
@@ -168,14 +169,16 @@ fn a_session_read_is_served_or_told_that_the_replica_is_behind_or_its_token_lost
 
 #[test]
 fn a_session_read_waits_for_its_entry() {
-    let mut world = World::formed(3, 2);
-    world.isolate(3);
-    world.ask(1, set("a", "1"));
-    world.request(3, 1, 1, get(Consistency::Session(Token { term: 1, index: 2 }), "a"));
-    world.meet_all();
-    world.settle();
-    let answers = world.answers(3);
-    assert_eq!(answers.iter().map(|answer| value(answer).1).collect::<Vec<_>>(), [Some((2, "1".into()))]);
+    shows(Mutant::TokenIgnored, || {
+        let mut world = World::formed(3, 2);
+        world.isolate(3);
+        world.ask(1, set("a", "1"));
+        world.request(3, 1, 1, get(Consistency::Session(Token { term: 1, index: 2 }), "a"));
+        world.meet_all();
+        world.settle();
+        let answers = world.answers(3);
+        assert_eq!(answers.iter().map(|answer| value(answer).1).collect::<Vec<_>>(), [Some((2, "1".into()))]);
+    });
 }
 
 #[test]

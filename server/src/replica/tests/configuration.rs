@@ -16,6 +16,7 @@ use quorate_protocol::{Configuration, ConfiguredMember, MemberRole};
 use super::super::{AdmitError, ConfigureError, Flow, Promise, ProposeError};
 use super::cluster::Cluster;
 use super::*;
+use crate::mutant::{Mutant, shows};
 
 /// A cluster that nodes 1 to m have formed, with node 1 as its leader.
 fn cluster(m: u8, n: u8) -> Cluster {
@@ -319,13 +320,43 @@ fn is_elected_knowing(committed: Index, voters: &[u8], payloads: &[Payload<'_>])
 
 #[test]
 fn until_a_change_has_settled_a_candidate_needs_the_votes_of_both_quorums() {
-    let change = Payload::Configure(configuration(3, &[1, 2, 3, 4, 5], &[]));
-    let elected = |payloads: &[Payload<'_>]| {
-        [&[2][..], &[4, 5], &[2, 4], &[2, 3]].map(|voters| is_elected_by(voters, payloads))
-    };
-    assert_eq!(elected(&[Payload::Noop]), [true, false, true, true], "2 of nodes 1 to 3");
-    assert_eq!(elected(std::slice::from_ref(&change)), [false, false, true, true], "and 3 of all five");
-    assert_eq!(elected(&[change, Payload::Settle]), [false, true, true, true], "only 3 of all five");
+    for mutant in [Mutant::OldMembersNotAsked, Mutant::NewMembersNotAsked] {
+        shows(mutant, || {
+            let change = Payload::Configure(configuration(3, &[1, 2, 3, 4, 5], &[]));
+            let elected = |payloads: &[Payload<'_>]| {
+                [&[2][..], &[4, 5], &[2, 4], &[2, 3]].map(|voters| is_elected_by(voters, payloads))
+            };
+            assert_eq!(elected(&[Payload::Noop]), [true, false, true, true], "2 of nodes 1 to 3");
+            assert_eq!(
+                elected(std::slice::from_ref(&change)),
+                [false, false, true, true],
+                "and 3 of all five"
+            );
+            assert_eq!(elected(&[change, Payload::Settle]), [false, true, true, true], "only 3 of all five");
+        });
+    }
+}
+
+#[test]
+fn until_a_higher_quorum_is_committed_a_candidate_needs_the_votes_of_the_lower_one() {
+    shows(Mutant::NewElectionQuorumTooEarly, || {
+        let [one, two] = [1, 2].map(|n| Payload::Configure(configuration(n, &[1, 2, 3], &[])));
+        let history = [one, Payload::Settle, two];
+        assert!(!is_elected_by(&[2], &history), "node 3 may have led with a quorum of 1");
+        assert!(is_elected_by(&[2, 3], &history));
+    });
+}
+
+#[test]
+fn until_a_change_is_committed_the_old_members_must_confirm_a_read() {
+    shows(Mutant::ReadConfirmedByNewMembersOnly, || {
+        let mut cluster = cluster(3, 2);
+        configure(&mut cluster, &configuration(1, &[1], &[])).unwrap();
+        let ticket = cluster.turn(1, |replica, now| replica.request_read(now)).unwrap();
+        assert_eq!(cluster.replica(1).read_state(&ticket), ReadState::Waiting);
+        pass(&mut cluster, 1);
+        assert_eq!(cluster.replica(1).read_state(&ticket), ReadState::Ready);
+    });
 }
 
 #[test]

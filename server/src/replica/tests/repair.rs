@@ -8,6 +8,7 @@ use quorate_protocol::{Incarnation, Index, Leadership, Member, Term};
 
 use super::super::{Input, Message, Output, Recovered, Replica, Settings, Time};
 use super::{ELECTION_TIMEOUT, durable, entries, founders, fresh, member, settings, turn};
+use crate::mutant::{Mutant, shows};
 
 const TICK: Duration = Duration::from_millis(5);
 
@@ -129,4 +130,15 @@ fn a_damaged_log_that_contradicts_a_newcomer_is_repaired_by_electing_it() {
     turn(&mut replica, TICK, Input::Message { from: newcomer, message: &PeerMessage::Append(append) });
     turn(&mut replica, TICK, durable(1, 2, TICK, TICK));
     assert_eq!(replica.held(), None);
+}
+
+#[test]
+fn a_replica_with_a_damaged_log_does_not_tell_where_its_log_ends() {
+    shows(Mutant::CorruptCountedAsAbsent, || {
+        let mut node = Damaged::holding((1, 9));
+        node.until_it_asks(); // By now it has not heard a leader for a long time.
+        let inquire = Inquire { term: node.replica.term() + 1, pre_vote: true, question: 1 };
+        let outputs = node.message(PeerMessage::Inquire(inquire));
+        assert!(!outputs.iter().any(|output| matches!(output, Output::Send { .. })), "R19");
+    });
 }

@@ -41,7 +41,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 use quorate_protocol::peer::{CheckpointAck, CheckpointChunk, Inquire, PeerMessage, Position, TimeoutNow};
@@ -50,7 +50,7 @@ use quorate_protocol::response::Obstacle;
 use super::super::{Message, ReadState, ReadTicket};
 use super::cluster::{Cluster, LONG};
 use super::*;
-use crate::mutant::{Mutant, with};
+use crate::mutant::{Mutant, finds};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -354,31 +354,37 @@ fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/replica/tests/scripts")
 }
 
-#[test]
-fn every_script_gives_what_is_written_in_it() {
+/// Runs each script, and gives `judge` its path, its text, and the text with the present results.
+fn run_scripts(judge: impl Fn(&Path, &str, &str)) {
     let mut paths: Vec<_> = std::fs::read_dir(folder()).unwrap().map(|file| file.unwrap().path()).collect();
     paths.sort();
-    let writes = std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write");
     for path in &paths {
         let input = std::fs::read_to_string(path).unwrap();
         assert!(input.starts_with("# "), "{}: the first line says what it shows", path.display());
         let output = goldenscript::generate(&mut Script::default(), &input)
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        match writes {
-            true => std::fs::write(path, &output).unwrap(),
-            false => assert_eq!(output, input, "{}", path.display()),
-        }
+        judge(path, &input, &output);
     }
     assert!(paths.len() >= 33, "{} scripts", paths.len());
 }
 
-/// Checks that the script detects a leader that counts acknowledgements of old terms. The small model
-/// (`replica/tests/model`) detects this bug only in an exhaustive search, which `cargo test` leaves out by
-/// default.
+fn assert_unchanged(path: &Path, input: &str, output: &str) {
+    assert_eq!(output, input, "{}", path.display());
+}
+
 #[test]
-fn the_script_of_stale_acks_shows_when_they_count() {
-    let input = std::fs::read_to_string(folder().join("a_stale_ack_of_an_old_term_counts_nothing")).unwrap();
-    let run = || goldenscript::generate(&mut Script::default(), &input);
-    let output = with(Mutant::AckWithoutTerm, run).unwrap();
-    assert_ne!(output, input);
+fn every_script_gives_what_is_written_in_it() {
+    if std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
+        return run_scripts(|path, _, output| std::fs::write(path, output).unwrap());
+    }
+    run_scripts(assert_unchanged);
+    // The small model and the cluster simulation need long searches for these known bugs.
+    for mutant in [
+        Mutant::AckWithoutTerm,
+        Mutant::ReadBeforeNoop,
+        Mutant::ReadConfirmedByTooFew,
+        Mutant::WipedNodeVotes,
+    ] {
+        finds(mutant, || run_scripts(assert_unchanged));
+    }
 }

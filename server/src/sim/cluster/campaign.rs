@@ -1,20 +1,17 @@
 //! Runs the simulated cluster with many seeds. The tests are here, too.
 //!
 //! ```text
-//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::cluster -- --nocapture    one run, every line of it
-//! QUORATE_SIM_SEEDS=10000 QUORATE_SIM_SECONDS=30 \
-//!   cargo test --release -p quorate-server --lib sim::cluster::campaign::many -- --nocapture   a campaign
-//! QUORATE_SIM_SEEDS=3000 \
-//!   cargo test --release -p quorate-server --lib sim::cluster::campaign::many -- --nocapture   many sessions
+//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::cluster::campaign::many -- --nocapture
+//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::cluster::campaign::many -- --nocapture
 //! ```
 //!
-//! The last command covers more than a million writes in sessions, of which more than half are repeated
-//! (`SessionWrites`, `SentAgain`). It also covers more than 500,000 session reads, more than half of them
-//! from another node than the previous one (`SessionReads`, `SessionReadsElsewhere`). The modules `clients`
-//! and `repeats` check the results.
+//! The first command prints every line of one run. The second is a whole campaign. It covers more than a
+//! million writes in sessions, of which more than half are repeated (`SessionWrites`, `SentAgain`). It also
+//! covers more than 500,000 session reads, more than half of them from another node than the previous one
+//! (`SessionReads`, `SessionReadsElsewhere`). The modules `clients` and `repeats` check the results.
 //!
-//! `QUORATE_SIM_FIRST` is the first seed, by default 0. `QUORATE_SIM_SECONDS` also applies together with
-//! `QUORATE_SEED`.
+//! `QUORATE_SIM_SEEDS` sets another number of seeds, `QUORATE_SIM_FIRST` the first of them, and
+//! `QUORATE_SIM_SECONDS` the simulated time of each.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -26,10 +23,14 @@ use super::plan::Plan;
 use super::schedule::{Moment, SECOND};
 use super::trace::{Counts, Happened};
 use super::{Cluster, Ran};
+use crate::sim::{is_exhaustive, sample};
 
-/// The number of seeds, and the simulated seconds for each seed, if no environment variable sets them.
-const SEEDS: u64 = 200;
-const SECONDS: u64 = 10;
+/// The number of seeds, and the simulated seconds of each. The sample has two seeds for each pair of m and n.
+const SAMPLE: (u64, u64) = (24, 10);
+const EVERYTHING: (u64, u64) = (10_000, 30);
+
+/// Within this number of seeds, every kind of event must happen.
+const SEEDS_FOR_ALL_EVENTS: u64 = 200;
 
 /// The part of a run's time that is left for the checks after the faults.
 const HEALING: Moment = 2 * SECOND;
@@ -113,14 +114,15 @@ fn campaign(first: u64, seeds: u64, seconds: u64) -> Sum {
 
 #[test]
 fn many_clusters_keep_the_rules_whatever_goes_wrong() {
-    let seconds = setting("QUORATE_SIM_SECONDS").unwrap_or(SECONDS);
+    let (seeds, seconds) = if is_exhaustive() { EVERYTHING } else { SAMPLE };
+    let seconds = setting("QUORATE_SIM_SECONDS").unwrap_or(seconds);
     if let Some(seed) = setting("QUORATE_SEED") {
         let ran = run(seed, seconds, true).unwrap_or_else(|failure| panic!("{failure}"));
         return println!("trace {:016x}\n{}", ran.hash, ran.counts);
     }
     let began = Instant::now();
     let first = setting("QUORATE_SIM_FIRST").unwrap_or(0);
-    let sum = campaign(first, setting("QUORATE_SIM_SEEDS").unwrap_or(SEEDS), seconds);
+    let sum = campaign(first, setting("QUORATE_SIM_SEEDS").unwrap_or(seeds), seconds);
     let took = began.elapsed().as_secs_f64();
     let simulated = sum.simulated as f64 / SECOND as f64;
     println!(
@@ -138,12 +140,12 @@ fn many_clusters_keep_the_rules_whatever_goes_wrong() {
     let (writes, again) = (sum.counts.of(Happened::SessionWrites), sum.counts.of(Happened::SentAgain));
     assert!(10 * again >= 3 * writes, "only {again} of {writes} writes of sessions are sent again");
     let never: Vec<_> = Happened::ALL.iter().filter(|what| sum.counts.of(**what) == 0).collect();
-    assert!(never.is_empty(), "these never happened: {never:?}");
+    assert!(never.is_empty() || sum.runs < SEEDS_FOR_ALL_EVENTS, "these never happened: {never:?}");
 }
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in 0..12 {
+    for seed in sample(0..12, 1) {
         let [one, other] =
             [(); 2].map(|()| run(seed, 4, false).unwrap_or_else(|failure| panic!("{failure}")));
         assert_eq!(one.hash, other.hash, "seed {seed}");

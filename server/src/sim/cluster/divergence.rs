@@ -13,6 +13,7 @@ use super::machine::Machine;
 use super::plan::Plan;
 use super::schedule::{Doing, Happening, Place, SECOND};
 use super::trace::Happened;
+use crate::sim::sample;
 
 impl Cluster {
     /// Counts a message whose checksums cover any entries.
@@ -53,7 +54,7 @@ fn a_replica_that_applies_another_entry_is_named_by_all_within_ten_seconds() {
     // On slow disks the leader changes, and the odd replica may pass its entry on to others.
     let is_calm = |plan: &Plan| plan.older.is_none() && plan.disk.promise_sync() == 0;
     let is_fit = |plan: &Plan| plan.m > 2 && plan.leadership == Leadership::Elected && is_calm(plan);
-    for plan in (0..24).map(Plan::new).filter(is_fit) {
+    for plan in sample((0..24).map(Plan::new).filter(is_fit), 2) {
         let (seed, members) = (plan.seed, plan.members());
         let mut cluster = Cluster::new(plan, false);
         (cluster.is_faulty, cluster.network.is_faulty) = (false, false);

@@ -10,6 +10,7 @@
 use super::limits::small;
 use super::searches::{finds, holds};
 use super::*;
+use crate::sim::is_exhaustive;
 
 /// A hello for the node `wanted` that arrives at the node `to`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +53,9 @@ impl Small {
 #[test]
 fn a_hello_that_reaches_another_node_changes_nothing() {
     let model = small(3, 2, 1, 1).with_hellos(1);
-    holds(model, &["a link is replaced", "a client's entry is committed"]);
+    if is_exhaustive() {
+        holds(model, &["a link is replaced", "a client's entry is committed"]);
+    }
+    holds(small(2, 2, 1, 0).with_hellos(1), &["a link is replaced"]);
     finds(Mutant::HelloForAnyNode, model, "stray hellos change nothing");
 }

@@ -37,11 +37,12 @@
 //! ```
 //!
 //! If a member of 4 is exchanged, there are 5 nodes of three kinds. That is too much for two terms. The
-//! random searches cover it.
+//! cluster simulation covers it.
 
 use super::limits::{prompt, small};
-use super::searches::{breaks, explore, holds, is_exhaustive};
+use super::searches::{breaks, explore, holds};
 use super::*;
+use crate::sim::is_exhaustive;
 
 /// The time limit for one model of the table.
 const LONG: Duration = Duration::from_secs(2 * 3600);
@@ -144,16 +145,23 @@ const RARE: [Named; 9] = [
 
 #[test]
 fn rules_hold_while_the_quorum_or_a_member_changes() {
+    holds(prompt(3, 2, 1, 0).changing_to(&[(&[1, 2, 3], 3)]), &["a change settles"]);
+    holds(prompt(1, 1, 2, 1).changing_to(&[(&[1, 2], 2)]), &["a change settles"]);
+    if !is_exhaustive() {
+        return;
+    }
     let both = ["a change settles", "a second leader commits"];
     holds(prompt(3, 2, 2, 0).changing_to(&[(&[1, 2, 3], 3)]), &both);
     holds(prompt(3, 2, 2, 0).changing_to(&[(&[1, 2], 2)]), &both);
     holds(prompt(2, 2, 2, 0).changing_to(&[(&[1, 2, 3], 2)]), &["a change settles"]);
     holds(prompt(2, 1, 2, 0).changing_to(&[(&[1, 3], 1)]), &["a change settles"]);
-    holds(prompt(1, 1, 2, 1).changing_to(&[(&[1, 2], 2)]), &["a change settles"]);
 }
 
 #[test]
 fn rules_hold_while_a_replaced_disk_is_admitted_during_a_change() {
+    if !is_exhaustive() {
+        return;
+    }
     let model = prompt(3, 2, 1, 0).with_wipes(1).changing_to(&[(&[1, 2, 3], 1)]);
     holds(model, &["a change settles", "a newcomer counts"]);
 }
@@ -181,7 +189,8 @@ fn known_bugs_of_changes_break_a_rule() {
         (Mutant::ChangeCommittedByNewMembersOnly, prompt(3, 2, 1, 0).changing_to(&[(all, 1)])),
         (Mutant::SecondChangeTooEarly, prompt(3, 2, 2, 0).changing_to(&[(&[1, 2], 2), (&[1], 1)])),
     ];
-    for (mutant, model) in bugs {
+    // Only the last two are found soon. The tests in `replica/tests/configuration.rs` find the others.
+    for (mutant, model) in bugs.into_iter().skip(if is_exhaustive() { 0 } else { 4 }) {
         breaks(mutant, model);
         if is_exhaustive() {
             holds(model, &[]); // The bug alone breaks the rule.

@@ -26,6 +26,7 @@ use super::disk::directory_of;
 use super::limits::prompt;
 use super::searches::{finds, holds, keep_the_rules_if_exhaustive};
 use super::*;
+use crate::sim::is_exhaustive;
 
 /// The models of the table.
 const TABLE: [fn() -> Small; 9] = [
@@ -90,14 +91,21 @@ pub(super) fn admits_a_founder(entry: &Committed) -> bool {
 
 #[test]
 fn rules_hold_when_earlier_directories_come_back() {
+    let must_see = ["a newcomer counts", "a former directory is admitted again"];
+    holds(prepared(2, 1, 0), &must_see);
+    if !is_exhaustive() {
+        return;
+    }
     for n in 1..=3 {
-        let must_see = ["a newcomer counts", "a former directory is admitted again"];
         holds(prepared(n, 2, 0).with_returns(2), &must_see);
     }
 }
 
 #[test]
 fn known_bugs_with_earlier_directories_break_the_rule_that_they_are_against() {
+    if !is_exhaustive() {
+        return; // The tests in `replica/tests/configuration/returning_disks.rs` find both.
+    }
     let bugs = [
         (Mutant::FormerDiskVotes, prepared(2, 2, 0), "one leader a term"),
         (Mutant::PassingDiskCounted, prepared(2, 1, 0).with_wipes(2), "committed is on n disks"),

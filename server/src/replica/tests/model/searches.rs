@@ -8,6 +8,7 @@ use stateright::{Checker, Model};
 use super::facts::Fact;
 use super::limits::{prompt, small};
 use super::*;
+use crate::sim::is_exhaustive;
 
 /// The models with the highest limits. Their messages arrive at once or never.
 const BOUNDS: [fn() -> Small; 5] = [
@@ -123,6 +124,12 @@ const SHORT: Duration = Duration::from_secs(300);
 
 #[test]
 fn rules_hold_in_the_smallest_clusters_whatever_happens() {
+    holds(prompt(3, 2, 1, 1).with_reads(1), &["a client's entry is committed", "a read is answered"]);
+    holds(prompt(3, 2, 2, 0), &["a second leader commits", "a log is cut"]);
+    holds(prompt(3, 2, 1, 0).with_crashes(1), &[]);
+    if !is_exhaustive() {
+        return;
+    }
     holds(small(3, 2, 1, 1).with_reads(1), &["a client's entry is committed", "a read is answered"]);
     holds(prompt(3, 2, 2, 1), &["a second leader commits", "a client's entry is committed", "a log is cut"]);
     holds(prompt(3, 1, 2, 1).with_crashes(1), &["a second leader commits", "a client's entry is committed"]);
@@ -132,6 +139,11 @@ fn rules_hold_in_the_smallest_clusters_whatever_happens() {
 
 #[test]
 fn rules_hold_while_a_replaced_disk_is_admitted_and_a_damaged_log_repaired() {
+    holds(prompt(3, 2, 1, 0).with_wipes(1), &["a newcomer counts"]);
+    holds(prompt(3, 2, 1, 0).with_damages(1), &["a damaged log is whole again"]);
+    if !is_exhaustive() {
+        return;
+    }
     holds(prompt(3, 2, 2, 0).with_wipes(1), &["a newcomer counts", "a second leader commits"]);
     holds(prompt(3, 2, 2, 0).with_damages(1), &["a damaged log is whole again", "a second leader commits"]);
 }
@@ -139,6 +151,9 @@ fn rules_hold_while_a_replaced_disk_is_admitted_and_a_damaged_log_repaired() {
 #[test]
 fn rules_hold_when_messages_overtake_each_other_and_refusals_and_pre_votes_are_told() {
     holds(Small { network: Network::Unordered, ..small(3, 2, 1, 0) }, &[]);
+    if !is_exhaustive() {
+        return;
+    }
     holds(Small { forgets: false, ..small(3, 3, 2, 0) }, &["a second leader commits"]);
     holds(Small { has_pre_votes: true, ..small(3, 2, 1, 0) }, &[]);
 }
@@ -157,10 +172,6 @@ pub(super) fn keep_the_rules_if_exhaustive(models: impl Iterator<Item = Small>) 
         let found = explore(model, 2, Duration::from_secs(2 * 3600));
         assert!(found.broken.is_empty() && found.is_whole);
     }
-}
-
-pub(super) fn is_exhaustive() -> bool {
-    std::env::var("QUORATE_EXHAUSTIVE").is_ok()
 }
 
 pub(super) fn finds(mutant: Mutant, model: Small, rule: &str) {
@@ -187,6 +198,9 @@ fn known_bugs_break_the_rule_that_they_are_against() {
     finds(Mutant::FollowerAppliesAboveCommit, prompt(3, 2, 1, 0), "committed is on n disks");
     finds(Mutant::OldTailAcknowledged, prompt(3, 2, 2, 0), "acks are durable and matched");
     finds(Mutant::StaleSyncCounted, prompt(3, 2, 2, 1), "committed is on n disks");
+    if !is_exhaustive() {
+        return;
+    }
     let model = prompt(3, 2, 2, 1).with_reads(1);
     finds(Mutant::ReadConfirmedByTooFew, model, "reads see what was committed");
     finds(Mutant::ReadBeforeNoop, model, "reads see what was committed");
@@ -211,12 +225,13 @@ type Cluster = fn(u8, u8, Term, u8) -> Small;
 
 #[test]
 fn prompt_messages_lead_to_whatever_delayed_ones_lead_to() {
-    compare(|cluster| cluster(3, 1, 2, 1), 0);
-    compare(|cluster| cluster(3, 2, 2, 0), 0);
-    compare(|cluster| cluster(3, 3, 2, 0), 0);
-    compare(|cluster| cluster(3, 2, 1, 0).with_crashes(1), 0);
-    compare(|cluster| cluster(3, 2, 1, 0).with_wipes(1).with_returns(1), 1);
+    compare(|cluster| cluster(3, 2, 1, 0), 0);
     if is_exhaustive() {
+        compare(|cluster| cluster(3, 1, 2, 1), 0);
+        compare(|cluster| cluster(3, 2, 2, 0), 0);
+        compare(|cluster| cluster(3, 3, 2, 0), 0);
+        compare(|cluster| cluster(3, 2, 1, 0).with_crashes(1), 0);
+        compare(|cluster| cluster(3, 2, 1, 0).with_wipes(1).with_returns(1), 1);
         compare(|cluster| cluster(3, 2, 2, 0).with_damages(1), 0);
         compare(|cluster| cluster(3, 2, 2, 0).with_wipes(1), 1);
         compare(|cluster| cluster(3, 2, 2, 1), 0);
@@ -253,9 +268,9 @@ fn facts_of(model: Small) -> BTreeSet<Fact> {
 fn known_bugs_of_admission_and_repair_break_a_rule() {
     let model = prompt(3, 2, 2, 0);
     finds(Mutant::LearnerCounted, model.with_wipes(1), "committed is on n disks");
-    breaks(Mutant::WipedNodeVotes, model.with_wipes(1));
     finds(Mutant::DamagedLogForgotten, model.with_damages(1), "leaders hold what is committed");
     if is_exhaustive() {
+        breaks(Mutant::WipedNodeVotes, model.with_wipes(1));
         finds(Mutant::AckWithoutTerm, model.with_crashes(1).with_delays(1), "committed is on n disks");
         let two = prompt(3, 2, 3, 0).with_damages(2);
         finds(Mutant::CorruptCountedAsAbsent, two, "leaders hold what is committed");
