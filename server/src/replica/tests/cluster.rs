@@ -147,12 +147,6 @@ impl Disk {
         self.commit
     }
 
-    /// Whether an entry is durable, in the log or in a checkpoint.
-    pub(super) fn holds(&self, entry: &Bytes) -> bool {
-        let at = Entry::parse(entry).unwrap().index as usize - 1;
-        self.entries.get(at).or(self.installed.get(at)) == Some(entry)
-    }
-
     /// Continues after a checkpoint with a new log, because the old one does not contain the checkpoint's
     /// last entry.
     fn restart_log(&mut self, entries: Vec<Bytes>) {

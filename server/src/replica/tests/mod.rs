@@ -4,8 +4,9 @@
 //!   [`late_answers`], [`obstacles`], [`leadership`], [`repair`], [`slow_disks`], [`slow_lines`],
 //!   [`successors`], [`transfer`];
 //! - scripts of commands with the resulting actions: [`scripts`];
-//! - a random search for broken rules: [`random`];
 //! - every possible event in a small cluster: [`model`].
+//!
+//! The cluster simulation (`sim/cluster`) runs the core under random faults.
 
 mod cluster;
 mod commit;
@@ -16,7 +17,6 @@ mod late_answers;
 mod leadership;
 mod model;
 mod obstacles;
-mod random;
 mod repair;
 mod scripts;
 mod slow_disks;
