@@ -17,7 +17,8 @@ use crate::log::{Log, LogError, LogReader, LogSettings, newest};
 
 use super::crash_points::ALONE;
 use super::history::History;
-use super::node::{DATA, Found, SimNode, recover};
+use super::node::{Found, SimNode, recover};
+use super::process::DATA;
 use super::script::Script;
 use super::{Random, sample};
 

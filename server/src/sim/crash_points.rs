@@ -1,4 +1,4 @@
-//! Cuts the power after every change to the disk (T3).
+//! Cuts the power after every change to the disk.
 //!
 //! A run is recorded first: the directory is created, the cluster forms, entries are appended and truncated,
 //! segments fill up, checkpoints are written, the log is shortened, and promises change. The test then
@@ -66,7 +66,7 @@ fn record_with(shape: Shape, seed: u64, steps: u64, prepare: impl FnOnce(&mut Si
         script.step(&mut node).unwrap();
     }
     script.settle(&mut node).unwrap();
-    let history = node.into_history();
+    let history = node.history;
     let changes = disk.take_recorded();
     let is_roll = |change: &&Change| matches!(change, Change::Name { path, .. } if path.extension().is_some_and(|extension| extension == "log"));
     let rolls = changes.iter().filter(is_roll).count() - 1;
@@ -90,11 +90,11 @@ pub(super) struct Effort {
 
 impl Effort {
     const SAMPLE: Self = Self {
-        change_stride: 101,
+        change_stride: 53,
         combinations: 2,
         torn_stride: 1999,
         tears_edges: false,
-        recovery_stride: 41,
+        recovery_stride: 23,
     };
     /// Enough to find a bug that shows in many places.
     pub(super) const QUICK: Self = Self {
@@ -376,7 +376,7 @@ impl Trial<'_> {
         if let Err(error) = going_on {
             panic!("after {changes} changes, {how}: it cannot go on: {error}");
         }
-        let history = node.into_history();
+        let history = node.history;
         let crashed = SimDisk::with(disk.images().crashed(Kept::Nothing));
         let judged = recover(&crashed, shape)
             .map_err(|error| error.to_string())

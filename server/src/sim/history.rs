@@ -123,26 +123,9 @@ impl History {
 
     /// Records a command to the log.
     pub(super) fn asked(&mut self, command: &LogCommand) {
-        let copy = match command {
-            LogCommand::Append { generation, first, last, commit, entries } => LogCommand::Append {
-                generation: *generation,
-                first: *first,
-                last: *last,
-                commit: *commit,
-                entries: entries.clone(),
-            },
-            LogCommand::Truncate { generation, after } => {
-                LogCommand::Truncate { generation: *generation, after: *after }
-            }
-            LogCommand::Restart { generation, after } => {
-                LogCommand::Restart { generation: *generation, after: *after }
-            }
-            LogCommand::DropBefore(_) => return,
-        };
-        if self.is_off {
-            return;
+        if !self.is_off && !matches!(command, LogCommand::DropBefore(_)) {
+            self.queue.push_back(command.clone());
         }
-        self.queue.push_back(copy);
     }
 
     /// Records that the log begins a step.

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_protocol::entry::{self, Entry, Payload};
-use quorate_protocol::parse;
 use quorate_protocol::peer::{Append, CheckpointChunk, CheckpointState, PeerMessage};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Index, Term};
@@ -19,12 +18,12 @@ use quorate_protocol::{Index, Term};
 use crate::checkpoint::{self, CheckpointHeader, CheckpointWriter};
 use crate::disk::Disk;
 use crate::disk::simulated::{Images, Kept, Replay, SimDisk};
-use crate::node::Event;
 use crate::store::Store;
 
 use super::crash_points::{FOLLOWER, Known};
+use super::effects::Effect;
 use super::history::{History, checksum_of, digest_of};
-use super::node::{Act, Found, SimNode, peer, recover};
+use super::node::{Found, SimNode, recover};
 use super::script::Script;
 use super::{Random, is_exhaustive};
 
@@ -33,7 +32,7 @@ const PIECE_BYTES: usize = 3000;
 
 /// How the follower's log relates to the checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Log {
+pub(super) enum Log {
     EndsBefore,
     Differs,
     GoesOnAfter,
@@ -94,7 +93,7 @@ fn checkpoint_of(log: &[Bytes], node: &SimNode) -> Checkpoint {
         }
         store.apply_entry(&entry).unwrap();
     }
-    let cluster = node.node.introduction().stored.unwrap();
+    let cluster = node.process.node.introduction().stored.unwrap();
     let header = CheckpointHeader {
         index: log.len() as Index,
         term: terms.last().unwrap().1,
@@ -133,22 +132,17 @@ fn send(node: &mut SimNode, checkpoint: &Checkpoint, term: Term, offset: usize, 
         round: u64::from(bytes.is_empty()),
         bytes,
     };
-    node.handle(Event::Message {
-        from: peer(1),
-        message: PeerMessage::CheckpointChunk(chunk),
-        postscript: None,
-    })
-    .unwrap();
+    node.hear(1, PeerMessage::CheckpointChunk(chunk)).unwrap();
 }
 
 /// The follower's last answer about the checkpoint.
 fn heard(node: &mut SimNode) -> Option<CheckpointState> {
-    let mut states = node.take_acts().into_iter().filter_map(|act| match act {
-        Act::Send(_, message) => match parse(&message).unwrap() {
+    let mut states = std::mem::take(&mut node.said).into_iter().filter_map(|effect| match effect {
+        Effect::Send { message, .. } => match PeerMessage::parse(&message).unwrap().0 {
             PeerMessage::CheckpointAck(ack) => Some(ack.state),
             _ => None,
         },
-        Act::Respond(_) => None,
+        _ => None,
     });
     states.next_back()
 }
@@ -180,8 +174,7 @@ fn go_on(node: &mut SimNode, checkpoint: &Checkpoint, term: Term) {
     let entries = write_of(term, index + 1);
     let append =
         Append { term, previous_index: index, previous_term, commit: index, round: 1, entries: &entries };
-    node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append), postscript: None })
-        .unwrap();
+    node.hear(1, PeerMessage::Append(append)).unwrap();
     while node.work_log() || node.deliver().unwrap() {}
 }
 
@@ -200,8 +193,7 @@ fn append_uncommitted(disk: &SimDisk, held: &[Bytes]) -> Vec<Bytes> {
         round: 1,
         entries: &entries.concat(),
     };
-    node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append), postscript: None })
-        .unwrap();
+    node.hear(1, PeerMessage::Append(append)).unwrap();
     while node.work_log() || node.deliver().unwrap() {}
     entries
 }
@@ -213,7 +205,7 @@ fn record(log: Log, seed: u64) -> Recording {
     script.begin(&mut node).unwrap();
     (0..250).for_each(|_| script.step(&mut node).unwrap());
     script.settle(&mut node).unwrap();
-    let mut held = node.history().log().to_vec();
+    let mut held = node.history.log().to_vec();
     drop(node);
     held.extend(append_uncommitted(&disk, &held));
 
@@ -323,18 +315,18 @@ impl Recording {
     }
 }
 
-/// Tries crashes with all three kinds of logs.
-pub(super) fn try_installs(seeds: std::ops::Range<u64>) {
-    for log in [Log::EndsBefore, Log::Differs, Log::GoesOnAfter] {
-        for seed in seeds.clone() {
-            let recording = record(log, seed);
-            let states = recording.try_crashes();
-            println!("{log:?}, seed {seed}: {} changes, {states} crash states", recording.changes.len());
-        }
-    }
+/// Records an install, and tries its crashes.
+pub(super) fn try_install(log: Log, seed: u64) {
+    let recording = record(log, seed);
+    let states = recording.try_crashes();
+    println!("{log:?}, seed {seed}: {} changes, {states} crash states", recording.changes.len());
 }
 
 #[test]
 fn a_crash_while_a_checkpoint_is_installed_leaves_what_was_there_or_what_it_leads_to() {
-    try_installs(if is_exhaustive() { 1..20 } else { 1..2 });
+    for seed in if is_exhaustive() { 1..20 } else { 1..2 } {
+        for log in [Log::EndsBefore, Log::Differs, Log::GoesOnAfter] {
+            try_install(log, seed);
+        }
+    }
 }

@@ -69,7 +69,7 @@ fn run(shape: Shape, fault: Fault) -> Run {
     if end == End::Waits {
         goes_on_by_itself(&mut script, &mut node).unwrap_or_else(|error| panic!("{fault:?}: {error}"));
     }
-    let history = node.into_history();
+    let history = node.history;
     // The first case is a restart of the process without a power loss. The kernel then still has the pages of
     // a failed sync, but considers them clean and never writes them.
     let mut left = vec![disk.images()];
@@ -164,7 +164,7 @@ fn a_recovery_whose_calls_fail_loses_nothing() {
         let disk = SimDisk::default();
         let (mut node, _) = SimNode::open(&disk, shape, History::new()).unwrap();
         steps(&mut Script::new(shape, 6), &mut node).unwrap();
-        let history = node.into_history();
+        let history = node.history;
         for killed in [disk.images(), disk.images().crashed(Kept::Random(3))] {
             for call in Call::ALL {
                 // A recovery makes only a few calls of most kinds.

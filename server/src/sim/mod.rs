@@ -1,8 +1,9 @@
 //! Runs whole nodes in one thread over a simulated disk. The code is that of production, without its threads
 //! and sockets.
 //!
-//! - `node`: a node, its log and its checkpoints, moved step by step.
-//! - `checkpoint`: the checkpoint that such a node writes.
+//! - `process`: a node with its log and its checkpoints. `effects`: what it does in a turn. `checkpoint`: the
+//!   checkpoint that it writes. The tests in `node/tests` use these three, too.
+//! - `node`: one such process, moved step by step for the tests of storage.
 //! - `history`: records what the node has stored and promised, and derives what its directory must hold.
 //! - `sessions`: a simple model of client sessions.
 //! - `script`: plays the rest of the cluster: a leader that changes its log, or clients and followers.
@@ -20,11 +21,13 @@ mod bit_rot;
 mod checkpoint;
 mod cluster;
 mod crash_points;
+pub(crate) mod effects;
 mod history;
 mod installs;
 mod io_errors;
 mod mutants;
 mod node;
+pub(crate) mod process;
 mod script;
 mod sessions;
 mod vanished;

@@ -7,7 +7,7 @@ use super::bit_rot::flip_bits_of_a_log;
 use super::crash_points::{
     Effort, FOLLOWER, record, recording_with_prepared_segments, recordings, try_crashes,
 };
-use super::installs::try_installs;
+use super::installs::{Log, try_install};
 use super::node::Shape;
 use super::vanished::try_losses;
 
@@ -45,17 +45,17 @@ fn crash_points_find_log_that_goes_before_its_checkpoint_is_durable() {
 
 #[test]
 fn crashes_of_an_install_find_log_that_goes_before_its_checkpoint_is_durable() {
-    finds(Mutant::LogDroppedEarly, || try_installs(1..2));
+    finds(Mutant::LogDroppedEarly, || try_install(Log::EndsBefore, 1));
 }
 
 #[test]
 fn crashes_of_an_install_find_log_that_goes_although_the_checkpoint_leads_to_it() {
-    finds(Mutant::MatchingLogRestarted, || try_installs(1..2));
+    finds(Mutant::MatchingLogRestarted, || try_install(Log::GoesOnAfter, 1));
 }
 
 #[test]
 fn crashes_of_an_install_find_segments_that_go_while_they_are_noted() {
-    finds(Mutant::NewestNotLowered, || try_installs(1..2));
+    finds(Mutant::NewestNotLowered, || try_install(Log::EndsBefore, 1));
 }
 
 #[test]

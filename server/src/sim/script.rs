@@ -19,7 +19,8 @@ use quorate_protocol::{Index, Term};
 use crate::node::{Event, NodeError};
 
 use super::Random;
-use super::node::{Act, Shape, SimNode, peer};
+use super::effects::Effect;
+use super::node::{Shape, SimNode};
 
 /// When the script picks a session, or a write that it repeats, it looks only at this number of recent
 /// entries.
@@ -115,9 +116,8 @@ impl Script {
             node.meet(*id)?;
         }
         for id in &others {
-            if let Some(cluster) = node.node.introduction().stored {
-                let message = PeerMessage::Stored(cluster);
-                node.handle(Event::Message { from: peer(*id), message, postscript: None })?;
+            if let Some(cluster) = node.process.node.introduction().stored {
+                node.hear(*id, PeerMessage::Stored(cluster))?;
             }
         }
         if let Part::Leader(leader) = &mut self.part {
@@ -166,27 +166,22 @@ impl Script {
 
     fn listen(&mut self, node: &mut SimNode) -> Result<(), NodeError> {
         loop {
-            let acts = node.take_acts();
-            if acts.is_empty() {
+            let said = std::mem::take(&mut node.said);
+            if said.is_empty() {
                 return Ok(());
             }
-            for act in acts {
-                match (&mut self.part, act) {
-                    (Part::Leader(leader), Act::Send(to, message)) if to.get() == 1 => {
-                        leader.hear(&parse(&message).unwrap(), node)?;
+            for effect in said {
+                match (&mut self.part, effect) {
+                    (Part::Leader(leader), Effect::Send { to, message }) if to.get() == 1 => {
+                        leader.hear(&PeerMessage::parse(&message).unwrap().0, node)?;
                     }
-                    (Part::Clients(_), Act::Send(to, message)) => {
-                        if let PeerMessage::Append(append) = parse(&message).unwrap() {
-                            let ack = acknowledge(&append);
-                            node.handle(Event::Message {
-                                from: peer(to.get()),
-                                message: PeerMessage::Ack(ack),
-                                postscript: None,
-                            })?;
+                    (Part::Clients(_), Effect::Send { to, message }) => {
+                        if let PeerMessage::Append(append) = PeerMessage::parse(&message).unwrap().0 {
+                            node.hear(to.get(), PeerMessage::Ack(acknowledge(&append)))?;
                         }
                     }
-                    (Part::Clients(clients), Act::Respond(response)) => {
-                        clients.hear(&parse(&response).unwrap(), node);
+                    (Part::Clients(clients), Effect::Respond { message, .. }) => {
+                        clients.hear(&parse(&message).unwrap(), node);
                     }
                     _ => {}
                 }
@@ -284,7 +279,7 @@ impl Leader {
         if index > self.commit && self.log[index as usize - 1].0 == self.term {
             self.commit = index;
             let log: Vec<Bytes> = self.log.iter().map(|(_, bytes)| bytes.clone()).collect();
-            node.history().commit(&log, index);
+            node.history.commit(&log, index);
         }
     }
 
@@ -302,7 +297,7 @@ impl Leader {
             entries: &entries,
         };
         self.next = self.log.len() as Index + 1;
-        node.handle(Event::Message { from: peer(1), message: PeerMessage::Append(append), postscript: None })
+        node.hear(1, PeerMessage::Append(append))
     }
 
     fn term_of(&self, index: Index) -> Term {
@@ -315,7 +310,7 @@ impl Leader {
                 let own = self.log.iter().map(|(_, bytes)| bytes);
                 let durable = ack.durable as usize;
                 assert!(durable <= self.log.len(), "it acknowledges entry {durable}, which nobody sent");
-                let held = node.history().log();
+                let held = node.history.log();
                 assert!(
                     durable <= held.len(),
                     "it acknowledges entry {durable}, but has stored {}",
@@ -341,7 +336,7 @@ impl Leader {
 
 impl Clients {
     fn act(&mut self, random: &mut Random, node: &mut SimNode) -> Result<(), NodeError> {
-        let last = node.history().committed();
+        let last = node.history.committed();
         for _ in 0..=random.below(4) {
             self.requests += 1;
             let id = self.requests;
@@ -356,9 +351,9 @@ impl Clients {
 
     fn hear(&mut self, response: &Response<'_>, node: &mut SimNode) {
         if let Outcome::Written { receipt, .. } = &response.outcome {
-            let held = node.history().log().len() as Index;
+            let held = node.history.log().len() as Index;
             assert!(receipt.index <= held, "entry {} is acknowledged, but {held} are stored", receipt.index);
-            node.history().commit_own(receipt.index);
+            node.history.commit_own(receipt.index);
             self.answered += 1;
         }
     }
@@ -369,7 +364,7 @@ impl Script {
     /// committed.
     pub(super) fn resume(&mut self, node: &mut SimNode, applied: Index) {
         if let Part::Leader(leader) = &mut self.part {
-            let held: Vec<Bytes> = node.history().log().to_vec();
+            let held: Vec<Bytes> = node.history.log().to_vec();
             leader.log =
                 held.into_iter().map(|bytes| (entry::Entry::parse(&bytes).unwrap().term, bytes)).collect();
             leader.commit = applied;

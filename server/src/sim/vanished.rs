@@ -11,7 +11,8 @@ use crate::disk::simulated::{Images, Kept, Replay, SimDisk};
 use super::crash_points::{Recording, recordings};
 use super::history::Expectation;
 use super::is_exhaustive;
-use super::node::{DATA, recover};
+use super::node::recover;
+use super::process::DATA;
 
 /// Counts what was tried.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::io;
 use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::response::Obstacle;
 
-use crate::directory::trace_disk::TraceDisk;
+use crate::disk::simulated::Room;
 
 use super::*;
 use crate::mutant::{Mutant, shows};
@@ -53,23 +53,17 @@ fn while_the_leaders_disk_is_full_it_admits_none_by_itself() {
 
 #[test]
 fn from_its_start_on_a_node_needs_no_room_to_note_who_is_a_member() {
-    let mut world = World::new(3, 2);
-    let disk = TraceDisk::default();
-    for name in ["members", "members.tmp", "members-b", "members-b.tmp"] {
-        disk.fail(&format!("create {name}"), io::ErrorKind::StorageFull);
-    }
-    let directory = world.machine(1).effects.directory.clone();
+    let (disk, directory) = (World::new(3, 2).disk(1), Path::new(DATA));
+    disk.fill(Room::None);
     let mut members = Membership::new([member(1), member(2), member(3)]);
     for incarnation in 100..200 {
         let member = Member { node: node_id(2), incarnation: Incarnation(incarnation) };
         members.set(incarnation, Some(MembershipChange::Admit(member)));
         members.commit(incarnation);
-        crate::directory::store_members(&disk, &directory, &members).unwrap();
+        crate::directory::store_members(&disk, directory, &members).unwrap();
     }
-    let noted = crate::directory::load_members(&disk, &directory).unwrap();
+    let noted = crate::directory::load_members(&disk, directory).unwrap();
     assert_eq!(noted, Some(members));
-    let created = disk.take_operations().into_iter().find(|operation| operation.starts_with("create"));
-    assert_eq!(created, None);
 }
 
 #[test]

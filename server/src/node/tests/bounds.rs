@@ -317,8 +317,8 @@ fn a_node_that_has_stopped_leaves_its_keys_to_be_dropped_elsewhere_and_answers_n
     let mut world = World::formed(1, 1);
     world.ask(1, set("a", "1")).receipt();
     world.ask(1, set("b", "2")).receipt();
-    let Machine { node, effects, .. } = world.machine(1);
+    let Process { node, effects, .. } = &mut world.machine(1).process;
     node.discard_store(effects);
-    assert_eq!(effects.keys_discarded, 2);
+    assert!(effects.take().iter().any(|effect| matches!(effect, Effect::Discard { keys: 2 })));
     assert_eq!(world.ask(1, get(Consistency::Local, "a")).refusal(), Refusal::Stopping);
 }

@@ -31,7 +31,7 @@ fn writes_are_answered_once_each_in_order_with_who_holds_them() {
     for receipt in answers.iter().map(Answer::receipt) {
         assert!(receipt.holders.len() >= 2 && receipt.holders.contains(node_id(1)), "{receipt:?}");
         assert_eq!((receipt.term, receipt.survives_failover, receipt.survivable_losses), (1, true, 1));
-        assert_eq!(receipt.durability, Durability::Os);
+        assert_eq!(receipt.durability, Durability::Fsync);
     }
     world.advance(Duration::from_secs(10));
     world.settle();
@@ -301,7 +301,7 @@ fn elect_with_write(world: &mut World) -> u8 {
         for id in world.ids() {
             while let Some((from, bytes)) = world.machine(id).inbox.pop_front() {
                 let (from, now) = (world.identity(from.get()), world.now);
-                let Machine { node, effects, .. } = world.machine(id);
+                let Process { node, effects, .. } = &mut world.machine(id).process;
                 node.handle(now, Event::message(from, &bytes).unwrap(), effects);
                 let is_elected = node.replica().is_some_and(Replica::is_leader);
                 if is_elected {

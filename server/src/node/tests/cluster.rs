@@ -162,7 +162,7 @@ fn second_process(world: &mut World, id: u8) -> ReplicaIdentity {
 
 fn hello(world: &mut World, to: u8, identity: &ReplicaIdentity) -> Result<(), HelloRefusal> {
     let machine = world.machine(to);
-    machine.node.meet(identity, &mut machine.effects)
+    machine.meet(identity)
 }
 
 #[test]

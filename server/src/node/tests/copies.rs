@@ -79,7 +79,7 @@ fn copy_to_all(world: &mut World, leader: u8) {
         let (from, now) = (world.identity(from.get()), world.now);
         let machine = world.machine(leader);
         let (message, postscript) = PeerMessage::parse(&bytes).unwrap();
-        machine.node.handle(now, Event::Message { from, message, postscript }, &mut machine.effects);
+        machine.handle(now, Event::Message { from, message, postscript });
     }
     world.finish(leader);
 }
@@ -430,7 +430,7 @@ fn writes_that_wait_for_other_counts_are_bounded_and_those_of_clients_that_left_
     for id in 0..16 << 10 {
         let machine = world.machine(1);
         let request = Request { id, deadline_ms: 0, operation: at_all() };
-        machine.node.handle(now, Event::Request { client: 1, request }, &mut machine.effects);
+        machine.handle(now, Event::Request { client: 1, request });
     }
     world.finish(1);
     world.settle();

@@ -1,6 +1,7 @@
 //! Tests of the order of disk operations, and of their failures.
 
 use std::io;
+use std::sync::Arc;
 
 use quorate_protocol::entry::Payload;
 use quorate_protocol::peer::Append;
@@ -12,12 +13,12 @@ use crate::log::Durable;
 
 /// Lets a node handle one event in a turn of the event loop. Returns the node's actions, before any of them
 /// takes effect.
-fn acts(world: &mut World, id: u8, event: Event<'_>) -> Vec<Act> {
+fn acts(world: &mut World, id: u8, event: Event<'_>) -> Vec<Effect> {
     let now = world.now;
     let machine = world.machine(id);
-    machine.node.handle(now, event, &mut machine.effects);
-    machine.node.finish_turn(now, &mut machine.effects).unwrap();
-    machine.effects.acts.drain(..).collect()
+    machine.handle(now, event);
+    machine.finish_turn(now).unwrap();
+    machine.effects.take()
 }
 
 fn failed_sync() -> LogError {
@@ -32,8 +33,9 @@ fn a_promise_is_stored_before_anything_is_sent() {
     world.meet(1, 2).unwrap();
     for (from, bytes) in std::mem::take(&mut world.machine(2).inbox) {
         let acts = acts(&mut world, 2, Event::message(member(from.get()), &bytes).unwrap());
-        let promise = acts.iter().position(|act| matches!(act, Act::Promise));
-        let send = acts.iter().position(|act| matches!(act, Act::Send(..)));
+        let promise =
+            acts.iter().position(|act| matches!(act, Effect::Store { what: Stored::Promise(_), .. }));
+        let send = acts.iter().position(|act| matches!(act, Effect::Send { .. }));
         promises += usize::from(promise.is_some());
         assert!(promise.is_none() || send.is_none() || promise < send, "R5");
         acts.into_iter().for_each(|act| world.perform(2, act));
@@ -47,16 +49,18 @@ fn an_identity_is_stored_before_anybody_is_told() {
     let introduction = world.machine(2).node.introduction();
     acts(&mut world, 1, Event::Connected(member(2)));
     let machine = world.machine(1);
-    machine.node.meet(&introduction, &mut machine.effects).unwrap();
-    let acts: Vec<Act> = machine.effects.acts.drain(..).collect();
-    assert!(matches!(acts[..], [Act::Identity { formed: false }, Act::Send(..)]), "{} acts", acts.len());
+    machine.meet(&introduction).unwrap();
+    let acts = machine.effects.take();
+    let mut acts = acts.iter().filter(|act| matches!(act, Effect::Store { .. } | Effect::Send { .. }));
+    assert!(matches!(acts.next(), Some(Effect::Store { what: Stored::Identity(its), .. }) if !its.formed));
+    assert!(matches!((acts.next(), acts.next()), (Some(Effect::Send { .. }), None)));
 }
 
 #[test]
 fn a_node_that_cannot_store_its_promise_stops_and_says_nothing() {
     let mut world = World::formed(3, 2);
     world.restart(1);
-    world.machine(2).effects.fails_to_store = true;
+    world.machine(2).effects.torn_after = Some(0);
     world.meet(1, 2).unwrap();
     world.machine(1).inbox.clear();
     let (from, bytes) = world.machine(2).inbox.pop_back().unwrap();
@@ -70,7 +74,7 @@ fn a_node_that_cannot_store_its_promise_answers_no_read_with_what_it_has_not_app
     let mut world = World::formed(3, 2);
     let session = Consistency::Session(Token { term: 1, index: 2 });
     world.request(2, 1, 1, Operation::Get { consistency: session, key: b"a" });
-    world.machine(2).effects.fails_to_store = true;
+    world.machine(2).effects.torn_after = Some(0);
     let mut entries = Vec::new();
     let write = Write::One(Mutation::Set { key: b"a", value: b"1" });
     entry::encode(1, 2, &Payload::Write { session: None, write }, &mut entries);
@@ -87,7 +91,7 @@ fn a_node_that_cannot_store_its_promise_answers_no_read_with_what_it_has_not_app
 #[test]
 fn a_node_that_has_failed_answers_no_read_that_comes_before_it_has_ended() {
     let mut world = World::formed(3, 2);
-    world.machine(2).effects.fails_to_store = true;
+    world.machine(2).effects.torn_after = Some(0);
     let mut entries = Vec::new();
     let write = Write::One(Mutation::Set { key: b"a", value: b"1" });
     entry::encode(1, 2, &Payload::Write { session: None, write }, &mut entries);
@@ -102,16 +106,16 @@ fn a_node_that_has_failed_answers_no_read_that_comes_before_it_has_ended() {
     let now = world.now;
     let machine = world.machine(2);
     let request = Request { id: 1, deadline_ms: 0, operation: get(session, "a") };
-    machine.node.handle(now, Event::Request { client: 1, request }, &mut machine.effects);
-    let Some(Act::Respond(answer)) = machine.effects.acts.pop_front() else { panic!("no answer") };
-    assert_eq!(answer.refusal(), Refusal::Stopping);
+    machine.handle(now, Event::Request { client: 1, request });
+    let Some(Effect::Respond { client, message }) = machine.effects.take().pop() else { panic!("no answer") };
+    assert_eq!(Answer { client, bytes: message }.refusal(), Refusal::Stopping);
     assert_eq!(machine.node.introduction().stored, None);
 }
 
 #[test]
 fn a_node_that_cannot_store_its_identity_stops_and_tells_nobody() {
     let mut world = World::new(2, 2);
-    world.machine(1).effects.fails_to_store = true;
+    world.machine(1).effects.torn_after = Some(0);
     assert_eq!(world.meet(1, 2), Ok(()));
     assert!(matches!(world.machine(1).error, Some(NodeError::Directory(_))));
     assert!(world.machine(2).inbox.is_empty());
@@ -122,8 +126,8 @@ fn a_node_that_could_not_store_its_identity_does_not_introduce_itself_with_it() 
     let mut world = World::new(2, 2);
     let introduction = world.machine(2).node.introduction();
     let machine = world.machine(1);
-    machine.effects.fails_to_store = true;
-    machine.node.meet(&introduction, &mut machine.effects).unwrap();
+    machine.effects.torn_after = Some(0);
+    machine.meet(&introduction).unwrap();
     assert_eq!(machine.node.introduction().stored, None);
     assert_eq!(machine.node.welcome(true).replica.unwrap().stored, None);
 }
@@ -152,7 +156,7 @@ fn a_failed_sync_stops_the_node_before_anything_more_is_answered() {
         Event::Log(durable),
         Event::message(member(from.get()), &bytes).unwrap(),
     ] {
-        machine.node.handle(now, event, &mut machine.effects);
+        machine.handle(now, event);
     }
     world.finish(1);
     assert!(matches!(world.machine(1).error, Some(NodeError::Log(_))));
@@ -180,13 +184,13 @@ pub(super) fn take_checkpoint(world: &mut World, id: u8, header: &CheckpointHead
         world.event(id, Event::Checkpoint(CheckpointEvent::WantsBlock));
     }
     let blocks = std::mem::take(&mut world.machine(id).blocks);
-    let directory = world.machine(id).effects.directory.join("checkpoint");
-    let mut writer = CheckpointWriter::create(Arc::new(RealDisk), &directory, header).unwrap();
+    let (disk, directory) = (world.disk(id), Path::new(CHECKPOINTS));
+    let mut writer = CheckpointWriter::create(Arc::new(disk.clone()), directory, header).unwrap();
     let blocks: Vec<_> =
         blocks.into_iter().map(|(block, _)| block).filter(|block| !block.is_empty()).collect();
     blocks.iter().for_each(|block| writer.block(block).unwrap());
     let info = writer.finish().unwrap();
-    checkpoint::remove_older(&RealDisk, &directory, checkpoint::KEPT).unwrap();
+    checkpoint::remove_older(&disk, directory, checkpoint::KEPT).unwrap();
     world.event(id, Event::Checkpoint(CheckpointEvent::Written(info)));
     blocks
 }
@@ -305,8 +309,7 @@ fn no_room_for_a_checkpoint() -> CheckpointError {
 
 /// The checkpoints in a node's directory, oldest first.
 fn checkpoints_on_disk(world: &mut World, id: u8) -> Vec<Index> {
-    let directory = world.machine(id).effects.directory.join("checkpoint");
-    checkpoint::list(&RealDisk, &directory).unwrap()
+    checkpoint::list(&world.disk(id), Path::new(CHECKPOINTS)).unwrap()
 }
 
 #[test]
@@ -340,17 +343,18 @@ fn a_disk_that_stays_full_keeps_nothing_of_a_received_checkpoint_that_is_not_nee
         // clusters, the first pass also has an older checkpoint to remove.
         for _ in 0..2 {
             let applied = world.machine(1).node.replica().unwrap().applied();
-            let directory = world.machine(1).effects.directory.join("checkpoint");
+            let directory = Path::new(CHECKPOINTS);
             let [needless, needed] =
                 [applied, applied + 1].map(|index| directory.join(format!("{index:020}.part")));
-            [&needless, &needed].into_iter().for_each(|part| std::fs::write(part, "").unwrap());
+            [&needless, &needed].into_iter().for_each(|part| drop(world.disk(1).create(part))); // One may exist.
             let newest = checkpoints_on_disk(&mut world, 1).pop();
             world.event(1, log_is_full());
             for _ in 0..50 {
                 world.advance(HEARTBEAT);
                 world.settle();
             }
-            assert!(!needless.exists() && needed.exists());
+            let files = world.files(1, "checkpoint");
+            assert!(!files.contains(&needless) && files.contains(&needed));
             assert_eq!(checkpoints_on_disk(&mut world, 1), Vec::from_iter(newest));
             world.event(1, Event::Log(LogEvent::Resumed));
             write_some(&mut world, 1);

@@ -1,7 +1,6 @@
 //! Tests of a node: its answers to clients, and the order in which it uses disk and network.
 //!
-//! Logs, votes and identities are real files in a temporary directory. Links, clients and threads are
-//! simulated.
+//! Each node is a simulated [`Process`]. The test decides when its messages arrive and its threads work.
 
 mod admission;
 mod bounds;
@@ -27,9 +26,10 @@ mod waiting_reads;
 mod watches;
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::{Deref, DerefMut};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::peer::{PeerMessage, Postscript};
@@ -39,41 +39,24 @@ use quorate_protocol::request::{
 };
 use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, Response, Role, Status, WriteResult};
 use quorate_protocol::{
-    Durability, Incarnation, Index, Leadership, Member, NodeId, Quorums, Term, VERSION, entry, limits, parse,
+    Durability, Incarnation, Index, Leadership, Member, NodeId, Quorums, VERSION, entry, limits, parse,
 };
-use serde::Serialize;
-use tempfile::TempDir;
 
 use super::*;
-use crate::checkpoint::{self, Block, BlockPace, CheckpointError, CheckpointEvent, CheckpointHeader};
-use crate::directory::{BootId, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile};
-use crate::disk::{Disk, RealDisk};
-use crate::log::{Durable, Log, LogCommand, LogError, LogEvent, LogSettings, ReadError, SEGMENT_BYTES_MIN};
-use crate::replica::{LogRead, Membership, Promise, ReadFor};
-use crate::store::EndedSnapshot;
+use crate::checkpoint::{self, Block, CheckpointError, CheckpointEvent, CheckpointHeader};
+use crate::directory::DirectorySettings;
+use crate::disk::Disk;
+use crate::disk::simulated::SimDisk;
+use crate::log::{LogCommand, LogError, LogEvent, LogSettings, SEGMENT_BYTES_MIN};
+use crate::replica::{Membership, ReadFor};
+use crate::sim::effects::{Effect, LogRequest, Stored, encoded};
+use crate::sim::process::{self, CHECKPOINTS, DATA, Process};
 use crate::store::Store;
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
 fn node_id(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()
-}
-
-fn encoded(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_io(message, Vec::new()).unwrap()
-}
-
-/// An action of a node.
-enum Act {
-    Promise,
-    Identity { formed: bool },
-    Send(NodeId, Vec<u8>),
-    Respond(Answer),
-    Log(LogCommand),
-    ReadLog { to: ReadFor, from: Index, through: Index, bytes_max: usize },
-    Transfer(TransferCommand),
-    BeginCheckpoint(CheckpointHeader),
-    Block(Block, bool),
 }
 
 /// An answer to a client.
@@ -118,135 +101,36 @@ fn member(id: u8) -> Member {
     Member { node: node_id(id), incarnation: Incarnation(id.into()) }
 }
 
-/// The effects of one node. What the node stores is really written to files. All other effects are only
-/// recorded.
-struct Recorder {
-    acts: VecDeque<Act>,
-    vote: VoteFile,
-    directory: std::path::PathBuf,
-    /// Clients whose output buffer is full.
-    slow: BTreeSet<ClientId>,
-    /// Number of times the node has asked whether a client's output buffer has room.
-    looks_for_room: Cell<usize>,
-    /// Whether the next attempt to store something fails.
-    fails_to_store: bool,
-    /// Number of snapshots passed on to be dropped.
-    snapshots_discarded: usize,
-    /// Number of keys in stores passed on to be dropped.
-    keys_discarded: u64,
-}
-
-impl Effects for Recorder {
-    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
-        self.acts.push_back(Act::Send(
-            to,
-            [encoded(message), postscript.map(encoded).unwrap_or_default()].concat(),
-        ));
-    }
-
-    fn respond(&mut self, client: ClientId, response: &Response<'_>) {
-        self.acts.push_back(Act::Respond(Answer { client, bytes: encoded(response) }));
-    }
-
-    fn log(&mut self, command: LogCommand) {
-        self.acts.push_back(Act::Log(command));
-    }
-
-    fn read_log(&mut self, to: ReadFor, from: Index, through: Index, bytes_max: usize) {
-        self.acts.push_back(Act::ReadLog { to, from, through, bytes_max });
-    }
-
-    fn transfer(&mut self, command: TransferCommand) {
-        self.acts.push_back(Act::Transfer(command));
-    }
-
-    fn discard(&mut self, store: Store) {
-        self.keys_discarded += store.keys();
-    }
-
-    fn discard_snapshot(&mut self, _: EndedSnapshot) {
-        self.snapshots_discarded += 1;
-    }
-
-    fn has_room(&self, client: ClientId) -> bool {
-        self.looks_for_room.set(self.looks_for_room.get() + 1);
-        !self.slow.contains(&client)
-    }
-
-    fn store_promise(&mut self, promise: Promise) -> Result<(), DirectoryError> {
-        self.check_storing()?;
-        self.acts.push_back(Act::Promise);
-        self.vote.store(promise)
-    }
-
-    fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError> {
-        self.check_storing()?;
-        self.vote.store_led(promise)
-    }
-
-    fn store_members(&mut self, members: &Membership) -> Result<(), DirectoryError> {
-        crate::directory::store_members(&RealDisk, &self.directory, members)
-    }
-
-    fn store_diverged(&mut self) -> Result<(), DirectoryError> {
-        crate::directory::store_diverged(&RealDisk, &self.directory)
-    }
-
-    fn store_checksum(&mut self, marks: &BTreeMap<Index, u32>) {
-        crate::directory::store_checksum(&RealDisk, &self.directory, marks).unwrap();
-    }
-
-    fn store_held(&mut self, held: Option<(Term, Index)>) -> Result<(), DirectoryError> {
-        crate::directory::store_held(&RealDisk, &self.directory, held)
-    }
-
-    fn store_identity(&mut self, identity: &Identity) -> Result<(), DirectoryError> {
-        self.check_storing()?;
-        self.acts.push_back(Act::Identity { formed: identity.formed });
-        identity.store(&RealDisk, &self.directory)
-    }
-
-    fn begin_checkpoint(&mut self, header: CheckpointHeader) {
-        self.acts.push_back(Act::BeginCheckpoint(header));
-    }
-
-    fn checkpoint_block(&mut self, block: Block, _: BlockPace, is_last: bool) {
-        self.acts.push_back(Act::Block(block, is_last));
-    }
-}
-
-impl Recorder {
-    /// Fails as if another process held the directory.
-    fn check_storing(&self) -> Result<(), DirectoryError> {
-        if !self.fails_to_store {
-            return Ok(());
-        }
-        Err(DirectoryError::InUse { path: self.directory.clone(), holder: "the test".into() })
-    }
-}
-
-/// One node with its simulated surroundings.
+/// A node's process, and the work that waits for it.
 struct Machine {
-    node: Node,
-    effects: Recorder,
-    log: Log,
-    _lock: DirectoryLock,
+    process: Process,
     answers: VecDeque<Answer>,
     inbox: VecDeque<(NodeId, Vec<u8>)>,
     commands: VecDeque<LogCommand>,
-    reads: VecDeque<(ReadFor, Index, Index, usize)>,
-    transfer_worker: TransferWorker,
-    transfers: VecDeque<TransferCommand>,
+    reads: VecDeque<LogRequest>,
     checkpoints: Vec<CheckpointHeader>,
     blocks: Vec<(Block, bool)>,
     /// The error with which the node has stopped.
     error: Option<NodeError>,
 }
 
+impl Deref for Machine {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+impl DerefMut for Machine {
+    fn deref_mut(&mut self) -> &mut Process {
+        &mut self.process
+    }
+}
+
 /// Nodes that can reach each other. Nothing happens unless the test causes it.
 struct World {
     now: Time,
-    directory: TempDir,
     settings: NodeSettings,
     quorums: Quorums,
     leadership: Leadership,
@@ -300,7 +184,6 @@ impl World {
         change(&mut settings);
         let mut world = Self {
             now: HEARTBEAT,
-            directory: tempfile::tempdir().unwrap(),
             settings,
             quorums: Quorums::new(m, n).unwrap(),
             leadership,
@@ -308,7 +191,7 @@ impl World {
             machines: Vec::new(),
         };
         for id in 1..=m {
-            let machine = world.open(id);
+            let machine = world.open(id, &SimDisk::default(), Incarnation(id.into())).unwrap();
             world.machines.push(machine);
             world.finish(id);
         }
@@ -328,58 +211,47 @@ impl World {
         self
     }
 
-    fn open(&self, id: u8) -> Machine {
-        self.open_as(id, Incarnation(id.into()))
-    }
-
-    fn open_as(&self, id: u8, fresh: Incarnation) -> Machine {
-        let settings = DirectorySettings {
+    /// Starts a node on a disk. If the disk is empty, its directory gets the incarnation `fresh`.
+    fn open(&self, id: u8, disk: &SimDisk, fresh: Incarnation) -> Result<Machine, RecoveryError> {
+        let directory = DirectorySettings {
             cluster: "test".into(),
             node: node_id(id),
             quorums: self.quorums,
             leadership: self.leadership,
-            // The disk's own tests cover syncs, and these tests need not wait for them.
-            durability: Durability::Os,
+            durability: Durability::Fsync,
         };
-        let path = self.directory.path().join(id.to_string());
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        let opened = open(
-            &disk,
-            &path,
-            &settings,
-            fresh,
-            LogSettings { segment_bytes: SEGMENT_BYTES_MIN, ..LogSettings::default() },
-            &self.settings,
-            BootId::new(1),
-        )
-        .unwrap();
-        let Opened { lock, vote, log, state } = opened;
-        let transfer_worker = TransferWorker::new(disk, path.join("checkpoint"));
+        let log = LogSettings { segment_bytes: SEGMENT_BYTES_MIN, ..LogSettings::default() };
         let settings = NodeSettings { advertise: format!("host:{id}"), ..self.settings.clone() };
-        Machine {
-            node: Node::new(settings, state, Arc::default()),
-            effects: Recorder {
-                acts: VecDeque::new(),
-                vote,
-                directory: path,
-                slow: BTreeSet::new(),
-                fails_to_store: false,
-                looks_for_room: Cell::new(0),
-                snapshots_discarded: 0,
-                keys_discarded: 0,
-            },
-            log,
-            _lock: lock,
+        let opened = process::open(disk, &directory, fresh, log, &settings)?;
+        Ok(Machine {
+            process: Process::new(disk, opened, settings, usize::MAX),
             answers: VecDeque::new(),
             inbox: VecDeque::new(),
             commands: VecDeque::new(),
             reads: VecDeque::new(),
-            transfer_worker,
-            transfers: VecDeque::new(),
             checkpoints: Vec::new(),
             blocks: Vec::new(),
             error: None,
-        }
+        })
+    }
+
+    fn disk(&self, id: u8) -> SimDisk {
+        self.machines[usize::from(id) - 1].effects.disk.clone()
+    }
+
+    /// The files in a folder of a node's data directory, sorted.
+    fn files(&self, id: u8, folder: &str) -> Vec<PathBuf> {
+        let folder = Path::new(DATA).join(folder);
+        self.disk(id).list(&folder).unwrap().iter().map(|name| folder.join(name)).collect()
+    }
+
+    /// Flips a bit in a node's file, in the byte that `find` selects. Returns false if it selects none.
+    fn flip(&self, id: u8, file: &Path, find: impl FnOnce(&[u8]) -> Option<usize>) -> bool {
+        let file = self.disk(id).open(file).unwrap();
+        let bytes = file.read_all(usize::MAX).unwrap();
+        let Some(at) = find(&bytes) else { return false };
+        file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
+        true
     }
 
     /// A node's current identity.
@@ -399,39 +271,38 @@ impl World {
     /// Runs a turn with one event, and handles its effects.
     fn event(&mut self, id: u8, event: Event<'_>) {
         let now = self.now;
-        let machine = self.machine(id);
-        machine.node.handle(now, event, &mut machine.effects);
+        self.machine(id).handle(now, event);
         self.finish(id);
     }
 
     fn finish(&mut self, id: u8) {
         let now = self.now;
         let machine = self.machine(id);
-        if let Err(error) = machine.node.finish_turn(now, &mut machine.effects) {
+        if let Err(error) = machine.finish_turn(now) {
             machine.error = Some(error);
         }
-        for act in std::mem::take(&mut self.machine(id).effects.acts) {
-            self.perform(id, act);
+        for effect in machine.effects.take() {
+            self.perform(id, effect);
         }
     }
 
-    fn perform(&mut self, id: u8, act: Act) {
-        let machine = self.machine(id);
-        match act {
-            Act::Promise | Act::Identity { .. } => {}
-            Act::Send(to, bytes) => {
-                if self.links.contains(&(id, to.get())) {
-                    self.machine(to.get()).inbox.push_back((node_id(id), bytes));
-                }
+    fn perform(&mut self, id: u8, effect: Effect) {
+        let is_linked = |to: NodeId| self.links.contains(&(id, to.get()));
+        match effect {
+            Effect::Send { to, message } if is_linked(to) => {
+                self.machine(to.get()).inbox.push_back((node_id(id), message));
             }
-            Act::Respond(answer) => machine.answers.push_back(answer),
-            Act::Log(command) => machine.commands.push_back(command),
-            Act::ReadLog { to, from, through, bytes_max } => {
-                machine.reads.push_back((to, from, through, bytes_max));
+            Effect::Respond { client, message } => {
+                self.machine(id).answers.push_back(Answer { client, bytes: message });
             }
-            Act::Transfer(command) => machine.transfers.push_back(command),
-            Act::BeginCheckpoint(header) => machine.checkpoints.push(header),
-            Act::Block(block, is_last) => machine.blocks.push((block, is_last)),
+            Effect::Log(command) => self.machine(id).commands.push_back(command),
+            Effect::ReadLog(request) => self.machine(id).reads.push_back(request),
+            Effect::Checksums(marks) => {
+                crate::directory::store_checksum(&self.disk(id), Path::new(DATA), &marks).unwrap();
+            }
+            Effect::CheckpointBegins(header) => self.machine(id).checkpoints.push(header),
+            Effect::CheckpointBlock { block, is_last } => self.machine(id).blocks.push((block, is_last)),
+            _ => {}
         }
     }
 
@@ -440,7 +311,7 @@ impl World {
         let introduction = self.machine(other).node.introduction();
         let has_users = self.machine(other).node.has_users();
         let machine = self.machine(id);
-        machine.node.meet(&introduction, &mut machine.effects)?;
+        machine.meet(&introduction)?;
         if has_users {
             machine.node.note_users();
         }
@@ -471,20 +342,18 @@ impl World {
 
     /// Kills a node and starts it again. The node is then connected to no other.
     fn restart(&mut self, id: u8) {
-        self.isolate(id);
-        let machine = self.machines.remove(usize::from(id) - 1);
-        drop(machine);
-        let machine = self.open(id);
-        self.machines.insert(usize::from(id) - 1, machine);
-        self.finish(id);
+        self.restart_on(id, &self.disk(id), Incarnation(id.into()));
     }
 
     /// Kills a node and starts it with an empty directory. The new node is connected to no other.
     fn replace(&mut self, id: u8) {
+        self.restart_on(id, &SimDisk::default(), Incarnation(100 + u64::from(id)));
+    }
+
+    fn restart_on(&mut self, id: u8, disk: &SimDisk, fresh: Incarnation) {
         self.isolate(id);
         drop(self.machines.remove(usize::from(id) - 1));
-        std::fs::remove_dir_all(self.directory.path().join(id.to_string())).unwrap();
-        let machine = self.open_as(id, Incarnation(100 + u64::from(id)));
+        let machine = self.open(id, disk, fresh).unwrap();
         self.machines.insert(usize::from(id) - 1, machine);
         self.finish(id);
     }
@@ -496,50 +365,34 @@ impl World {
         }
     }
 
-    /// Does the work of a node's log thread.
+    /// Does the work of a node's log thread. Each append waits for a millisecond, and then takes another one.
     fn work_log(&mut self, id: u8) {
         while let Some(command) = self.machine(id).commands.pop_front() {
+            let clock = Cell::new(Instant::now());
             let log = &mut self.machine(id).log;
-            let event = match command {
-                LogCommand::Append { generation, first, last, commit, entries } => {
-                    let bytes = entries.len() as u64;
-                    log.append([entries], first, last, commit).unwrap();
-                    let (disk, sync) = (Duration::from_millis(2), Duration::from_millis(1));
-                    let entries = last - first + 1;
-                    LogEvent::Durable(Durable { generation, index: last, disk, sync, entries, bytes })
-                }
-                LogCommand::Truncate { generation, after } => {
-                    log.truncate(after).unwrap();
-                    LogEvent::Truncated { generation, after }
-                }
-                LogCommand::Restart { generation, after } => {
-                    log.restart(after).unwrap();
-                    LogEvent::Truncated { generation, after }
-                }
-                LogCommand::DropBefore(index) => {
-                    log.drop_before(index).unwrap();
-                    LogEvent::Dropped { first: log.reader().first() }
-                }
-            };
-            self.event(id, Event::Log(event));
+            log.push(clock.get(), command);
+            let event = log.step(|| {
+                clock.update(|now| now + Duration::from_millis(1));
+                clock.get()
+            });
+            self.event(id, Event::Log(event.unwrap().expect("each command has a result")));
         }
-        while let Some((to, from, through, bytes_max)) = self.machine(id).reads.pop_front() {
-            let entries = self.machine(id).log.reader().read_through(from, through, bytes_max);
-            let read = match entries {
-                Ok(entries) => LogRead::Entries(entries),
-                Err(ReadError::Gone { .. }) => LogRead::Dropped,
-                Err(_) => LogRead::Unreadable,
-            };
-            self.event(id, Event::LogRead { to, read });
+        while let Some(request) = self.machine(id).reads.pop_front() {
+            let read = self.machine(id).read_log(request);
+            self.event(id, Event::LogRead { to: request.to, read });
         }
     }
 
     /// Does the work of the threads for checkpoint transfers.
     fn work_transfers(&mut self, id: u8) {
-        while let Some(command) = self.machine(id).transfers.pop_front() {
-            if let Some(event) = self.machine(id).transfer_worker.carry_out(command) {
-                self.event(id, Event::Transfer(event));
-            }
+        while let Some(command) = self.machine(id).effects.transfers.pop_front() {
+            self.transfer(id, command);
+        }
+    }
+
+    fn transfer(&mut self, id: u8, command: TransferCommand) {
+        if let Some(event) = self.machine(id).transfer(command) {
+            self.event(id, Event::Transfer(event));
         }
     }
 
@@ -547,7 +400,7 @@ impl World {
     fn settle(&mut self) {
         let is_busy = |machine: &Machine| {
             let is_idle = machine.inbox.is_empty() && machine.commands.is_empty();
-            !is_idle || !machine.reads.is_empty() || !machine.transfers.is_empty()
+            !is_idle || !machine.reads.is_empty() || !machine.effects.transfers.is_empty()
         };
         for _ in 0..1000 {
             if !self.machines.iter().any(is_busy) {

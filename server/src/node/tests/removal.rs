@@ -112,7 +112,7 @@ fn clients_can_read_the_addresses_if_there_is_a_leader_besides_as_many_members_a
         let (node, incarnation, advertise) = (node_id(id), Incarnation(id.into()), format!("host:{id}"));
         let introduction = world.machine(leader).node.introduction();
         let peer = ReplicaIdentity { node, incarnation, advertise, ..introduction };
-        let Machine { node, effects, .. } = world.machine(away);
+        let Process { node, effects, .. } = &mut world.machine(away).process;
         node.meet(&peer, effects).unwrap();
     }
     let term = world.machine(away).node.replica().unwrap().term() + 1;

@@ -1,35 +1,25 @@
 //! Tests of damaged logs, which are fetched from the other replicas if these are certain to have the entries.
 
-use std::fs;
-use std::path::PathBuf;
-
 use super::freshness::{begin_to_catch_up, write_much};
 use super::transfers::catch_up;
 use super::*;
 
-fn log_of(world: &World, id: u8) -> PathBuf {
-    world.directory.path().join(id.to_string()).join("log")
-}
-
 /// Flips a bit in the first entry of a node's log.
 fn damage(world: &World, id: u8) {
-    let segment = fs::read_dir(log_of(world, id)).unwrap().map(|file| file.unwrap().path()).min().unwrap();
-    let mut bytes = fs::read(&segment).unwrap();
-    let at = bytes.windows(5).position(|window| window == b"first").unwrap();
-    bytes[at] ^= 1;
-    fs::write(&segment, bytes).unwrap();
+    let first = |bytes: &[u8]| bytes.windows(5).position(|window| window == b"first");
+    assert!(world.flip(id, &world.files(id, "log")[0], first));
 }
 
 /// Removes a node's whole log.
 fn lose(world: &World, id: u8) {
-    fs::remove_dir_all(log_of(world, id)).unwrap();
+    world.files(id, "log").iter().for_each(|file| world.disk(id).remove(file).unwrap());
 }
 
 /// Removes the newest segment of a node's log.
 fn lose_newest(world: &World, id: u8) {
-    let files = fs::read_dir(log_of(world, id)).unwrap().map(|file| file.unwrap().path());
-    let newest = files.filter(|file| file.extension().is_some_and(|extension| extension == "log")).max();
-    fs::remove_file(newest.unwrap()).unwrap();
+    let mut files = world.files(id, "log").into_iter();
+    let newest = files.rfind(|file| file.extension().is_some_and(|extension| extension == "log"));
+    world.disk(id).remove(&newest.unwrap()).unwrap();
 }
 
 fn damaged(m: u8, n: u8) -> (World, u8, u8) {
@@ -57,14 +47,13 @@ fn a_damaged_log_is_set_aside_and_got_from_the_leader() {
     let (mut world, leader, follower) = damaged(3, 2);
     world.restart(follower);
     assert!(is_repairing(&mut world, follower));
-    let aside = world.directory.path().join(follower.to_string()).join("damaged");
-    assert!(fs::read_dir(&aside).unwrap().count() > 0, "it stays until it is not needed any more");
+    assert!(!world.files(follower, "damaged").is_empty(), "it stays until it is not needed any more");
     world.meet_all();
     world.settle();
     let last = world.status(leader).status().last;
     assert_eq!(world.status(follower).status().durable, last);
     assert!(!is_repairing(&mut world, follower), "it has all that its leader had committed");
-    assert_eq!(fs::read_dir(&aside).unwrap().count(), 0);
+    assert!(world.files(follower, "damaged").is_empty());
     world.isolate(leader);
     let others: Vec<u8> = world.ids().filter(|id| *id != leader).collect();
     world.meet(others[0], others[1]).unwrap();
@@ -132,7 +121,7 @@ fn two_that_know_how_far_they_are_make_a_node_with_a_damaged_log_vote_again() {
 fn where_one_disk_may_be_the_only_one_a_damaged_log_is_refused() {
     let (mut world, _, follower) = damaged(3, 1);
     assert_refused(&mut world, follower);
-    assert!(fs::read_dir(log_of(&world, follower)).unwrap().count() > 0, "and nothing of it is touched");
+    assert!(!world.files(follower, "log").is_empty(), "and nothing of it is touched");
 }
 
 #[test]
@@ -165,8 +154,6 @@ fn a_log_that_is_lost_twice_is_got_from_the_leader() {
 /// Kills a node, and expects that it refuses to start on its directory.
 fn assert_refused(world: &mut World, id: u8) {
     world.isolate(id);
-    drop(world.machines.remove(usize::from(id) - 1)); // This also releases the lock.
-    let refused = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(world.open(id))));
-    let why = refused.expect_err("it starts").downcast::<String>().expect("a message");
+    let why = format!("{:?}", world.open(id, &world.disk(id), Incarnation(0)).err().expect("it starts"));
     assert!(why.contains("Log(Damaged") || why.contains("Log(Missing"), "{why}");
 }

@@ -2,9 +2,6 @@
 
 mod overtaken;
 
-use std::fs;
-use std::path::PathBuf;
-
 use quorate_protocol::peer::RequestVote;
 
 use super::bounds::{log_first, retaining, write_checkpoints};
@@ -40,13 +37,6 @@ fn state(world: &mut World, id: u8) -> Vec<(Vec<u8>, Index, Vec<u8>)> {
     items.map(|item| (item.key.to_vec(), item.versioned.revision, item.versioned.value.to_vec())).collect()
 }
 
-fn checkpoints(world: &mut World, id: u8) -> Vec<PathBuf> {
-    let directory = world.machine(id).effects.directory.join("checkpoint");
-    let mut files: Vec<_> = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()).collect();
-    files.sort();
-    files
-}
-
 fn assert_whole(world: &mut World) {
     assert!(world.machines.iter().all(|machine| machine.error.is_none()));
     assert_eq!(state(world, 3), state(world, 1));
@@ -63,10 +53,8 @@ pub(super) fn receive_some(world: &mut World) -> u64 {
         for id in world.ids() {
             world.deliver(id);
             world.work_log(id);
-            if let Some(command) = world.machine(id).transfers.pop_front()
-                && let Some(event) = world.machine(id).transfer_worker.carry_out(command)
-            {
-                world.event(id, Event::Transfer(event));
+            if let Some(command) = world.machine(id).effects.transfers.pop_front() {
+                world.transfer(id, command);
             }
         }
         let answer = world.status_without_rest(1);
@@ -114,7 +102,7 @@ fn a_follower_that_lacks_what_was_dropped_gets_a_checkpoint_and_then_the_log() {
     assert_eq!((world.status(3).status().checkpoint, log_first_of(&mut world, 3)), (newest, newest + 1));
     world.isolate(2);
     world.ask(1, set("a", "it counts again")).receipt();
-    assert_eq!(checkpoints(&mut world, 3).len(), 1, "of its own it has none any more, and no part");
+    assert_eq!(world.files(3, "checkpoint").len(), 1, "of its own it has none any more, and no part");
 }
 
 fn log_first_of(world: &mut World, id: u8) -> Index {
@@ -156,11 +144,8 @@ fn a_damaged_checkpoint_and_a_damaged_entry_below_it_do_not_keep_a_follower_away
     world.isolate(3);
     let newest = write_checkpoints(&mut world, 2)[1];
     damage_entry(&mut world, 1, newest);
-    let file = checkpoints(&mut world, 1).pop().unwrap();
-    let mut bytes = fs::read(&file).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    fs::write(&file, bytes).unwrap();
+    let file = world.files(1, "checkpoint").pop().unwrap();
+    world.flip(1, &file, |bytes| Some(bytes.len() / 2));
     world.meet_all();
     catch_up_with_new_checkpoints(&mut world);
     world.settle();
@@ -185,15 +170,9 @@ fn catch_up_with_new_checkpoints(world: &mut World) {
 /// Flips a bit in an entry of a node's log.
 fn damage_entry(world: &mut World, id: u8, index: Index) {
     let entry = world.machine(id).log.reader().read(index, 1).unwrap();
-    let log = world.machine(id).effects.directory.join("log");
-    for path in fs::read_dir(log).unwrap().map(|file| file.unwrap().path()) {
-        let mut bytes = fs::read(&path).unwrap();
-        if let Some(start) = bytes.windows(entry.len()).position(|window| window == entry) {
-            bytes[start + entry.len() / 2] ^= 1;
-            return fs::write(path, bytes).unwrap();
-        }
-    }
-    panic!("entry {index} is in no file");
+    let start = |bytes: &[u8]| bytes.windows(entry.len()).position(|window| window == entry);
+    let middle = |bytes: &[u8]| Some(start(bytes)? + entry.len() / 2);
+    assert!(world.files(id, "log").iter().any(|file| world.flip(id, file, middle)), "it is in no file");
 }
 
 #[test]
@@ -247,12 +226,10 @@ fn a_checkpoint_that_arrives_damaged_is_never_used_and_asked_for_again() {
     let mut world = with_a_large_checkpoint();
     receive_some(&mut world);
     let before = state(&mut world, 3);
-    let part = checkpoints(&mut world, 3).pop().unwrap();
+    let part = world.files(3, "checkpoint").pop().unwrap();
     assert_eq!(part.extension().unwrap(), "part");
-    let mut bytes = fs::read(&part).unwrap();
-    bytes[1000] ^= 1;
-    fs::write(&part, bytes).unwrap();
-    while part.exists() {
+    world.flip(3, &part, |_| Some(1000));
+    while world.files(3, "checkpoint").contains(&part) {
         assert_eq!(state(&mut world, 3), before);
         for id in world.ids() {
             world.deliver(id);
@@ -268,15 +245,12 @@ fn a_checkpoint_that_arrives_damaged_is_never_used_and_asked_for_again() {
 #[test]
 fn a_leader_whose_newest_checkpoint_is_damaged_sends_the_one_before() {
     let mut world = with_a_follower_far_behind();
-    let [previous, newest] = &checkpoints(&mut world, 1)[..] else { panic!() };
+    let [previous, newest] = &world.files(1, "checkpoint")[..] else { panic!() };
     let (previous, newest) = (previous.clone(), newest.clone());
-    let mut bytes = fs::read(&newest).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    fs::write(&newest, bytes).unwrap();
+    world.flip(1, &newest, |bytes| Some(bytes.len() / 2));
     catch_up(&mut world);
     assert_whole(&mut world);
-    assert_eq!(checkpoints(&mut world, 3)[0].file_name(), previous.file_name());
+    assert_eq!(world.files(3, "checkpoint")[0].file_name(), previous.file_name());
 }
 
 #[test]
@@ -324,7 +298,7 @@ fn the_log_behind_a_checkpoint_that_is_sent_is_kept_within_the_bound() {
     world.settle();
     assert!(log_first(&mut world) <= index + 1);
     catch_up(&mut world);
-    assert_eq!(checkpoints(&mut world, 3).first().and_then(|file| index_of(file)), Some(index));
+    assert_eq!(world.files(3, "checkpoint").first().and_then(|file| index_of(file)), Some(index));
     assert_whole(&mut world);
 }
 
@@ -364,7 +338,7 @@ fn the_log_after_a_checkpoint_is_kept_until_the_follower_has_said_what_it_holds(
     for _ in 0..50 {
         pass_with_long_lines(&mut world);
     }
-    assert_eq!(checkpoints(&mut world, 3).first().and_then(|file| index_of(file)), sent, "one is enough");
+    assert_eq!(world.files(3, "checkpoint").first().and_then(|file| index_of(file)), sent, "one is enough");
     catch_up(&mut world);
     assert_whole(&mut world);
 }

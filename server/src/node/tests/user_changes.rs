@@ -134,7 +134,7 @@ fn a_follower_finds_the_first_user_although_the_entry_arrives_in_one_turn_with_t
     messages.append(&mut machine.inbox);
     for (_, bytes) in &messages {
         let event = Event::message(leader, bytes).unwrap();
-        machine.node.handle(now, event, &mut machine.effects);
+        machine.handle(now, event);
     }
     world.finish(3);
     refused_for_now(&mut world, 3, 1, local("key"));

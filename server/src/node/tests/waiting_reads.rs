@@ -104,7 +104,7 @@ fn a_turn_answers_few_large_reads_and_the_next_ones_the_others() {
         let machine = world.machine(1);
         for client in 1..=50 {
             let request = Request { id: 1, deadline_ms: 0, operation: get(consistency, "a") };
-            machine.node.handle(now, Event::Request { client, request }, &mut machine.effects);
+            machine.handle(now, Event::Request { client, request });
         }
         let (mut turns, mut clients) = (Vec::new(), BTreeSet::new());
         while turns.is_empty() || world.machine(1).node.has_more_to_do() {

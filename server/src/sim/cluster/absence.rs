@@ -14,7 +14,7 @@ impl Cluster {
     pub(super) fn miss_one(&mut self) {
         // On slow disks, a leader sends no heartbeats while it stores new members, and may lose its
         // leadership for this reason.
-        let is_silent_at_times = self.plan.disk.promise_sync() > 0;
+        let is_silent_at_times = self.plan.disk.promise_sync > 0;
         let m = self.oracle.configurations.newest().quorums().replicas();
         if m == 1 || self.plan.leadership != Leadership::Elected || is_silent_at_times {
             return;
@@ -68,7 +68,8 @@ impl Cluster {
 
     /// Whether all nodes run, and none was told to stop during the faults.
     fn all_stay(&self) -> bool {
-        let lives = |member: &Machine| member.life.as_ref().is_some_and(|life| !life.node.is_stopping());
+        let lives =
+            |member: &Machine| member.life.as_ref().is_some_and(|life| !life.process.node.is_stopping());
         self.members.iter().all(lives)
     }
 

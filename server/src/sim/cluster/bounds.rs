@@ -6,7 +6,6 @@
 use quorate_protocol::limits::APPEND_BYTES_MAX;
 
 use super::Cluster;
-use super::demands::{Demand, is_made};
 use super::schedule::Place;
 use crate::replica::Replica;
 
@@ -16,7 +15,8 @@ const OVER_BYTES_MAX: usize = 3 << 10;
 
 impl Cluster {
     pub(super) fn check_bounds(&self, place: Place) {
-        let Some(replica) = self.members[place].life.as_ref().and_then(|life| life.node.replica()) else {
+        let Some(replica) = self.members[place].life.as_ref().and_then(|life| life.process.node.replica())
+        else {
             return;
         };
         match replica.is_leader() {
@@ -35,10 +35,7 @@ impl Cluster {
             "node {id} has appended {uncommitted} bytes that are not committed"
         );
         let pending = replica.bytes_above(replica.commit().min(replica.durable()));
-        assert!(
-            pending <= bytes_max || !is_made(Demand::OwnDiskBound),
-            "node {id} has {pending} bytes that wait for its own disk"
-        );
+        assert!(pending <= bytes_max, "node {id} has {pending} bytes that wait for its own disk");
         for (node, _) in replica.followers() {
             let in_flight = replica.in_flight_bytes(node);
             assert!(

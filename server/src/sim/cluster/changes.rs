@@ -221,7 +221,7 @@ impl Cluster {
         // A node is silent while it stores the new members. On slow disks this costs many leaders their
         // leadership, so the change needs several terms. A cluster that cannot make the change at all is
         // still found, only later.
-        let terms = if self.plan.disk.promise_sync() > 0 { 3 } else { 1 };
+        let terms = if self.plan.disk.promise_sync > 0 { 3 } else { 1 };
         let bound = terms * self.liveness_bound();
         let until = self.schedule.now + bound;
         let is_done = |cluster: &Self| {

@@ -2,11 +2,11 @@
 //! gives them the right to say it.
 
 use quorate_protocol::entry::MembershipChange;
+use quorate_protocol::peer::{Ack, Append, PeerMessage, RequestVote, Vote};
 use quorate_protocol::{Index, Leadership, Member, NodeSet, Term};
 
 use super::Cluster;
 use super::configurations::{Configurations, Roster};
-use super::effects::Said;
 use super::holdings::Mark;
 use super::machine::{Machine, place_of};
 use super::schedule::Place;
@@ -128,15 +128,15 @@ impl Cluster {
     }
 
     /// Checks that a message is true when it is sent.
-    pub(super) fn check_said(&mut self, place: Place, to: Place, said: &Said) {
+    pub(super) fn check_said(&mut self, place: Place, to: Place, said: &PeerMessage<'_>) {
         let machine = &self.members[place];
         let (id, member, promise, held) = (machine.id(), machine.member(), machine.promise, machine.held);
         match *said {
-            Said::Append { term } => {
+            PeerMessage::Append(Append { term, .. }) => {
                 assert_eq!(promise.term, term, "node {id} appends in a term that it has not promised");
                 self.oracle.leads(term, member);
             }
-            Said::Ack { term, durable } => {
+            PeerMessage::Ack(Ack { term, durable, .. }) => {
                 assert_eq!(promise.term, term, "node {id} acknowledges in a term that it has not promised"); // R12
                 let held = machine.holdings.last();
                 assert!(durable <= held, "node {id} acknowledges entry {durable}, but holds {held}");
@@ -149,12 +149,14 @@ impl Cluster {
                     assert_eq!(Some(held), wanted, "node {id} acknowledges entry {durable} of another term");
                 }
             }
-            Said::RequestVote { term, last } => {
+            PeerMessage::RequestVote(RequestVote {
+                term, last_term, last_index, pre_vote: false, ..
+            }) => {
                 self.check_right(place, "asks for votes", Configurations::may_campaign);
-                self.oracle.stands(term, id, last);
+                self.oracle.stands(term, id, (last_term, last_index));
                 assert_eq!((promise.term, promise.voted_for), (term, Some(id)), "node {id} asks for votes");
             }
-            Said::Vote { term } => {
+            PeerMessage::Vote(Vote { term, granted: true, pre_vote: false }) => {
                 let candidate = node_id(to as u8 + 1);
                 let wanted = (term, Some(candidate));
                 assert_eq!((promise.term, promise.voted_for), wanted, "node {id} votes"); // R5
@@ -166,15 +168,15 @@ impl Cluster {
                 ); // R8
                 self.oracle.voted(member, term, candidate);
             }
-            Said::Position => {
+            PeerMessage::Position(position) if !position.pre_vote => {
                 self.check_right(place, "says what it does not have", Configurations::may_vote);
                 assert!(
                     held.is_none(),
                     "node {id} says what it does not have, but its log is damaged: it held {held:?}"
                 ); // R19
             }
-            Said::TimeoutNow => self.counts.add(Happened::HandOvers),
-            Said::Other => {}
+            PeerMessage::TimeoutNow(_) => self.counts.add(Happened::HandOvers),
+            _ => {}
         }
     }
 
@@ -184,7 +186,7 @@ impl Cluster {
     fn check_right(&self, place: Place, does: &str, may: fn(&Configurations, Member, Index) -> bool) {
         let machine = &self.members[place];
         let life = machine.life.as_ref();
-        let replica = life.and_then(|life| life.node.replica());
+        let replica = life.and_then(|life| life.process.node.replica());
         let commit = replica.map_or(0, |replica| replica.commit());
         // A `Settle` in the node's log says that a change is committed, even if the node's commit index is
         // still lower.
@@ -210,12 +212,12 @@ impl Cluster {
     /// Checks the rules that hold after every turn.
     pub(super) fn check_state(&mut self, place: Place) {
         let Some(life) = &mut self.members[place].life else { return };
-        let Some(replica) = life.node.replica() else { return };
+        let Some(replica) = life.process.node.replica() else { return };
         let (term, commit, is_leader) = (replica.term(), replica.commit(), replica.is_leader());
         assert!(commit >= life.commit, "the commit index goes back from {} to {commit}", life.commit); // R16
         assert!(term >= life.term, "the term goes back from {} to {term}", life.term);
         assert_eq!(replica.applied(), life.applied, "what is applied");
-        assert_eq!(life.node.divergence(), None, "node {} finds replicas that differ", place + 1); // R31
+        assert_eq!(life.process.node.divergence(), None, "node {} finds replicas that differ", place + 1); // R31
         let becomes_leader = is_leader && (!life.is_leader || term > life.term);
         let steps_down = !is_leader && life.is_leader;
         if becomes_leader {
@@ -305,9 +307,9 @@ impl Cluster {
         let Some(life) = &self.members[place].life else { return };
         let everything =
             quorate_protocol::request::Range { start: b"", end: quorate_protocol::request::RangeEnd::Open };
-        let items = life.node.store().scan(&everything);
+        let items = life.process.node.store().scan(&everything);
         let what = format!("the store of node {}", place + 1);
         self.oracle.check_store(applied, b"", items, &what);
-        self.oracle.check_sessions(applied, life.node.store(), &what);
+        self.oracle.check_sessions(applied, life.process.node.store(), &what);
     }
 }

@@ -33,7 +33,7 @@ impl Cluster {
         if !answers || !is_wanted || self.network.is_cut(from, to) || self.network.is_cut(to, from) {
             return self.redial(from, wanted);
         }
-        let (lives, identity) = ((life.number, other.lives), Box::new(life.node.introduction()));
+        let (lives, identity) = ((life.number, other.lives), Box::new(life.process.node.introduction()));
         let delay = self.network.delay(from, to, now, &mut self.random);
         self.schedule.after(delay, Happening::Hello { from, lives, wanted, to, identity });
     }
@@ -80,7 +80,7 @@ impl Cluster {
             return self.redial(from, to);
         }
         let Some(answering) = &self.members[to].life else { return };
-        let welcome = Doing::Welcome(to, answering.number, Box::new(answering.node.introduction()));
+        let welcome = Doing::Welcome(to, answering.number, Box::new(answering.process.node.introduction()));
         let delay = self.network.delay(to, from, self.schedule.now, &mut self.random);
         self.schedule.after(delay, Happening::Node(from, life, welcome));
     }
@@ -89,7 +89,7 @@ impl Cluster {
     fn accepts(&mut self, from: Place, wanted: Place, to: Place, identity: &ReplicaIdentity) -> bool {
         let version = self.version(from).min(self.version(to));
         let named = (version == REPLICA_VERSION).then(|| node_id(wanted as u8 + 1));
-        let is_wanted = self.members[to].life.as_ref().is_some_and(|life| life.node.is_wanted(named));
+        let is_wanted = self.members[to].life.as_ref().is_some_and(|life| life.process.node.is_wanted(named));
         if !is_wanted || self.network.is_cut(to, from) || self.is_too_old(from, to) {
             return false;
         }
@@ -98,7 +98,7 @@ impl Cluster {
         self.want_turn(to);
         let Some(answering) = &mut self.members[to].life else { return false };
         answering.peers.insert(identity.node);
-        answering.node.note_version(identity.node, version);
+        answering.process.node.note_version(identity.node, version);
         true
     }
 
@@ -143,7 +143,7 @@ impl Cluster {
         let version = self.version(from).min(self.version(to));
         let dialler = self.members[from].member();
         let Some(life) = &mut self.members[from].life else { return };
-        life.node.note_version(identity.node, version);
+        life.process.node.note_version(identity.node, version);
         life.sends_with(identity.node, version);
         let lives = (life.number, answering);
         self.network.connect(from, to, dialler, lives, self.schedule.now);
@@ -198,7 +198,7 @@ impl Cluster {
     fn is_too_old(&self, one: Place, other: Place) -> bool {
         let refuses = |place: Place| {
             let life = self.members[place].life.as_ref();
-            life.is_some_and(|life| life.node.refuses_older_replicas())
+            life.is_some_and(|life| life.process.node.refuses_older_replicas())
         };
         self.version(one) != self.version(other) && (refuses(one) || refuses(other))
     }

@@ -102,7 +102,10 @@ impl Cluster {
         // If the quorums have changed, the leader may have waited for another number of copies.
         let is_certain = is_early && self.oracle.configurations.quorums().len() == 1;
         let Some(life) = self.members[from].life.as_ref().filter(|_| is_certain) else { return };
-        let leads = life.node.replica().is_some_and(|it| it.is_leader() && it.term() == receipt.term);
-        assert!(!leads || life.node.is_stopping(), "of {wanted} copies only {receipt:?} are waited for");
+        let leads = life.process.node.replica().is_some_and(|it| it.is_leader() && it.term() == receipt.term);
+        assert!(
+            !leads || life.process.node.is_stopping(),
+            "of {wanted} copies only {receipt:?} are waited for"
+        );
     }
 }

@@ -26,6 +26,6 @@ impl Cluster {
 
     /// Whether no node has an open request.
     pub(super) fn nobody_is_busy(&self) -> bool {
-        self.members.iter().filter_map(|member| member.life.as_ref()).all(|life| !life.node.is_busy())
+        self.members.iter().filter_map(|member| member.life.as_ref()).all(|life| !life.process.node.is_busy())
     }
 }

@@ -8,11 +8,11 @@ use quorate_protocol::peer::{Append, PeerMessage, Postscript};
 use quorate_protocol::{Leadership, NodeSet};
 
 use super::Cluster;
-use super::effects::Effect;
 use super::machine::Machine;
 use super::plan::Plan;
 use super::schedule::{Doing, Happening, Place, SECOND};
 use super::trace::Happened;
+use crate::sim::effects::Effect;
 use crate::sim::sample;
 
 impl Cluster {
@@ -52,7 +52,7 @@ fn falsified(message: &[u8]) -> Option<Rc<[u8]>> {
 #[test]
 fn a_replica_that_applies_another_entry_is_named_by_all_within_ten_seconds() {
     // On slow disks the leader changes, and the odd replica may pass its entry on to others.
-    let is_calm = |plan: &Plan| plan.older.is_none() && plan.disk.promise_sync() == 0;
+    let is_calm = |plan: &Plan| plan.older.is_none() && plan.disk.promise_sync == 0;
     let is_fit = |plan: &Plan| plan.m > 2 && plan.leadership == Leadership::Elected && is_calm(plan);
     for plan in sample((0..24).map(Plan::new).filter(is_fit), 2) {
         let (seed, members) = (plan.seed, plan.members());
@@ -76,7 +76,7 @@ fn a_replica_that_applies_another_entry_is_named_by_all_within_ten_seconds() {
         for member in &cluster.members {
             let is_odd = member.place == odd;
             let differing = cluster.members.iter().filter(|other| (other.place == odd) != is_odd);
-            let found = member.life.as_ref().and_then(|life| life.node.divergence());
+            let found = member.life.as_ref().and_then(|life| life.process.node.divergence());
             assert_eq!(
                 found.map(|its| (its.nodes, its.is_outvoted)),
                 Some((differing.map(Machine::id).collect::<NodeSet>(), is_odd)),

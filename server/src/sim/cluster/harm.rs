@@ -47,7 +47,7 @@ use crate::directory;
 use crate::disk::simulated::{Images, SimDisk};
 use crate::replica::{Membership, Replica};
 use crate::sim::Random;
-use crate::sim::node::DATA;
+use crate::sim::process::DATA;
 
 const SECTOR_BYTES: usize = 512;
 

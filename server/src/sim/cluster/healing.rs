@@ -4,7 +4,6 @@ use quorate_protocol::Leadership;
 
 use super::Cluster;
 use super::configurations::Roster;
-use super::demands::{Demand, is_made};
 use super::machine::Machine;
 use super::schedule::{MILLISECOND, Moment, Place, SECOND};
 use super::trace::Line;
@@ -19,9 +18,7 @@ impl Cluster {
         self.upgrade();
         self.stop_changes();
         (self.is_faulty, self.network.is_faulty) = (false, false);
-        if is_made(Demand::ForgottenReads) {
-            (0..self.plan.members()).for_each(|place| self.ask_and_depart(place));
-        }
+        (0..self.plan.members()).for_each(|place| self.ask_and_depart(place));
         // A cluster that has not formed needs all its nodes.
         let knows = |member: &Machine| member.has_formed || member.harm.is_some();
         let has_formed = self.members.iter().all(knows) || self.plan.m == 1;
@@ -36,13 +33,9 @@ impl Cluster {
             cluster.oracle.configurations.is_settled()
         });
         self.change_when_healed();
-        if is_made(Demand::LeadershipKept) {
-            self.miss_one();
-        }
-        if is_made(Demand::LeaderOfFew) {
-            self.leave_few();
-            self.heal_these((0..self.plan.members()).collect());
-        }
+        self.miss_one();
+        self.leave_few();
+        self.heal_these((0..self.plan.members()).collect());
         self.come_to_rest();
         healed_after
     }
@@ -144,7 +137,7 @@ impl Cluster {
 
     /// The longest time that healing may take. It is longer if nodes need longer to store their votes.
     pub(super) fn liveness_bound(&self) -> Moment {
-        LIVENESS_BOUND + 100 * self.plan.disk.promise_sync()
+        LIVENESS_BOUND + 100 * self.plan.disk.promise_sync
     }
 
     fn wait(&mut self, what: &str, done: impl Fn(&Self) -> bool) {

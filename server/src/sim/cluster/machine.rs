@@ -1,38 +1,30 @@
 //! A node of the cluster: its disk, and the process that runs on it.
 //!
-//! A life is one run of the node's process. It consists of production code over a simulated disk: the node,
-//! the log worker and the checkpoint job. All other effects of a turn are only recorded (`effects`).
+//! A life is one run of the node's [`Process`], with its clock and the times at which its threads work.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
-use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
-use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, Term, entry, parse};
+use quorate_protocol::peer::POSTSCRIPT_VERSION;
+use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, Term, parse};
 
-use super::demands::{Demand, is_made};
 use super::directories::Unused;
-use super::effects::{Effect, SimEffects};
 use super::harm::Harm;
 use super::holdings::{Holdings, Mark};
 use super::plan::{DiskPlan, Plan};
 use super::schedule::{LifeNumber, MICROSECOND, MILLISECOND, Moment, Place};
 use crate::checkpoint::CheckpointEvent;
-use crate::directory::DirectoryLock;
-use crate::disk::Disk;
 use crate::disk::simulated::{Call, Failure, Fault, Kept, Room, SimDisk};
-use crate::log::{LogCommand, LogEvent, LogReader, LogWorker, ReadError};
-use crate::node::{
-    self, ClientId, Event, Node, NodeError, Opened, RecoveryError, TransferCommand, TransferEvent,
-    TransferWorker,
-};
+use crate::log::{LogCommand, LogEvent};
+use crate::node::{ClientId, Event, NodeError, RecoveryError, TransferEvent};
 use crate::replica::{LogRead, Promise, ReadFor, Replica, Time};
 use crate::sim::Random;
-use crate::sim::history::checksum_of;
-use crate::sim::node::{DATA, node_id};
+use crate::sim::effects::{Effect, Stored};
+use crate::sim::node::node_id;
+use crate::sim::process::{self, Process, marks_of};
 
 /// An event that waits for the node's next turn.
 #[derive(Debug)]
@@ -61,15 +53,16 @@ pub(super) fn place_of(node: NodeId) -> Place {
 /// One run of a node's process.
 pub(super) struct Life {
     pub(super) number: LifeNumber,
-    pub(super) node: Node,
+    pub(super) process: Process,
     /// Whether the node runs the previous release.
     pub(super) is_older: bool,
     /// The nodes to which this one connects. The set may contain this node, too.
     pub(super) peers: NodeSet,
-    effects: SimEffects,
-    worker: LogWorker,
-    reader: LogReader,
-    transfer_worker: TransferWorker,
+    /// The speed of the disk, and the random part of it, for the small files that a turn waits for.
+    disk: DiskPlan,
+    random: Random,
+    /// The term and vote that the node has failed to store. They may be on the disk nevertheless.
+    promising: Option<Promise>,
     /// The index of the checkpoint that was installed last.
     pub(super) installed: Index,
     began: Moment,
@@ -95,18 +88,20 @@ pub(super) struct Life {
     /// Bytes of entries that were not committed, or not on the disk of this node, when the node began to
     /// lead.
     pub(super) inherited_bytes: usize,
-    _lock: DirectoryLock,
 }
 
 impl Life {
     /// Records the protocol version of a new connection to another node.
     pub(super) fn sends_with(&mut self, to: NodeId, version: u16) {
-        self.effects.versions.insert(to, version);
+        match version < POSTSCRIPT_VERSION {
+            true => self.process.effects.older.insert(to),
+            false => self.process.effects.older.remove(&to),
+        };
     }
 
     /// The first entry of the node's log.
     pub(super) fn log_first(&self) -> Index {
-        self.reader.first()
+        self.process.log.reader().first()
     }
 }
 
@@ -190,7 +185,7 @@ impl Machine {
 
     /// The node's replica, if the node runs and has formed the cluster.
     pub(super) fn replica(&self) -> Option<&Replica> {
-        self.life.as_ref()?.node.replica()
+        self.life.as_ref()?.process.node.replica()
     }
 
     /// Whether a start has moved the log to the directory `damaged`, because the log was damaged.
@@ -207,34 +202,27 @@ impl Machine {
         random: &mut Random,
     ) -> Result<Found, RecoveryError> {
         self.find_room(now);
-        let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let settings = plan.node(self.place, random);
-        let fresh = self.incarnation;
         let (directory, log) = (plan.directory(self.place), plan.log(random));
-        let Opened { lock, vote, log, state } =
-            node::open(&disk, Path::new(DATA), &directory, fresh, log, &settings, None)?;
-        let reader = state.reader.clone();
+        let opened = process::open(&self.disk, &directory, self.incarnation, log, &settings)?;
+        let (recovered, reader) = (&opened.state.recovered, &opened.state.reader);
         let found = Found {
-            promise: state.recovered.promise,
-            applied: state.recovered.applied,
+            promise: recovered.promise,
+            applied: recovered.applied,
             first: reader.first(),
-            log: marks_of(&reader)?,
-            held: state.recovered.held,
+            log: marks_of(reader)?,
+            held: recovered.held,
         };
-        let worker = LogWorker::new(log, plan.batch_bytes_max);
-        let node = Node::new(settings, state, worker.counters().clone());
-        let effects = SimEffects::new(self.disk.clone(), vote, Random::new(random.next()), &plan.disk);
-        let transfer_worker = TransferWorker::new(disk.clone(), Path::new(DATA).join("checkpoint"));
+        let process = Process::new(&self.disk, opened, settings, plan.batch_bytes_max);
         self.lives += 1;
         self.life = Some(Life {
             number: self.lives,
             is_older: plan.older.is_some_and(|(place, _)| place == self.place),
-            peers: node.member_addresses().keys().copied().collect(),
-            node,
-            effects,
-            worker,
-            reader,
-            transfer_worker,
+            peers: process.node.member_addresses().keys().copied().collect(),
+            process,
+            disk: plan.disk,
+            random: Random::new(random.next()),
+            promising: None,
             installed: 0,
             began: now,
             drift: random.below(20_001) as i64 - 10_000,
@@ -251,7 +239,6 @@ impl Machine {
             term: found.promise.term,
             is_leader: false,
             inherited_bytes: 0,
-            _lock: lock,
         });
         self.may_die = false;
         Ok(found)
@@ -261,11 +248,11 @@ impl Machine {
     /// loses power, too, and `kept` selects the unsynced changes that survive.
     pub(super) fn end(&mut self, random: &mut Random, kept: Option<Kept>) {
         let Some(mut life) = self.life.take() else { return };
-        self.promising = life.effects.promising.take();
+        self.promising = life.promising;
         self.disk.fail(None);
         if life.step_began.is_some() && random.below(2) == 0 {
             self.disk.cut_power_after(random.below(6));
-            let _ = life.worker.step(|| self.epoch);
+            let _ = life.process.log.step(|| self.epoch);
         }
         let images = self.disk.images();
         self.disk = SimDisk::with(match kept {
@@ -284,7 +271,7 @@ impl Machine {
 
     /// Whether the disk has no room for any file.
     pub(super) fn is_full(&self, now: Moment) -> bool {
-        self.full_until > now && is_made(Demand::FullDisks)
+        self.full_until > now
     }
 
     fn find_room(&self, now: Moment) {
@@ -300,14 +287,14 @@ impl Machine {
         self.find_room(now);
         let Some(life) = &mut self.life else { return (Vec::new(), Ok(())) };
         life.is_turn_due = false;
-        life.effects.spent = 0;
         let time = life.time(now);
         for arrived in std::mem::take(&mut life.inbox) {
             life.take(time, arrived);
         }
-        let done = life.node.finish_turn(time, &mut life.effects);
-        life.busy_until = now + life.effects.spent;
-        (std::mem::take(&mut life.effects.recorded), done)
+        let done = life.process.finish_turn(time);
+        let effects = life.take_effects();
+        life.busy_until = now + effects.last().map_or(0, |(waited, _)| *waited);
+        (effects, done)
     }
 
     /// Introduces another node, and returns the effects. None if this node has not noticed yet that the
@@ -321,10 +308,9 @@ impl Machine {
         let must_join = is_called && !self.has_formed && self.incarnation != founder(self.place);
         self.find_room(now);
         let Some(life) = &mut self.life else { return Some(Vec::new()) };
-        life.effects.spent = 0;
-        let meet = if is_called { Node::meet_caller } else { Node::meet };
-        match meet(&mut life.node, peer, &mut life.effects) {
-            Ok(()) => Some(std::mem::take(&mut life.effects.recorded)),
+        let meet = if is_called { Process::meet_caller } else { Process::meet };
+        match meet(&mut life.process, peer) {
+            Ok(()) => Some(life.take_effects()),
             Err(HelloRefusal::NodeTaken { .. } | HelloRefusal::UnknownNode(_)) => None,
             Err(HelloRefusal::OtherSettings(_)) if must_join => None,
             Err(refusal) => panic!("node {} refuses node {}: {refusal}", self.place + 1, peer.node),
@@ -335,8 +321,8 @@ impl Machine {
     pub(super) fn client_reads(&mut self, client: ClientId, reads: bool) {
         let Some(life) = &mut self.life else { return };
         match reads {
-            true => life.effects.slow.remove(&client),
-            false => life.effects.slow.insert(client),
+            true => life.process.effects.slow.remove(&client),
+            false => life.process.effects.slow.insert(client),
         };
     }
 
@@ -344,7 +330,7 @@ impl Machine {
     pub(super) fn stop(&mut self, now: Moment) {
         if let Some(life) = &mut self.life {
             let time = life.time(now);
-            life.node.stop(time);
+            life.process.node.stop(time);
         }
     }
 
@@ -352,7 +338,7 @@ impl Machine {
     /// changes to the disk.
     pub(super) fn tear_next_promise(&mut self, changes: u64) {
         if let Some(life) = &mut self.life {
-            life.effects.torn_after = Some(changes);
+            life.process.effects.torn_after = Some(changes);
             self.may_die = true;
         }
     }
@@ -376,11 +362,11 @@ impl Machine {
         let life = self.life.as_mut().filter(|life| life.step_began.is_none())?;
         if !self.holdings.is_at_work() && !life.asked.is_empty() {
             for (at, command) in life.asked.drain(..) {
-                life.worker.push(at, command);
+                life.process.log.push(at, command);
             }
             self.holdings.taken();
         }
-        if !self.holdings.is_at_work() && !life.owes || life.log_wakes && life.worker.is_blocked() {
+        if !self.holdings.is_at_work() && !life.owes || life.log_wakes && life.process.log.is_blocked() {
             return None;
         }
         life.step_began = Some(now);
@@ -411,7 +397,7 @@ impl Machine {
             self.disk.fail(Some(once(call, failure, failure == Failure::Full)));
         }
         life.owes = false;
-        let done = life.worker.step(clock);
+        let done = life.process.log.step(clock);
         if self.fails_sync && self.disk.faults_met() > 0 {
             (self.fails_sync, self.may_die) = (false, true);
         }
@@ -435,8 +421,8 @@ impl Machine {
     pub(super) fn log_rests(&mut self) -> Option<Moment> {
         let life = self.life.as_mut().filter(|life| !life.log_wakes && life.step_began.is_none())?;
         let pause = match () {
-            () if life.worker.is_blocked() => 100 * MILLISECOND,
-            () if life.worker.needs_mark() => 10 * MILLISECOND,
+            () if life.process.log.is_blocked() => 100 * MILLISECOND,
+            () if life.process.log.needs_mark() => 10 * MILLISECOND,
             () => return None,
         };
         life.log_wakes = true;
@@ -447,21 +433,11 @@ impl Machine {
     pub(super) fn wake_log(&mut self) {
         let Some(life) = &mut self.life else { return };
         life.log_wakes = false;
-        if life.worker.is_blocked() {
+        if life.process.log.is_blocked() {
             life.owes = true;
-        } else if !self.holdings.is_at_work() && life.asked.is_empty() && life.worker.needs_mark() {
-            life.worker.push_mark();
+        } else if !self.holdings.is_at_work() && life.asked.is_empty() && life.process.log.needs_mark() {
+            life.process.log.push_mark();
             life.owes = true;
-        }
-    }
-
-    /// Reads entries of the log for a follower. In production, another thread than the event loop's does
-    /// this.
-    pub(super) fn read_log(&self, from: Index, through: Index, bytes_max: usize) -> LogRead {
-        match self.life.as_ref().map(|life| life.reader.read_through(from, through, bytes_max)) {
-            Some(Ok(entries)) => LogRead::Entries(entries),
-            Some(Err(ReadError::Gone { .. })) => LogRead::Dropped,
-            _ => LogRead::Unreadable,
         }
     }
 
@@ -475,14 +451,9 @@ impl Machine {
     ) -> Option<TransferEvent> {
         self.find_room(now);
         let life = self.life.as_mut()?;
-        let next = random.below(life.effects.transfers.len().max(1) as u64) as usize;
-        let command = life.effects.transfers.remove(next)?;
-        if matches!(command, TransferCommand::InstallPart { .. })
-            && let Some(checkpoint) = life.effects.checkpoint.take()
-        {
-            checkpoint.give_up(); // `Effects::transfer` has to do the same.
-        }
-        let event = life.transfer_worker.carry_out(command);
+        let next = random.below(life.process.effects.transfers.len().max(1) as u64) as usize;
+        let command = life.process.effects.transfers.remove(next)?;
+        let event = life.process.transfer(command);
         if let Some(TransferEvent::Installed(installed)) = &event {
             life.installed = installed.header.index;
             self.holdings.install(installed.header.index, committed);
@@ -492,30 +463,27 @@ impl Machine {
 
     /// Does the next step of the checkpoint under way, and returns its result.
     pub(super) fn work_checkpoint(&mut self, now: Moment) -> Option<CheckpointEvent> {
-        let checkpoint = self.life.as_mut()?.effects.checkpoint.as_mut()?;
+        let life = self.life.as_mut().filter(|life| life.process.takes_checkpoint())?;
         self.disk.fill(Room::Any);
         self.disk.fail(None);
         if self.full_until > now {
             let call = if self.full_until.is_multiple_of(2) { Call::Create } else { Call::Write };
             self.disk.fail(Some(once(call, Failure::Full, true)));
         }
-        let event = checkpoint.step(&self.disk, &Path::new(DATA).join("checkpoint"));
+        let event = life.process.work_checkpoint();
         self.disk.fail(None);
-        if matches!(event, Some(CheckpointEvent::Written(_) | CheckpointEvent::Failed(_))) {
-            self.life.as_mut()?.effects.checkpoint = None;
-        }
         event
     }
 
     /// Whether the node has stopped because its power failed while it stored something. Call this only for a
     /// node that has just stopped.
     pub(super) fn has_lost_power(&self) -> bool {
-        self.life.as_ref().is_some_and(|life| life.effects.torn_after.is_some())
+        self.life.as_ref().is_some_and(|life| life.process.effects.torn_after.is_some())
     }
 
     /// Whether a checkpoint is under way.
     pub(super) fn takes_checkpoint(&self) -> bool {
-        self.life.as_ref().is_some_and(|life| life.effects.checkpoint.is_some())
+        self.life.as_ref().is_some_and(|life| life.process.takes_checkpoint())
     }
 }
 
@@ -536,44 +504,39 @@ impl Life {
     }
 
     fn take(&mut self, time: Time, arrived: Arrived) {
-        let node = |place: Place| node_id(place as u8 + 1);
-        let event = match &arrived {
+        let event = match arrived {
             Arrived::Tick => Event::Tick,
-            Arrived::Connected(to) => Event::Connected(*to),
-            Arrived::Disconnected(to) => Event::Disconnected(node(*to)),
-            Arrived::Message { from, message } => {
-                Event::message(*from, message).expect("what a node sends can be read")
+            Arrived::Connected(to) => Event::Connected(to),
+            Arrived::Disconnected(to) => Event::Disconnected(node_id(to as u8 + 1)),
+            Arrived::Message { from, ref message } => {
+                Event::message(from, message).expect("what a node sends can be read")
             }
-            Arrived::Request { client, message } => Event::Request {
-                client: *client,
-                request: parse(message).expect("what a client sends can be read"),
-            },
-            Arrived::ClientClosed(client) => Event::ClientClosed(*client),
-            Arrived::Log(_) | Arrived::LogRead { .. } | Arrived::Checkpoint(_) | Arrived::Transfer(_) => {
-                let event = match arrived {
-                    Arrived::Log(event) => Event::Log(event),
-                    Arrived::LogRead { to, read } => Event::LogRead { to, read },
-                    Arrived::Transfer(event) => Event::Transfer(event),
-                    Arrived::Checkpoint(event) => Event::Checkpoint(event),
-                    _ => unreachable!(),
-                };
-                return self.node.handle(time, event, &mut self.effects);
+            Arrived::Request { client, ref message } => {
+                Event::Request { client, request: parse(message).expect("what a client sends can be read") }
             }
+            Arrived::ClientClosed(client) => Event::ClientClosed(client),
+            Arrived::Log(event) => Event::Log(event),
+            Arrived::LogRead { to, read } => Event::LogRead { to, read },
+            Arrived::Transfer(event) => Event::Transfer(event),
+            Arrived::Checkpoint(event) => Event::Checkpoint(event),
         };
-        self.node.handle(time, event, &mut self.effects);
+        self.process.handle(time, event);
     }
-}
 
-fn marks_of(reader: &LogReader) -> Result<Vec<Mark>, RecoveryError> {
-    let mut marks = Vec::new();
-    let mut next = reader.first();
-    while next <= reader.last() {
-        for entry in entry::iterate(&reader.read(next, 1 << 20)?) {
-            let entry = entry.expect("the reader has checked it");
-            assert_eq!(entry.index, next, "the reader gives the entries in order");
-            marks.push((entry.term, checksum_of(entry.bytes)));
-            next += 1;
-        }
+    /// The effects since the last call, each with the time that the node had waited for its disk by then.
+    fn take_effects(&mut self) -> Vec<(Moment, Effect)> {
+        let DiskPlan { delay, promise_sync, .. } = self.disk;
+        let mut waited = 0;
+        let effects = self.process.effects.take().into_iter().map(|effect| {
+            if let Effect::Store { what, is_durable, .. } = &effect {
+                // A term and a vote are stored in two copies.
+                waited += delay + self.random.below(delay + 1) + 2 * promise_sync;
+                if let Stored::Promise(promise) = what {
+                    self.promising = (!is_durable).then_some(*promise);
+                }
+            }
+            (waited, effect)
+        });
+        effects.collect()
     }
-    Ok(marks)
 }

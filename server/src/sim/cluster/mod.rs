@@ -7,8 +7,7 @@
 //!
 //! - `plan`: the parts of a run that are fixed at its start: m and n, sizes, timeouts, possible faults.
 //! - `schedule`: simulated time.
-//! - `machine`: a node with its disk and its successive processes. `lives`: their start and end. `effects`:
-//!   the effects of a node's turns.
+//! - `machine`: a node with its disk and its successive processes. `lives`: their start and end.
 //! - `holdings`: the entries that a node's disk must hold. `harm`: disks that lose data. `directories`: disks
 //!   that are replaced, and come back.
 //! - `network`, `connections`, `clients` (with `copies` for acknowledgements, and `repeats` for repeated
@@ -19,7 +18,6 @@
 //!   and `bounds`: the rules for heartbeats and queues. `divergence`: the nodes' own comparisons.
 //! - `returns`: a leader that loses its leadership and gets it back. `healing`: the end of the faults.
 //!   `absence`, `few`: disturbances that must not cost a healed cluster its leader.
-//! - `demands`: checks that can be switched off while the server does not meet them.
 //! - `trace`: the last lines, the hash, and the number of events of each kind. `text`: messages in readable
 //!   form.
 //! - `campaign`: many seeds, and the tests. `mutants`: known bugs, each of which a seed must find.
@@ -53,11 +51,9 @@ mod clients;
 mod configurations;
 mod connections;
 mod copies;
-mod demands;
 mod departed;
 mod directories;
 mod divergence;
-mod effects;
 mod faults;
 mod few;
 mod harm;
@@ -80,21 +76,23 @@ mod watchers;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::rc::Rc;
 use std::time::Instant;
 
 use quorate_client::retry::TryFailure;
 use quorate_protocol::Index;
 use quorate_protocol::entry::{Entry, Payload};
+use quorate_protocol::peer::PeerMessage;
 
 use crate::checkpoint::CheckpointEvent;
 use crate::log::{Durable, LogCommand, LogError, LogEvent};
 use crate::node::NodeError;
 use crate::sim::Random;
+use crate::sim::effects::{Effect, Stored};
 
 use changes::{CHANGER, Changes};
 use clients::{Client, Deed};
 use directories::Shuffle;
-use effects::Effect;
 use faults::Repair;
 use machine::{Arrived, Machine, place_of};
 use network::Network;
@@ -297,8 +295,8 @@ impl Cluster {
                 self.drive_log(place);
             }
             Doing::Checkpoint => self.work_checkpoint(place),
-            Doing::ReadLog { to, from, through, bytes_max, answers } => {
-                let read = member.read_log(from, through, bytes_max);
+            Doing::ReadLog { request, answers } => {
+                let (to, read) = (request.to, life.process.read_log(request));
                 self.later(place, answers, Doing::Answer(Box::new(Arrived::LogRead { to, read })));
             }
             Doing::Transfer { answers } => {
@@ -384,9 +382,11 @@ impl Cluster {
         for (delay, effect) in effects {
             let at = now + delay;
             match effect {
-                Effect::Send { to, said, round, message } => {
+                Effect::Send { to, message } => {
+                    let (to, message) = (place_of(to), Rc::<[u8]>::from(message));
+                    let (said, _) = PeerMessage::parse(&message).expect("what a node sends can be read");
                     self.check_said(place, to, &said);
-                    self.rounds.said(place, to, round);
+                    self.rounds.said(place, to, &said);
                     self.trace.note(at, Line::Sent { from: place, to, message: message.clone() });
                     let fate =
                         self.network.send((place, to), at, message, &mut self.schedule, &mut self.random);
@@ -398,41 +398,38 @@ impl Cluster {
                     }
                 }
                 Effect::Respond { client, message } if client >= FIRST_CONNECTION as u64 => {
-                    self.answer_watcher(client as usize, place, at, message);
+                    self.answer_watcher(client as usize, place, at, message.into());
                 }
                 Effect::Respond { client, message } => {
+                    let message = Rc::<[u8]>::from(message);
                     answers.push((client, message.clone()));
                     let delay = self.plan.network.delay + self.random.below(MILLISECOND);
                     let response = Happening::Response { client: client as usize, from: place, message };
                     self.schedule.at(at + delay, response);
                 }
                 Effect::Log(command) => self.ask_log(place, at, command),
-                Effect::ReadLog { to, from, through, bytes_max } => {
-                    self.read_later(place, delay, |answers| Doing::ReadLog {
-                        to,
-                        from,
-                        through,
-                        bytes_max,
-                        answers,
-                    });
+                Effect::ReadLog(request) => {
+                    self.read_later(place, delay, |answers| Doing::ReadLog { request, answers });
                 }
-                Effect::Promised(promise) => {
+                Effect::Store { is_durable: false, .. } => {}
+                Effect::Store { what: Stored::Promise(promise), .. } => {
                     let member = &mut self.members[place];
                     self.oracle.promised(member.member(), member.promise, promise);
                     self.counts.add(Happened::Terms);
                     member.promise = promise;
                     self.node_note(place, || format!("promises {promise:?}"));
                 }
-                Effect::Held(held) => self.held(place, held),
+                Effect::Store { what: Stored::Held(held), .. } => self.held(place, held),
                 Effect::ConnectTo(members) => self.connects_to(place, members),
-                Effect::Formed => {
+                Effect::Store { what: Stored::Identity(identity), .. } if identity.formed => {
                     self.members[place].has_formed = true;
                     self.node_note(place, || "knows that the cluster has formed".to_owned());
                 }
                 Effect::Applied { index, bytes } => self.apply(place, index, &bytes),
                 Effect::Transfer => self.read_later(place, delay, |answers| Doing::Transfer { answers }),
-                Effect::Restored => self.restored(place),
-                Effect::CheckpointBegins | Effect::CheckpointBlock => self.drive_checkpoint(place),
+                Effect::Discard { .. } => self.restored(place),
+                Effect::CheckpointBegins(_) | Effect::CheckpointBlock { .. } => self.drive_checkpoint(place),
+                Effect::Store { .. } | Effect::Checksums(_) => {}
             }
         }
         if self.oracle.last() > committed {
@@ -467,7 +464,7 @@ impl Cluster {
         assert_eq!(index, life.applied + 1, "node {} applies out of order", place + 1);
         life.applied = index;
         let entry = Entry::parse(bytes).expect("an entry that is applied is whole");
-        let by = life.node.replica().map_or(0, |replica| replica.term());
+        let by = life.process.node.replica().map_or(0, |replica| replica.term());
         if self.oracle.applied(&entry, by, self.schedule.now) {
             self.counts.add(Happened::Commits);
             self.count_sessions(&entry);
@@ -492,7 +489,7 @@ impl Cluster {
     /// Records that a node has installed a checkpoint, or did not need it.
     fn restored(&mut self, place: Place) {
         let life = self.members[place].life.as_mut().expect("it has just run");
-        let applied = life.node.replica().map_or(0, |replica| replica.applied());
+        let applied = life.process.node.replica().map_or(0, |replica| replica.applied());
         if life.installed > life.applied && applied >= life.installed {
             life.applied = life.installed;
             let index = life.installed;
@@ -601,7 +598,7 @@ impl Cluster {
         let mut text = String::new();
         for member in &self.members {
             let _ = write!(text, "node {}: holds {}, ", member.place + 1, member.holdings.last());
-            let _ = match member.life.as_ref().map(|life| life.node.replica()) {
+            let _ = match member.life.as_ref().map(|life| life.process.node.replica()) {
                 None => writeln!(text, "down"),
                 Some(None) => writeln!(text, "not formed"),
                 Some(Some(replica)) => {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, Quorums};
 
-use super::demands::{Demand, is_made};
 use super::faults::Fault;
 use super::schedule::{MICROSECOND, MILLISECOND, Moment, Place, SECOND};
 use crate::directory::DirectorySettings;
@@ -49,7 +48,7 @@ pub(super) struct DiskPlan {
     /// The node whose disk is always slower than the others; none if no node has this number.
     pub(super) slow_place: Place,
     /// Additional time for each sync of a node's term and vote.
-    promise_sync: Moment,
+    pub(super) promise_sync: Moment,
     /// How many of 100 reads from a disk may take some seconds.
     pub(super) late_reads_in_100: u64,
 }
@@ -132,7 +131,6 @@ impl Plan {
         };
         let nodes: NodeSet = (1..=m).map(node_id).collect();
         let faults = Fault::some(random);
-        let is_spared = faults.contains(&Fault::RotLog) && !is_made(Demand::SlowRepairs);
         let (changes, older) = changes(seed, m);
         let mut plan = Self {
             seed,
@@ -146,7 +144,7 @@ impl Plan {
                 slow_in_1000: random.of(&[0, 5, 50]),
                 slow_max: random.of(&[100, 100, 500, 3000]) * MILLISECOND,
                 slow_place: random.below(2 * u64::from(m)) as Place,
-                promise_sync: random.of(&[0, 0, 0, 0, 100, 300]) * MILLISECOND * u64::from(!is_spared),
+                promise_sync: random.of(&[0, 0, 0, 0, 100, 300]) * MILLISECOND,
                 late_reads_in_100: random.of(&[0, 5, 50]),
             },
             clients: ClientPlan {
@@ -259,13 +257,6 @@ impl Plan {
             session_timeout: Duration::from_nanos(self.sessions.timeout),
             ..self.settings.clone()
         }
-    }
-}
-
-impl DiskPlan {
-    /// Additional time for each sync of a node's term and vote.
-    pub(super) fn promise_sync(&self) -> Moment {
-        if is_made(Demand::SlowPromises) { self.promise_sync } else { 0 }
     }
 }
 

@@ -4,12 +4,12 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::rc::Rc;
 
+use quorate_protocol::Member;
 use quorate_protocol::handshake::ReplicaIdentity;
-use quorate_protocol::{Index, Member};
 
 use super::faults::Repair;
 use super::machine::Arrived;
-use crate::replica::ReadFor;
+use crate::sim::effects::LogRequest;
 
 /// Nanoseconds since the beginning of the run.
 pub(super) type Moment = u64;
@@ -38,7 +38,7 @@ pub(super) enum Doing {
     /// The checkpoint thread does a step.
     Checkpoint,
     /// The log is read for a follower. The answer comes `answers` later.
-    ReadLog { to: ReadFor, from: Index, through: Index, bytes_max: usize, answers: Moment },
+    ReadLog { request: LogRequest, answers: Moment },
     /// A step of sending or receiving a checkpoint is done. The answer comes `answers` later.
     Transfer { answers: Moment },
     /// Another thread reports its result.

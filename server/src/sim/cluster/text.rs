@@ -6,8 +6,10 @@ use std::fmt::{self, Debug, Write as _};
 use quorate_protocol::entry::{self, Entry, Payload};
 use quorate_protocol::parse;
 use quorate_protocol::peer::{Append, CheckpointChunk, PeerMessage};
-use quorate_protocol::request::{Mutation, Operation, Range, RangeEnd, Request, SessionSequence, Write};
+use quorate_protocol::request::{Operation, Range, RangeEnd, Request, SessionSequence, Write};
 use quorate_protocol::response::{Item, Outcome, Response, Versioned};
+
+use crate::store::mutation::describe;
 
 /// Bytes of a key or a value that are shown.
 const BYTES_MAX: usize = 24;
@@ -111,13 +113,7 @@ fn shown_in_session(session: Option<SessionSequence>, write: &Write<'_>) -> Stri
 }
 
 fn shown_write(write: &Write<'_>) -> String {
-    let mutations = write.mutations().iter().map(|mutation| match mutation {
-        Mutation::Set { key, value } => format!("set {:?} to {:?}", Text(key), Text(value)),
-        Mutation::Delete { key } => format!("delete {:?}", Text(key)),
-        Mutation::CompareAndSet { key, expected, value } => {
-            format!("set {:?} to {:?} if {expected:?}", Text(key), Text(value))
-        }
-    });
+    let mutations = write.mutations().iter().map(|it| describe(it, |bytes| format!("{:?}", Text(bytes))));
     mutations.collect::<Vec<_>>().join(", ")
 }
 

@@ -39,13 +39,11 @@ fn receive_all(world: &mut World) -> (TransferCommand, Index) {
         for id in world.ids() {
             world.deliver(id);
             world.work_log(id);
-            let Some(command) = world.machine(id).transfers.pop_front() else { continue };
+            let Some(command) = world.machine(id).effects.transfers.pop_front() else { continue };
             if let TransferCommand::InstallPart { index, .. } = command {
                 return (command, index);
             }
-            if let Some(event) = world.machine(id).transfer_worker.carry_out(command) {
-                world.event(id, Event::Transfer(event));
-            }
+            world.transfer(id, command);
         }
         world.advance(HEARTBEAT / 10);
     }
@@ -86,7 +84,7 @@ fn no_older_checkpoint_is_taken_beside_one_that_was_installed_and_not_needed() {
         let mut world = with_a_long_log_missing();
         let (install, index) = receive_all(&mut world);
         assert!(feed_from_the_log(&mut world) >= index);
-        let installed = world.machine(3).transfer_worker.carry_out(install).unwrap();
+        let installed = world.machine(3).transfer(install).unwrap();
         assert!(matches!(installed, TransferEvent::Installed(_)));
         world.event(3, Event::Transfer(installed));
         apply_all(&mut world);
@@ -125,7 +123,7 @@ fn a_leader_begins_no_older_checkpoint_than_one_that_was_just_installed() {
         Event::Transfer(TransferEvent::Opened { to, checkpoint: None }),
         Event::Message { from: member(other), message: PeerMessage::Append(append), postscript: None },
     ] {
-        machine.node.handle(now, event, &mut machine.effects);
+        machine.handle(now, event);
     }
     world.finish(leader);
     assert_eq!(world.machine(leader).node.replica().unwrap().applied(), index);
@@ -153,7 +151,7 @@ fn a_checkpoint_that_is_opened_after_its_transfer_has_ended_is_closed() {
     let checkpoint = Some(crate::replica::Checkpoint { index: 1, bytes: 100 });
     world.event(1, Event::Transfer(TransferEvent::Opened { to, checkpoint }));
     world.advance(HEARTBEAT);
-    let asked = world.machine(1).transfers.pop_front();
+    let asked = world.machine(1).effects.transfers.pop_front();
     assert!(matches!(asked, Some(TransferCommand::Close(node)) if node == node_id(3)), "{asked:?}");
 }
 

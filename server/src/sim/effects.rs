@@ -1,0 +1,224 @@
+//! The effects of a simulated node. What the node stores is written to its disk at once. All effects are
+//! recorded in order, and the test carries them out after the turn.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::path::Path;
+
+use quorate_protocol::entry::Entry;
+use quorate_protocol::peer::{PeerMessage, Postscript};
+use quorate_protocol::response::Response;
+use quorate_protocol::{Index, NodeId, NodeSet, Term};
+
+use crate::checkpoint::{Block, BlockPace, CheckpointHeader};
+use crate::directory::{self, DirectoryError, Identity, VoteFile};
+use crate::disk::simulated::SimDisk;
+use crate::log::LogCommand;
+use crate::node::{ClientId, Effects, TransferCommand};
+use crate::replica::{Membership, Promise, ReadFor};
+use crate::store::{EndedSnapshot, Store};
+
+use super::checkpoint::CheckpointJob;
+use super::process::DATA;
+
+/// An effect of a turn outside the node.
+pub(crate) enum Effect {
+    Send {
+        to: NodeId,
+        message: Vec<u8>,
+    },
+    Respond {
+        client: ClientId,
+        message: Vec<u8>,
+    },
+    Log(LogCommand),
+    ReadLog(LogRequest),
+    /// The node has waited for its disk. `changes` are the numbers of the disk's recorded changes meanwhile.
+    Store {
+        what: Stored,
+        changes: Range<usize>,
+        is_durable: bool,
+    },
+    Checksums(BTreeMap<Index, u32>),
+    ConnectTo(NodeSet),
+    Applied {
+        index: Index,
+        bytes: Vec<u8>,
+    },
+    /// A command was added to [`Recorder::transfers`].
+    Transfer,
+    /// A store with this number of keys is not used any more.
+    Discard {
+        keys: u64,
+    },
+    CheckpointBegins(CheckpointHeader),
+    CheckpointBlock {
+        block: Block,
+        is_last: bool,
+    },
+}
+
+/// The content of one of the small files of a data directory.
+pub(crate) enum Stored {
+    Promise(Promise),
+    Identity(Identity),
+    Held(Option<(Term, Index)>),
+    Members,
+    Diverged,
+}
+
+/// A read of the log for a follower.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogRequest {
+    pub(crate) to: ReadFor,
+    pub(super) from: Index,
+    pub(super) through: Index,
+    pub(super) bytes_max: usize,
+}
+
+/// Records the effects of a simulated node.
+pub(crate) struct Recorder {
+    pub(crate) disk: SimDisk,
+    vote: VoteFile,
+    pub(super) recorded: Vec<Effect>,
+    /// Commands to send, receive or install checkpoints.
+    pub(crate) transfers: VecDeque<TransferCommand>,
+    pub(super) checkpoint: Option<CheckpointJob>,
+    /// Clients that do not read their answers.
+    pub(crate) slow: BTreeSet<ClientId>,
+    /// Replicas of an older release, which get no postscript.
+    pub(super) older: BTreeSet<NodeId>,
+    /// When the node next stores something, the power fails after this number of changes to the disk.
+    pub(crate) torn_after: Option<u64>,
+    /// How often the node has asked whether a client has room.
+    pub(crate) looks_for_room: Cell<usize>,
+    pub(crate) snapshots_discarded: usize,
+}
+
+impl Recorder {
+    pub(super) fn new(disk: SimDisk, vote: VoteFile) -> Self {
+        Self {
+            disk,
+            vote,
+            recorded: Vec::new(),
+            transfers: VecDeque::new(),
+            checkpoint: None,
+            slow: BTreeSet::new(),
+            older: BTreeSet::new(),
+            torn_after: None,
+            looks_for_room: Cell::new(0),
+            snapshots_discarded: 0,
+        }
+    }
+
+    /// The effects since the last call.
+    pub(crate) fn take(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.recorded)
+    }
+
+    fn store(
+        &mut self,
+        what: Stored,
+        write: impl FnOnce(&mut Self) -> Result<(), DirectoryError>,
+    ) -> Result<(), DirectoryError> {
+        if let Some(changes) = self.torn_after {
+            self.disk.cut_power_after(changes);
+        }
+        let before = self.disk.recorded();
+        let written = write(self);
+        let changes = before..self.disk.recorded();
+        self.recorded.push(Effect::Store { what, changes, is_durable: written.is_ok() });
+        written
+    }
+}
+
+pub(crate) fn encoded(message: &impl serde::Serialize) -> Vec<u8> {
+    postcard::to_stdvec(message).unwrap()
+}
+
+impl Effects for Recorder {
+    fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
+        let postscript = postscript.filter(|_| !self.older.contains(&to));
+        let message = postscript.map_or_else(|| encoded(message), |its| encoded(&(message, its)));
+        self.recorded.push(Effect::Send { to, message });
+    }
+
+    fn respond(&mut self, client: ClientId, response: &Response<'_>) {
+        self.recorded.push(Effect::Respond { client, message: encoded(response) });
+    }
+
+    fn has_room(&self, client: ClientId) -> bool {
+        self.looks_for_room.update(|looks| looks + 1);
+        !self.slow.contains(&client)
+    }
+
+    fn log(&mut self, command: LogCommand) {
+        self.recorded.push(Effect::Log(command));
+    }
+
+    fn read_log(&mut self, to: ReadFor, from: Index, through: Index, bytes_max: usize) {
+        self.recorded.push(Effect::ReadLog(LogRequest { to, from, through, bytes_max }));
+    }
+
+    fn transfer(&mut self, command: TransferCommand) {
+        self.transfers.push_back(command);
+        self.recorded.push(Effect::Transfer);
+    }
+
+    fn discard(&mut self, store: Store) {
+        self.recorded.push(Effect::Discard { keys: store.keys() });
+    }
+
+    fn discard_snapshot(&mut self, _: EndedSnapshot) {
+        self.snapshots_discarded += 1;
+    }
+
+    fn store_promise(&mut self, promise: Promise) -> Result<(), DirectoryError> {
+        self.store(Stored::Promise(promise), |own| own.vote.store(promise))
+    }
+
+    fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError> {
+        self.store(Stored::Promise(promise), |own| own.vote.store_led(promise))
+    }
+
+    fn store_held(&mut self, held: Option<(Term, Index)>) -> Result<(), DirectoryError> {
+        self.store(Stored::Held(held), |own| directory::store_held(&own.disk, Path::new(DATA), held))
+    }
+
+    fn store_members(&mut self, members: &Membership) -> Result<(), DirectoryError> {
+        self.store(Stored::Members, |own| directory::store_members(&own.disk, Path::new(DATA), members))
+    }
+
+    fn store_diverged(&mut self) -> Result<(), DirectoryError> {
+        self.store(Stored::Diverged, |own| directory::store_diverged(&own.disk, Path::new(DATA)))
+    }
+
+    fn store_identity(&mut self, identity: &Identity) -> Result<(), DirectoryError> {
+        self.store(Stored::Identity(identity.clone()), |own| identity.store(&own.disk, Path::new(DATA)))
+    }
+
+    fn store_checksum(&mut self, marks: &BTreeMap<Index, u32>) {
+        self.recorded.push(Effect::Checksums(marks.clone()));
+    }
+
+    fn connect_to(&mut self, members: &BTreeMap<NodeId, String>) {
+        self.recorded.push(Effect::ConnectTo(members.keys().copied().collect()));
+    }
+
+    fn begin_checkpoint(&mut self, header: CheckpointHeader) {
+        self.checkpoint = Some(CheckpointJob::new(header.clone()));
+        self.recorded.push(Effect::CheckpointBegins(header));
+    }
+
+    fn checkpoint_block(&mut self, block: Block, _: BlockPace, is_last: bool) {
+        if let Some(checkpoint) = &mut self.checkpoint {
+            checkpoint.give(block.clone(), is_last);
+        }
+        self.recorded.push(Effect::CheckpointBlock { block, is_last });
+    }
+
+    fn applied(&mut self, entry: &Entry<'_>) {
+        self.recorded.push(Effect::Applied { index: entry.index, bytes: entry.bytes.to_vec() });
+    }
+}
