@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::disk::{Disk, DiskFile, RealDisk};
+use crate::disk::{Call, Disk, Hook, RealDisk};
 
 /// The real disk, with a record of all operations that change something.
 #[derive(Clone, Debug, Default)]
@@ -15,12 +15,6 @@ pub(crate) struct TraceDisk(Arc<Mutex<Trace>>);
 struct Trace {
     operations: Vec<String>,
     fault: Option<(String, io::ErrorKind)>,
-}
-
-struct TraceFile {
-    name: String,
-    file: Arc<dyn DiskFile>,
-    disk: TraceDisk,
 }
 
 impl TraceDisk {
@@ -46,10 +40,6 @@ impl TraceDisk {
         trace.operations.push(operation);
         failed.map_or(Ok(()), |kind| Err(kind.into()))
     }
-
-    fn watch(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(TraceFile { name: name(path), file, disk: self.clone() })
-    }
 }
 
 /// The name under which a path is recorded: its last component, if it has one.
@@ -57,68 +47,32 @@ pub(crate) fn name(path: &Path) -> String {
     path.file_name().unwrap_or(path.as_os_str()).to_str().unwrap().to_owned()
 }
 
-impl Disk for TraceDisk {
-    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.note("create", path)?;
-        Ok(self.watch(path, RealDisk.create(path)?))
+impl Hook for TraceDisk {
+    const SYNCS: bool = false;
+
+    fn inner(&self) -> &dyn Disk {
+        &RealDisk
     }
 
-    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.watch(path, RealDisk.open(path)?))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.note("rename", from)?;
-        RealDisk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.note("remove", path)?;
-        RealDisk.remove(path)
-    }
-
-    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        RealDisk.list(directory)
-    }
-
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        RealDisk.create_directory(path)
-    }
-
-    fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        self.note("sync directory", path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        RealDisk.lock(path)
-    }
-}
-
-impl DiskFile for TraceFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, offset)
-    }
-
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        self.disk.note("write", Path::new(&self.name))?;
-        self.file.write_at(bytes, offset)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.disk.note("sync", Path::new(&self.name))
-    }
-
-    fn length(&self) -> io::Result<u64> {
-        self.file.length()
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.disk.note("set length", Path::new(&self.name))?;
-        self.file.set_length(length)
-    }
-
-    fn allocate(&self, length: u64) -> io::Result<()> {
-        self.disk.note("allocate", Path::new(&self.name))?;
-        self.file.allocate(length)
+    fn around<T>(
+        &self,
+        call: Call<'_>,
+        path: &Path,
+        mut pass: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let verb = match call {
+            _ if path.ends_with(super::LOCK) => return pass(),
+            Call::Create => "create",
+            Call::Rename(_) => "rename",
+            Call::Remove => "remove",
+            Call::SyncDirectory => "sync directory",
+            Call::Write(..) => "write",
+            Call::Sync => "sync",
+            Call::SetLength(..) => "set length",
+            Call::Allocate(..) => "allocate",
+            _ => return pass(),
+        };
+        self.note(verb, path)?;
+        pass()
     }
 }

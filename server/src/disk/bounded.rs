@@ -3,9 +3,8 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use super::{Disk, DiskFile, RealDisk};
+use super::{Call, Disk, Hook, RealDisk};
 
 const BLOCK_BYTES: u64 = 4096;
 
@@ -15,11 +14,6 @@ const BLOCK_BYTES: u64 = 4096;
 pub(crate) struct BoundedDisk {
     directory: PathBuf,
     blocks: u64,
-}
-
-struct BoundedFile {
-    file: Arc<dyn DiskFile>,
-    disk: BoundedDisk,
 }
 
 fn blocks(bytes: u64) -> u64 {
@@ -38,80 +32,22 @@ impl BoundedDisk {
         let files = fs::read_dir(&self.directory).unwrap();
         files.map(|file| blocks(file.unwrap().metadata().unwrap().len())).sum()
     }
-
-    fn watch(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(BoundedFile { file, disk: self.clone() })
-    }
 }
 
-impl BoundedFile {
-    fn find_room(&self, length: u64) -> io::Result<()> {
-        let more = blocks(length).saturating_sub(blocks(self.file.length()?));
-        match more > 0 && self.disk.taken() + more > self.disk.blocks {
-            true => Err(io::ErrorKind::StorageFull.into()),
-            false => Ok(()),
+impl Hook for BoundedDisk {
+    const SYNCS: bool = false;
+
+    fn inner(&self) -> &dyn Disk {
+        &RealDisk
+    }
+
+    fn around<T>(&self, call: Call<'_>, _: &Path, mut pass: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        if let Call::Write(file, end) | Call::Allocate(file, end) = call {
+            let more = blocks(end).saturating_sub(blocks(file.length()?));
+            if more > 0 && self.taken() + more > self.blocks {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
         }
-    }
-}
-
-impl Disk for BoundedDisk {
-    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        RealDisk.create(path).map(|file| self.watch(file))
-    }
-
-    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        RealDisk.open(path).map(|file| self.watch(file))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        RealDisk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        RealDisk.remove(path)
-    }
-
-    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        RealDisk.list(directory)
-    }
-
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        RealDisk.create_directory(path)
-    }
-
-    fn sync_directory(&self, _: &Path) -> io::Result<()> {
-        Ok(()) // No test simulates a power cut with this disk.
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        RealDisk.lock(path)
-    }
-}
-
-impl DiskFile for BoundedFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, offset)
-    }
-
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        self.find_room(offset + bytes.len() as u64)?;
-        self.file.write_at(bytes, offset)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn length(&self) -> io::Result<u64> {
-        self.file.length()
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.file.set_length(length)
-    }
-
-    fn allocate(&self, length: u64) -> io::Result<()> {
-        self.find_room(length)?;
-        self.file.allocate(length)
+        pass()
     }
 }

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Disk, DiskFile, FileId};
+use super::{Call, Disk, Hook};
 
 /// A switch that cuts off a disk and all files opened on it. The disk and each file hold a clone of the
 /// switch, so the number of clones tells whether the disk or one of its files is still in use.
@@ -35,17 +35,10 @@ impl Cut {
     pub(crate) fn is_last(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
-
-    fn check(&self) -> io::Result<()> {
-        match self.is_cut() {
-            true => Err(io::Error::other("the program was told to stop")),
-            false => Ok(()),
-        }
-    }
 }
 
 /// A wrapper that passes all calls to another disk until it is [cut off](Cut::cut).
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct CutDisk {
     disk: Arc<dyn Disk>,
     cut: Cut,
@@ -55,108 +48,18 @@ impl CutDisk {
     pub(crate) fn new(disk: Arc<dyn Disk>, cut: Cut) -> Self {
         Self { disk, cut }
     }
-
-    fn file(&self, file: io::Result<Arc<dyn DiskFile>>) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(CutFile { file: file?, cut: self.cut.clone() }))
-    }
 }
 
-impl Disk for CutDisk {
-    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.cut.check()?;
-        self.file(self.disk.create(path))
+impl Hook for CutDisk {
+    fn inner(&self) -> &dyn Disk {
+        &*self.disk
     }
 
-    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.cut.check()?;
-        self.file(self.disk.open(path))
-    }
-
-    fn open_read(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.cut.check()?;
-        self.file(self.disk.open_read(path))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.cut.check()?;
-        self.disk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.cut.check()?;
-        self.disk.remove(path)
-    }
-
-    fn remove_directory(&self, path: &Path) -> io::Result<()> {
-        self.cut.check()?;
-        self.disk.remove_directory(path)
-    }
-
-    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        self.cut.check()?;
-        self.disk.list(directory)
-    }
-
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        self.cut.check()?;
-        self.disk.create_directory(path)
-    }
-
-    fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        self.cut.check()?;
-        self.disk.sync_directory(path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.cut.check()?;
-        self.file(self.disk.lock(path))
-    }
-
-    fn lock_shared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.cut.check()?;
-        self.file(self.disk.lock_shared(path))
-    }
-
-    fn file_id(&self, path: &Path) -> io::Result<Option<FileId>> {
-        self.cut.check()?;
-        self.disk.file_id(path)
-    }
-}
-
-struct CutFile {
-    file: Arc<dyn DiskFile>,
-    cut: Cut,
-}
-
-impl DiskFile for CutFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.cut.check()?;
-        self.file.read_at(buffer, offset)
-    }
-
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        self.cut.check()?;
-        self.file.write_at(bytes, offset)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.cut.check()?;
-        self.file.sync_data()
-    }
-
-    fn length(&self) -> io::Result<u64> {
-        self.cut.check()?;
-        self.file.length()
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.cut.check()?;
-        self.file.set_length(length)
-    }
-
-    fn allocate(&self, length: u64) -> io::Result<()> {
-        self.cut.check()?;
-        self.file.allocate(length)
+    fn around<T>(&self, _: Call<'_>, _: &Path, mut pass: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        if self.cut.is_cut() {
+            return Err(io::Error::other("the program was told to stop"));
+        }
+        pass()
     }
 }
 

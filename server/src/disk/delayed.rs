@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use super::{Disk, DiskFile, FileId};
+use super::{Call, Disk, Hook};
 
 /// The time that is added to each sync. All clones share it, and it can be changed at any time.
 #[derive(Clone, Debug, Default)]
@@ -55,91 +55,18 @@ impl DelayedDisk {
     pub fn new(disk: Arc<dyn Disk>, delay: SyncDelay) -> Self {
         Self { disk, delay }
     }
-
-    fn slow(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(DelayedFile { file, delay: self.delay.clone() })
-    }
 }
 
-impl Disk for DelayedDisk {
-    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.disk.create(path).map(|file| self.slow(file))
+impl Hook for DelayedDisk {
+    fn inner(&self) -> &dyn Disk {
+        &*self.disk
     }
 
-    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.disk.open(path).map(|file| self.slow(file))
-    }
-
-    fn open_read(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.disk.open_read(path).map(|file| self.slow(file))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path)
-    }
-
-    fn remove_directory(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_directory(path)
-    }
-
-    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        self.disk.list(directory)
-    }
-
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        self.disk.create_directory(path)
-    }
-
-    fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        self.disk.sync_directory(path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.disk.lock(path).map(|file| self.slow(file))
-    }
-
-    fn lock_shared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.disk.lock_shared(path).map(|file| self.slow(file))
-    }
-
-    fn file_id(&self, path: &Path) -> io::Result<Option<FileId>> {
-        self.disk.file_id(path)
-    }
-}
-
-struct DelayedFile {
-    file: Arc<dyn DiskFile>,
-    delay: SyncDelay,
-}
-
-impl DiskFile for DelayedFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, offset)
-    }
-
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        self.file.write_at(bytes, offset)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.delay.wait();
-        self.file.sync_data()
-    }
-
-    fn length(&self) -> io::Result<u64> {
-        self.file.length()
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.file.set_length(length)
-    }
-
-    fn allocate(&self, length: u64) -> io::Result<()> {
-        self.file.allocate(length)
+    fn around<T>(&self, call: Call<'_>, _: &Path, mut pass: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        if matches!(call, Call::Sync) {
+            self.delay.wait();
+        }
+        pass()
     }
 }
 

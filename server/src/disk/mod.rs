@@ -1,6 +1,6 @@
-//! The file system as the server uses it. Only this module calls `std::fs`.
+//! The file system as the server uses it.
 //!
-//! The rest of the server uses files only through the traits [`Disk`] and [`DiskFile`]. So the same code runs
+//! A node's files and backups are used only through the traits [`Disk`] and [`DiskFile`]. So the same code runs
 //! on the [real](RealDisk) disk, on a [slow](DelayedDisk) one, and in tests on a simulated disk that tears
 //! writes, loses data and fails. A change of a file becomes durable only through a later sync:
 //!
@@ -22,6 +22,7 @@
 pub(crate) mod bounded;
 mod cut;
 mod delayed;
+mod hook;
 mod real;
 #[cfg(test)]
 pub(crate) mod simulated;
@@ -33,6 +34,8 @@ use std::sync::Arc;
 
 pub(crate) use cut::{Cut, CutDisk};
 pub use delayed::{DelayedDisk, SyncDelay};
+#[doc(hidden)] // Only for the tests of this crate.
+pub use hook::{Call, Hook};
 pub use real::RealDisk;
 pub(crate) use real::is_open_to_all;
 

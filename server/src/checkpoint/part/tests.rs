@@ -7,45 +7,29 @@ use quorate_protocol::ClusterId;
 use super::*;
 use crate::checkpoint::{CheckpointWriter, verify};
 use crate::disk::simulated::{Call, Failure, Fault, Kept, SimDisk};
+use crate::disk::{self, Hook};
 
 const DIRECTORY: &str = "/checkpoint";
 
 /// A disk on which each call of `remove` finds that another thread has just removed the file.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Forestalled(SimDisk);
 
-impl Disk for Forestalled {
-    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.0.create(path)
+impl Hook for Forestalled {
+    fn inner(&self) -> &dyn Disk {
+        &self.0
     }
 
-    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.0.open(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)?;
-        self.0.remove(path)
-    }
-
-    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        self.0.list(directory)
-    }
-
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        self.0.create_directory(path)
-    }
-
-    fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        self.0.sync_directory(path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.0.lock(path)
+    fn around<T>(
+        &self,
+        call: disk::Call<'_>,
+        _: &Path,
+        mut pass: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        if matches!(call, disk::Call::Remove) {
+            pass()?;
+        }
+        pass()
     }
 }
 

@@ -1,12 +1,12 @@
 //! The machine's disk, with faults that a test can begin and end at any time.
 
 use std::io::{self, PipeWriter};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::{env, process, thread};
 
-use quorate_server::disk::{Disk, DiskFile, RealDisk};
+use quorate_server::disk::{Call, Disk, Hook, RealDisk};
 use rustix::io::Errno;
 
 use super::{Server, command, wait_for};
@@ -111,99 +111,41 @@ impl FaultyDisk {
             _ => Ok(()),
         }
     }
-
-    fn file(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(FaultyFile { file, path: path.to_owned(), disk: self.clone() })
-    }
 }
 
-impl Disk for FaultyDisk {
-    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.change(path, true)?;
-        RealDisk.create(path).map(|file| self.file(path, file))
+impl Hook for FaultyDisk {
+    fn inner(&self) -> &dyn Disk {
+        &RealDisk
     }
 
-    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = RealDisk.open(path)?;
-        self.change(path, false)?; // Files are opened for writing, too.
-        Ok(self.file(path, file))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.change(to, false)?;
-        RealDisk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.change(path, false)?;
-        RealDisk.remove(path)
-    }
-
-    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        RealDisk.list(directory)
-    }
-
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        if !path.is_dir() {
-            self.change(path, true)?;
+    fn around<T>(
+        &self,
+        call: Call<'_>,
+        path: &Path,
+        mut pass: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        match call {
+            Call::Create => self.change(path, true)?,
+            Call::CreateDirectory if !path.is_dir() => self.change(path, true)?,
+            // Files are opened for writing, too.
+            Call::Open if path.exists() => self.change(path, false)?,
+            Call::Remove => self.change(path, false)?,
+            Call::Rename(to) => self.change(to, false)?,
+            Call::Write(file, end) | Call::SetLength(file, end) | Call::Allocate(file, end) => {
+                self.change(path, end > file.length()?)?;
+            }
+            Call::Sync => self.sync(path)?,
+            // With this path, a fault can apply to the directory and not to its files.
+            Call::SyncDirectory => self.sync(&path.join("."))?,
+            Call::Lock => {
+                self.change(path, !path.exists())?;
+                // If another test starts a program, that program holds the lock of a server that has just ended
+                // until it runs.
+                return Ok(wait_for("the lock of the last server", || pass().ok()));
+            }
+            _ => {}
         }
-        RealDisk.create_directory(path)
-    }
-
-    fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        // With this path, a fault can apply to the directory and not to its files.
-        self.sync(&path.join("."))?;
-        RealDisk.sync_directory(path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.change(path, !path.exists())?;
-        // If another test starts a program, that program holds the lock of a server that has just ended until
-        // it runs.
-        let file = wait_for("the lock of the last server", || RealDisk.lock(path).ok());
-        Ok(self.file(path, file))
-    }
-}
-
-struct FaultyFile {
-    file: Arc<dyn DiskFile>,
-    path: PathBuf,
-    disk: FaultyDisk,
-}
-
-impl FaultyFile {
-    fn change(&self, end: u64) -> io::Result<()> {
-        self.disk.change(&self.path, end > self.file.length()?)
-    }
-}
-
-impl DiskFile for FaultyFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, offset)
-    }
-
-    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        self.change(offset + bytes.len() as u64)?;
-        self.file.write_at(bytes, offset)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.disk.sync(&self.path)?;
-        self.file.sync_data()
-    }
-
-    fn length(&self) -> io::Result<u64> {
-        self.file.length()
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.change(length)?;
-        self.file.set_length(length)
-    }
-
-    fn allocate(&self, length: u64) -> io::Result<()> {
-        self.change(length)?;
-        self.file.allocate(length)
+        pass()
     }
 }
 
