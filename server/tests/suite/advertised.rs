@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
+use std::time::Duration;
 
 use crate::support::{Cluster, PATIENCE, PROGRAM, Server, command, wait_for};
 use quorate_client::{Client, ErrorKind};
@@ -43,6 +44,7 @@ fn balancer(servers: [SocketAddr; 3]) -> String {
 fn the_error_names_the_node_that_has_answered_and_the_address_that_the_leader_advertises() {
     let cluster = hidden_cluster();
     let client = Client::builder().servers([cluster.addresses.client(3).to_string()]).connect().unwrap();
+    let client = client.with_deadline(Duration::from_millis(500));
     let error = wait_for("the cause", || {
         let error = smol::block_on(client.set("a", "1")).unwrap_err();
         error.to_string().starts_with("node 3 has answered, but the leader, node 1,").then_some(error)

@@ -4,7 +4,6 @@
 //! Each test ends with a check that an honest client is served. A connection counts as closed "at once" if it
 //! is closed before any of the server's deadlines could have passed.
 
-use std::io::Read;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
 use crate::support::{
@@ -87,12 +86,33 @@ fn assert_hello_refused(raw: &mut Raw, expected: HelloRefusal) {
     raw.assert_closed();
 }
 
+/// These cases are short and leave the cluster as it was, so they share its processes.
 #[test]
-fn a_length_over_the_limit_is_refused_at_once_and_nothing_is_allocated_for_it() {
+fn each_kind_of_bad_input_gets_its_answer_and_the_cluster_serves_afterwards() {
     let mut cluster = Cluster::ready();
+    for case in [
+        a_length_over_the_limit_is_refused_at_once_and_nothing_is_allocated_for_it,
+        a_frame_that_never_ends_takes_the_memory_of_its_bytes_alone,
+        lengths_inside_a_message_beyond_its_end_are_a_bad_frame,
+        a_request_over_a_limit_is_refused_and_the_connection_stays,
+        what_this_version_does_not_know_is_unsupported_and_changes_nothing,
+        a_good_frame_before_rubbish_is_served,
+        a_frame_in_single_bytes_is_as_good_as_whole,
+        a_wrong_checksum_ends_the_connection_and_what_follows_is_not_looked_at,
+        clients_at_the_peer_port_and_replicas_at_the_client_port_are_refused_by_role,
+        replicas_that_are_not_of_the_cluster_are_refused_with_the_reason,
+        a_write_sent_to_a_follower_is_refused_with_the_leaders_address_and_stored_nowhere,
+        ranges_that_make_no_sense_are_empty,
+    ] {
+        case(&mut cluster);
+        cluster.assert_serves();
+    }
+}
+
+fn a_length_over_the_limit_is_refused_at_once_and_nothing_is_allocated_for_it(cluster: &mut Cluster) {
     let before = cluster.server(1).memory();
     for length in [limits::HELLO_BYTES_MAX as u32 + 1, 64 << 20, u32::MAX] {
-        for port in ports(&cluster) {
+        for port in ports(cluster) {
             let mut raw = Raw::connect(port);
             raw.send(&claim(length));
             assert_hello_refused(&mut raw, HelloRefusal::NotQuorate);
@@ -104,12 +124,9 @@ fn a_length_over_the_limit_is_refused_at_once_and_nothing_is_allocated_for_it() 
         assert_bad_frame_and_close(&mut raw);
     }
     before.assert_grown_less_than(32, cluster.server(1).memory());
-    cluster.assert_serves();
 }
 
-#[test]
-fn a_frame_that_never_ends_takes_the_memory_of_its_bytes_alone() {
-    let mut cluster = Cluster::ready();
+fn a_frame_that_never_ends_takes_the_memory_of_its_bytes_alone(cluster: &mut Cluster) {
     let before = cluster.server(1).memory();
     let mut unfinished: Vec<_> = (0..200).map(|_| Raw::client(cluster.addresses.client(1))).collect();
     for raw in &mut unfinished {
@@ -119,12 +136,9 @@ fn a_frame_that_never_ends_takes_the_memory_of_its_bytes_alone() {
     cluster.assert_serves();
     before.assert_grown_less_than(64, cluster.server(1).memory());
     drop(unfinished);
-    cluster.assert_serves();
 }
 
-#[test]
-fn lengths_inside_a_message_beyond_its_end_are_a_bad_frame() {
-    let mut cluster = Cluster::ready();
+fn lengths_inside_a_message_beyond_its_end_are_a_bad_frame(cluster: &mut Cluster) {
     let whole = request(5, set(b"cut", &[1; 100]));
     let body = &whole[frame::HEADER_BYTES..];
     for cut in [1, 8, body.len() / 2, body.len() - 1] {
@@ -136,12 +150,9 @@ fn lengths_inside_a_message_beyond_its_end_are_a_bad_frame() {
     raw.send(&framed(&[body, b"surplus"].concat()));
     assert_bad_frame_and_close(&mut raw);
     assert!(smol::block_on(cluster.client().get("cut")).unwrap().value.is_none());
-    cluster.assert_serves();
 }
 
-#[test]
-fn a_request_over_a_limit_is_refused_and_the_connection_stays() {
-    let mut cluster = Cluster::ready();
+fn a_request_over_a_limit_is_refused_and_the_connection_stays(cluster: &mut Cluster) {
     let mut raw = Raw::client(cluster.addresses.client(1));
     let long_key = vec![b'k'; limits::KEY_BYTES_MAX + 1];
     let long_value = vec![b'v'; limits::VALUE_BYTES_MAX + 1];
@@ -159,12 +170,9 @@ fn a_request_over_a_limit_is_refused_and_the_connection_stays() {
     let largest = vec![b'v'; limits::VALUE_BYTES_MAX];
     raw.send(&request(100, set(&long_key[1..], &largest)));
     assert!(matches!(answer(&mut raw), Some((100, Outcome::Written { .. }))), "at the limits");
-    cluster.assert_serves();
 }
 
-#[test]
-fn what_this_version_does_not_know_is_unsupported_and_changes_nothing() {
-    let mut cluster = Cluster::ready();
+fn what_this_version_does_not_know_is_unsupported_and_changes_nothing(cluster: &mut Cluster) {
     let mut raw = Raw::client(cluster.addresses.client(1));
     let last = cluster.status(1).view().last;
     // An operation and an acknowledgement level that do not exist in this version.
@@ -177,7 +185,7 @@ fn what_this_version_does_not_know_is_unsupported_and_changes_nothing() {
     }
     assert_pong(&mut raw, 8);
     assert_eq!(cluster.status(1).view().last, last);
-    for port in ports(&cluster) {
+    for port in ports(cluster) {
         let mut raw = Raw::connect(port);
         let mut other = Vec::new();
         frame::encode(&(MAGIC, REPLICA_VERSION + 1, "a hello of the future"), &mut other);
@@ -186,12 +194,9 @@ fn what_this_version_does_not_know_is_unsupported_and_changes_nothing() {
         assert!(matches!(refusal, Reply::Refused(HelloRefusal::Version(VERSION | REPLICA_VERSION))));
         raw.assert_closed();
     }
-    cluster.assert_serves();
 }
 
-#[test]
-fn a_good_frame_before_rubbish_is_served() {
-    let mut cluster = Cluster::ready();
+fn a_good_frame_before_rubbish_is_served(cluster: &mut Cluster) {
     let address = cluster.addresses.client(1);
     let rubbish = claim(u32::MAX);
     let mut raw = Raw::client(address);
@@ -202,12 +207,9 @@ fn a_good_frame_before_rubbish_is_served() {
     raw.send(&[request(1, set(b"before rubbish", b"v")), rubbish].concat());
     assert!(matches!(answer(&mut raw), Some((1, Outcome::Written { .. }))));
     assert_bad_frame_and_close(&mut raw);
-    cluster.assert_serves();
 }
 
-#[test]
-fn a_frame_in_single_bytes_is_as_good_as_whole() {
-    let mut cluster = Cluster::ready();
+fn a_frame_in_single_bytes_is_as_good_as_whole(cluster: &mut Cluster) {
     let mut raw = Raw::connect(cluster.addresses.client(1));
     for byte in hello("hostile", Role::Client) {
         raw.send(&[byte]);
@@ -217,12 +219,9 @@ fn a_frame_in_single_bytes_is_as_good_as_whole() {
         raw.send(&[byte]);
     }
     assert!(matches!(answer(&mut raw), Some((3, Outcome::Written { .. }))));
-    cluster.assert_serves();
 }
 
-#[test]
-fn a_wrong_checksum_ends_the_connection_and_what_follows_is_not_looked_at() {
-    let mut cluster = Cluster::ready();
+fn a_wrong_checksum_ends_the_connection_and_what_follows_is_not_looked_at(cluster: &mut Cluster) {
     let mut wrong = request(1, set(b"wrong", b"v"));
     let last = wrong.len() - 1;
     wrong[last] ^= 1;
@@ -234,14 +233,13 @@ fn a_wrong_checksum_ends_the_connection_and_what_follows_is_not_looked_at() {
     for key in ["wrong", "after wrong"] {
         assert!(smol::block_on(client.get(key)).unwrap().value.is_none(), "{key}");
     }
-    for port in ports(&cluster) {
+    for port in ports(cluster) {
         let mut bytes = hello("", Role::Client);
         bytes[4] ^= 1;
         let mut raw = Raw::connect(port);
         raw.send(&bytes);
         assert_hello_refused(&mut raw, HelloRefusal::NotQuorate);
     }
-    cluster.assert_serves();
 }
 
 #[test]
@@ -292,9 +290,7 @@ fn who_does_not_read_answers_is_not_read_from_and_gets_them_all_when_it_does() {
     before.assert_grown_less_than(32, cluster.server(1).memory());
 }
 
-#[test]
-fn clients_at_the_peer_port_and_replicas_at_the_client_port_are_refused_by_role() {
-    let mut cluster = Cluster::ready();
+fn clients_at_the_peer_port_and_replicas_at_the_client_port_are_refused_by_role(cluster: &mut Cluster) {
     let refusal = |raw: &mut Raw| match raw.message() {
         Reply::Refused(HelloRefusal::WrongRole(_)) => raw.assert_closed(),
         other => panic!("not refused by role: {other:?}"),
@@ -312,12 +308,9 @@ fn clients_at_the_peer_port_and_replicas_at_the_client_port_are_refused_by_role(
         raw.send(&newest);
         refusal(&mut raw);
     }
-    cluster.assert_serves();
 }
 
-#[test]
-fn replicas_that_are_not_of_the_cluster_are_refused_with_the_reason() {
-    let mut cluster = Cluster::ready();
+fn replicas_that_are_not_of_the_cluster_are_refused_with_the_reason(cluster: &mut Cluster) {
     let other = |change: fn(&mut ReplicaIdentity)| {
         let mut identity = impostor(3);
         change(&mut identity);
@@ -353,12 +346,9 @@ fn replicas_that_are_not_of_the_cluster_are_refused_with_the_reason() {
             }
         }
     }
-    cluster.assert_serves();
 }
 
-#[test]
-fn a_write_sent_to_a_follower_is_refused_with_the_leaders_address_and_stored_nowhere() {
-    let mut cluster = Cluster::ready();
+fn a_write_sent_to_a_follower_is_refused_with_the_leaders_address_and_stored_nowhere(cluster: &mut Cluster) {
     let before = cluster.status(1).view().last;
     wait_for("the follower", || (cluster.status(2).view().applied == before).then_some(()));
     let mut raw = Raw::client(cluster.addresses.client(2));
@@ -372,7 +362,6 @@ fn a_write_sent_to_a_follower_is_refused_with_the_leaders_address_and_stored_now
     assert_pong(&mut raw, 2);
     assert_eq!((cluster.status(1).view().last, cluster.status(2).view().last), (before, before));
     assert!(smol::block_on(cluster.client().get("astray")).unwrap().value.is_none());
-    cluster.assert_serves();
 }
 
 #[test]
@@ -495,19 +484,7 @@ fn a_server_out_of_descriptors_serves_who_is_there_and_takes_others_later() {
     server.assert_running();
 }
 
-#[test]
-fn a_silent_connection_is_closed_at_the_hello_deadline() {
-    let cluster = Cluster::ready();
-    let silent = [cluster.addresses.client(1), cluster.addresses.peer(1)].map(TcpStream::connect);
-    for mut silent in silent.map(Result::unwrap) {
-        silent.set_read_timeout(Some(crate::support::PATIENCE)).unwrap();
-        assert_eq!(silent.read(&mut [0; 16]).unwrap(), 0);
-    }
-}
-
-#[test]
-fn ranges_that_make_no_sense_are_empty() {
-    let mut cluster = Cluster::ready();
+fn ranges_that_make_no_sense_are_empty(cluster: &mut Cluster) {
     let mut raw = Raw::client(cluster.addresses.client(1));
     let range = Range { start: b"z", end: RangeEnd::Before(b"a") };
     let scan = Operation::Scan { consistency: Consistency::Linearizable, range, items_max: u32::MAX };
@@ -515,7 +492,6 @@ fn ranges_that_make_no_sense_are_empty() {
     let body = raw.body().unwrap();
     let response: Response<'_> = parse(&body).unwrap();
     assert!(matches!(response.outcome, Outcome::Page { items, more: false, .. } if items.is_empty()));
-    cluster.assert_serves();
 }
 
 #[test]

@@ -22,6 +22,9 @@ const CLUSTER: &str = "links";
 /// values.
 const VALUE_BYTES: usize = 64 << 10;
 
+/// These entries are several times as much as the buffers of a connection hold.
+const ENTRIES: Index = 400;
+
 /// Two replicas that are a quorum only together. The first one leads. A test may start just one of them.
 struct Pair {
     addresses: Addresses,
@@ -150,7 +153,6 @@ fn append(index: Index) -> Vec<u8> {
 
 #[test]
 fn a_follower_that_catches_up_receives_no_more_than_it_applies() {
-    const ENTRIES: Index = 1000;
     let (follower, mut link) = Follower::start();
     let all: Vec<u8> = (1..=ENTRIES).flat_map(append).collect();
     let sending = thread::spawn(move || {
@@ -170,7 +172,7 @@ fn a_follower_that_catches_up_receives_no_more_than_it_applies() {
 #[test]
 fn what_a_link_still_holds_when_there_is_another_is_not_heard() {
     let (follower, mut old) = Follower::start();
-    let all: Vec<u8> = (1..=1000).flat_map(append).collect();
+    let all: Vec<u8> = (1..=ENTRIES).flat_map(append).collect();
     let socket = old.socket.try_clone().unwrap();
     let sending = thread::spawn(move || {
         old.try_send(&all);

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use crate::support::http::{answer, exchange, get};
 use crate::support::{
-    PATIENCE, PROGRAM, Raw, Server, assert_serves, claim, client, command, request, wait_for,
+    Addresses, PATIENCE, PROGRAM, Raw, Server, assert_serves, claim, client, command, request, wait_for,
 };
 use quorate_client::{Client, Error};
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role};
@@ -126,8 +126,10 @@ fn an_administrator_gets_in_although_other_users_have_all_places() {
 }
 
 #[test]
-fn a_client_that_belongs_to_no_user_is_closed_however_much_it_pings() {
-    let node = Node::open("");
+fn the_hello_deadline_closes_silent_connections_and_clients_of_no_user_however_much_they_ping() {
+    let addresses = Addresses::take();
+    let node = Node::open(&format!("--id 1 --replica 1={}", addresses.peer(1)));
+    let silent = [node.address, addresses.peer(1)].map(Raw::connect);
     let (mut before_users, mut user) = (node.welcomed(""), node.welcomed(&token("root")));
     let root = node.root();
     add(&root, "root", Right::Administer);
@@ -140,6 +142,10 @@ fn a_client_that_belongs_to_no_user_is_closed_however_much_it_pings() {
     block_on(root.set(key_of("without-token"), User::default().to_value())).unwrap();
     for stranger in strangers.iter_mut().chain([&mut before_users]) {
         wait_for("the end of the connection", || (!pings(stranger)).then_some(()));
+    }
+    for mut silent in silent {
+        silent.socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        silent.assert_closed();
     }
     assert!(pings(&mut user));
 }

@@ -52,7 +52,7 @@ fn changes(raw: &mut Raw, id: u64, count: usize) -> (Token, Vec<(String, usize)>
 fn server_of_one(directory: &tempfile::TempDir) -> (Server, std::net::SocketAddr) {
     let mut command = command(PROGRAM);
     command.arg("--data").arg(directory.path().join("data"));
-    command.args(["--listen", "127.0.0.1:0", "--watch-history-mib", "1"]);
+    command.args(["--listen", "127.0.0.1:0", "--watch-history-mib", "1", "--durability", "os"]);
     let mut server = Server::start(command, &directory.path().join("log"));
     let address = server.announced_address();
     (server, address)

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, PipeReader, PipeWriter, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use crate::support::faulty_disk::{Fault, serve_if_told, server_with_fault};
 use crate::support::{Addresses, Cluster, PROGRAM, Server, assert_serves, client, command, wait_for};
@@ -190,8 +191,8 @@ fn a_panic_in_any_thread_ends_the_process_whoever_reads_the_message() {
             });
         wait_served(&addresses, &mut server);
         drop(fault);
-        // The next write makes the log thread sync.
-        let client = client(addresses.client(1));
+        // The next write makes the log thread sync. No answer will come, so the client does not wait long.
+        let client = client(addresses.client(1)).with_deadline(Duration::from_millis(200));
         let status = wait_for("the end of the process", || {
             let _ = smol::block_on(client.set("key", "value"));
             server.try_wait()
