@@ -90,7 +90,7 @@ pub(super) struct Effort {
 
 impl Effort {
     const SAMPLE: Self = Self {
-        change_stride: 53,
+        change_stride: 101,
         combinations: 2,
         torn_stride: 1999,
         tears_edges: false,

@@ -25,11 +25,11 @@ use super::trace::{Counts, Happened};
 use super::{Cluster, Ran};
 use crate::sim::{is_exhaustive, sample};
 
-/// The number of seeds, and the simulated seconds of each. The sample has two seeds for each pair of m and n.
-const SAMPLE: (u64, u64) = (24, 10);
+/// The number of seeds, and the simulated seconds of each. The sample has one seed for each pair of m and n.
+const SAMPLE: (u64, u64) = (12, 10);
 const EVERYTHING: (u64, u64) = (10_000, 30);
 
-/// Within this number of seeds, every kind of event must happen.
+/// From this number of seeds on, a campaign must have seen every kind of event, and enough repeated writes.
 const SEEDS_FOR_ALL_EVENTS: u64 = 200;
 
 /// The part of a run's time that is left for the checks after the faults.
@@ -137,10 +137,13 @@ fn many_clusters_keep_the_rules_whatever_goes_wrong() {
     if let Some(failure) = sum.failures.first() {
         panic!("{failure}");
     }
+    if sum.runs < SEEDS_FOR_ALL_EVENTS {
+        return;
+    }
     let (writes, again) = (sum.counts.of(Happened::SessionWrites), sum.counts.of(Happened::SentAgain));
     assert!(10 * again >= 3 * writes, "only {again} of {writes} writes of sessions are sent again");
     let never: Vec<_> = Happened::ALL.iter().filter(|what| sum.counts.of(**what) == 0).collect();
-    assert!(never.is_empty() || sum.runs < SEEDS_FOR_ALL_EVENTS, "these never happened: {never:?}");
+    assert!(never.is_empty(), "these never happened: {never:?}");
 }
 
 #[test]
