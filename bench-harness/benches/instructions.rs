@@ -5,6 +5,7 @@
 //! inside it count, and only those of this process, not those of the kernel. Waiting for the disk does not
 //! count either.
 
+mod lone_node;
 mod samples;
 
 use std::env;
@@ -28,7 +29,7 @@ use tempfile::TempDir;
 /// creation of another segment.
 const OPERATIONS: u64 = 64;
 
-const PATHS: [(&str, fn()); 10] = [
+const PATHS: [(&str, fn()); 11] = [
     ("set-request/encode", encode_set_request),
     ("set-request/decode", decode_set_request),
     ("append-of-64-entries/encode", encode_append),
@@ -39,6 +40,7 @@ const PATHS: [(&str, fn()); 10] = [
     ("nth-highest/3", || find_nth_highest(3)),
     ("nth-highest/5", || find_nth_highest(5)),
     ("store-apply/set", apply_set),
+    ("node/64-writes", write_to_node),
 ];
 
 fn main() -> ExitCode {
@@ -159,4 +161,10 @@ fn apply_set() {
         index += 1;
         black_box(store.apply(index, black_box(&write)));
     });
+}
+
+/// Measures a node from the decoded requests to their answers: checks, replica, store and checksum.
+fn write_to_node() {
+    let (mut node, request) = (lone_node::LoneNode::start(), set_request());
+    repeat(|| node.write(&request, ENTRIES));
 }

@@ -282,7 +282,8 @@ fn what_can_never_be_a_server_is_an_error_before_any_call() {
 
 #[test]
 fn a_name_that_nobody_knows_is_tried_until_the_deadline() {
-    let error = block_on(brief(&client(["name.invalid:7401"])).set("a", "1")).unwrap_err();
+    // No name has an empty label, so the lookup fails without a question to a name server.
+    let error = block_on(brief(&client(["no..name:7401"])).set("a", "1")).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Retryable, "{error}");
 }
 
