@@ -21,8 +21,9 @@
 //! # Invariants
 //!
 //! - No task awaits while it borrows the node or [`IoEffects`].
-//! - Answers to clients are sent at the end of a turn, in one send per connection. Messages to replicas are
-//!   sent at once, unless they only carry a commit index.
+//! - Answers to clients are sent at the end of a turn, in one send per connection. Only those of
+//!   `extension` are sent at once.
+//! - Messages to replicas are sent at once, unless they only carry a commit index.
 
 mod certificate_warnings;
 pub(crate) mod clients;

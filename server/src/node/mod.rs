@@ -21,6 +21,9 @@
 //! | `storage` | the store, the log's and the checkpoints' bookkeeping, and the limits of memory and disk |
 //! | `metrics` | counters and histograms |
 //!
+//! `status` and `health` own nothing, and report on these parts. `connections` has the methods of [`Node`] that
+//! the event loop calls for handshakes and links.
+//!
 //! # Invariants
 //!
 //! - This node's identity, its term and its vote are on disk before it sends anything that depends on them.

@@ -238,6 +238,7 @@ fn removes_this(turn: &Turn<'_>, change: &ConfigurationChange) -> bool {
     matches!(change, ConfigurationChange::Remove { node } if *node == turn.base.members.identity().node)
 }
 
+/// Only says who leads. [`Turn::not_leader`] would also name causes that no election removes.
 pub(super) fn not_leader(turn: &Turn<'_>) -> Refusal {
     Refusal::NotLeader { leader: turn.base.members.leader_hint(turn.replica) }
 }

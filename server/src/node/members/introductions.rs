@@ -8,7 +8,7 @@ use super::{Members, nodes_and_leader};
 use crate::replica::Replica;
 
 impl Members {
-    /// The answer to a client's handshake, as long as the cluster has not formed.
+    /// The answer to a handshake, as far as it needs no replica. A running node [completes](Self::complete) it.
     pub(crate) fn welcome(&self, in_flight_max: u32) -> Welcome {
         let identity = self.identity();
         Welcome {

@@ -74,7 +74,8 @@ impl Running {
     }
 
     /// Whether requests wait that this node must answer before it stops. Watches count only while it is
-    /// stopping, because their clients must then be told to use another node.
+    /// stopping, because their clients must then be told to use another node. For a leadership transfer, see
+    /// [`is_handing_over`](Self::is_handing_over).
     pub(crate) fn owes_answers(&self, is_stopping: bool) -> bool {
         !self.writes.acknowledgements.is_empty()
             || !self.administration.admissions.is_empty()
