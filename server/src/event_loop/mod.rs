@@ -77,7 +77,7 @@ const SWEEP_TICKS: u64 = 50;
 
 /// The number of ticks in a minute. At this interval, the loop looks for connected clients whose certificates
 /// expire soon.
-const EXPIRY_TICKS: u64 = 12_000;
+const CERTIFICATE_TICKS: u64 = 12_000;
 
 /// What the event loop does after it has finished a turn.
 #[derive(PartialEq, Eq, Debug)]
@@ -198,7 +198,7 @@ impl EventLoop {
                 let misled = self.node.borrow().misled_links();
                 misled.into_iter().for_each(|node| self.remove_peer(node));
             }
-            if ticks.is_multiple_of(EXPIRY_TICKS) {
+            if ticks.is_multiple_of(CERTIFICATE_TICKS) {
                 self.check_certificates();
             }
         }

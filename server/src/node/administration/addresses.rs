@@ -13,7 +13,7 @@ use quorate_protocol::request::Operation;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::{ConfigurationChange, Index, Leadership, NodeId};
 
-use super::configuring::{Changes, configuration_at, not_leader};
+use super::configuring::{Changes, ask_the_leader, configuration_at};
 use crate::node::base::Turn;
 use crate::node::effects::Effects;
 use crate::node::members::{LinkState, Members};
@@ -110,7 +110,7 @@ impl Changes {
             return Some(Err(Refusal::Stopping));
         }
         if !turn.replica.is_leader() {
-            return Some(Err(not_leader(turn)));
+            return Some(Err(ask_the_leader(turn)));
         }
         let is_over = turn.now >= *until || requester.is_overdue(turn.now);
         let not_reached = |why: &str| format!("the leader does not reach node {node} at {address} ({why})");

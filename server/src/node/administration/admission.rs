@@ -8,7 +8,7 @@ use quorate_protocol::peer::POSTSCRIPT_VERSION;
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{Index, Member, NodeId};
 
-use super::check_disk;
+use super::check_room_for_change;
 use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
@@ -21,7 +21,7 @@ pub(crate) fn admit(turn: &mut Turn<'_>, node: NodeId) -> Result<Index, Refusal>
     if is_newcomer && turn.base.members.links.older_than(POSTSCRIPT_VERSION).any(|older| older == node) {
         return Err(Refusal::NotReady(format!("node {node} runs an older release: upgrade it first")));
     }
-    check_disk(turn)?;
+    check_room_for_change(turn)?;
     turn.replica.admit(turn.now, node).map_err(|error| match error {
         AdmitError::NotLeader => turn.not_leader(),
         AdmitError::Unknown(_) | AdmitError::Learner(_) | AdmitError::Leads(_) | AdmitError::IsMember(_) => {

@@ -17,7 +17,7 @@ use quorate_protocol::{
 };
 
 use super::addresses::Trial;
-use super::check_disk;
+use super::check_room_for_change;
 use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
@@ -156,9 +156,9 @@ fn begin_to_configure(
     change: &ConfigurationChange,
 ) -> Result<(Index, Option<ReadTicket>), Refusal> {
     if !turn.replica.is_leader() {
-        return Err(not_leader(turn));
+        return Err(ask_the_leader(turn));
     }
-    check_disk(turn)?;
+    check_room_for_change(turn)?;
     let current = configuration_at(turn, Index::MAX)?;
     let changed = changed(turn.replica, &current, change)?;
     if changed == current {
@@ -185,7 +185,7 @@ fn begin_to_configure(
         )));
     }
     turn.replica.configure(turn.now, &changed).map(|index| (index, None)).map_err(|error| match error {
-        ConfigureError::NotLeader => not_leader(turn),
+        ConfigureError::NotLeader => ask_the_leader(turn),
         ConfigureError::Fixed | ConfigureError::Leads(_) => Refusal::BadRequest(error.to_string()),
         ConfigureError::NotCaughtUp(_) | ConfigureError::Busy | ConfigureError::NoQuorum { .. } => {
             Refusal::NotReady(error.to_string())
@@ -239,7 +239,7 @@ fn removes_this(turn: &Turn<'_>, change: &ConfigurationChange) -> bool {
 }
 
 /// Only says who leads. [`Turn::not_leader`] would also name causes that no election removes.
-pub(super) fn not_leader(turn: &Turn<'_>) -> Refusal {
+pub(super) fn ask_the_leader(turn: &Turn<'_>) -> Refusal {
     Refusal::NotLeader { leader: turn.base.members.leader_hint(turn.replica) }
 }
 

@@ -27,7 +27,7 @@ pub(super) struct Administration {
 
 /// Refuses a change of the members if this leader's disk may have no room for its entry, or for the file that
 /// lists the members.
-fn check_disk(turn: &Turn<'_>) -> Result<(), Refusal> {
+fn check_room_for_change(turn: &Turn<'_>) -> Result<(), Refusal> {
     match turn.base.storage.disk.obstacle() {
         Some(obstacle) if turn.replica.is_leader() && !is_on(Mutant::AdmitsWithFullDisk) => {
             Err(obstacle.into())
