@@ -50,14 +50,9 @@ impl Replica {
         Ballot { member: self.member(), committed: self.members.admitted_by(self.commit, self.member()) }
     }
 
-    /// Sends a vote, or where this node's log ends. `last_term` is the term of the receiver's last entry, if the
-    /// receiver has named it.
-    pub(super) fn send_ballot(&mut self, to: NodeId, message: PeerMessage<'static>, last_term: Option<Term>) {
-        // Such a log comes from a leader that had all changes which this node knows to be committed. Each admission
-        // in it up to there is committed, whatever a crash has brought back into this node's own log.
-        let is_recent = last_term.is_some_and(|term| term >= self.known_members.term);
-        let commit = if is_recent { self.members.last_committed(self.commit) } else { self.commit };
-        let index = self.members.admitted_by(commit, self.member());
+    /// Sends a vote, or where this node's log ends.
+    pub(super) fn send_ballot(&mut self, to: NodeId, message: PeerMessage<'static>) {
+        let index = self.own_ballot().committed;
         // After a crash, the log may lack an admission that is known to be committed, or have another entry there.
         let committed = (index, self.terms.term(index).filter(|_| index <= self.commit).unwrap_or(0));
         self.outputs.push(Output::Send { to, message: Message::Ballot { message, committed } });

@@ -356,7 +356,7 @@ impl Replica {
             }
         }
         let vote = Vote { term: self.promise.term, pre_vote: request.pre_vote, granted };
-        self.send_ballot(from, PeerMessage::Vote(vote), Some(request.last_term));
+        self.send_ballot(from, PeerMessage::Vote(vote));
     }
 
     /// The reason why a vote was refused.
@@ -496,7 +496,7 @@ impl Replica {
         }
         if let Some(leader) = self.leader {
             let offer = Vote { term: self.promise.term, pre_vote: true, granted: true };
-            self.send_ballot(leader, PeerMessage::Vote(offer), None);
+            self.send_ballot(leader, PeerMessage::Vote(offer));
         }
     }
 

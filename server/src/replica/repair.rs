@@ -179,7 +179,7 @@ impl Replica {
         let (term, last_index, last_term) = (self.promise.term, self.last, self.terms.last_term());
         let position = Position { term, pre_vote, question, last_index, last_term };
         self.with_progress(to, |progress| progress.whole_from = last_index);
-        self.send_ballot(to, PeerMessage::Position(position), None);
+        self.send_ballot(to, PeerMessage::Position(position));
     }
 
     pub(super) fn receive_position(&mut self, now: Time, from: Ballot, position: &Position) {

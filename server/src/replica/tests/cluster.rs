@@ -113,6 +113,11 @@ pub(super) struct Link {
 }
 
 impl Disk {
+    /// The directory of a node that was told these members when it joined. It has no entry and no promise.
+    pub(super) fn joined(members: Membership) -> Self {
+        Self { members: Some(members), ..Self::default() }
+    }
+
     /// Makes the first `count` submitted operations durable.
     pub(super) fn sync(&mut self, count: usize) {
         for operation in self.submitted.drain(..count).collect::<Vec<_>>() {

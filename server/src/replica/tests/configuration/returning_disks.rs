@@ -1,6 +1,7 @@
 //! Earlier data directories of node 3 come back (R26, R27). The first is called A, the next ones B and C.
 
 use quorate_protocol::Incarnation;
+use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::peer::RequestVote;
 
 use super::super::cluster::{Disk, LONG};
@@ -455,37 +456,38 @@ fn a_newcomer_names_no_term_for_its_admission_until_it_has_committed_that_far_si
 }
 
 #[test]
-fn a_restarted_newcomer_helps_to_elect_a_node_although_a_configuration_follows_its_admission() {
-    let mut cluster = cluster(3, 3);
-    let (_, admission) = replace(&mut cluster);
-    let members = cluster.replica(1).members().at(Index::MAX).into_iter().map(|its| ConfiguredMember {
-        node: its.node,
-        role: MemberRole::Voter(its.incarnation),
-        address: format!("host:{}", its.node),
-    });
-    let lowered = configure(&mut cluster, &Configuration::new(2, members.collect()).unwrap()).unwrap();
+fn a_node_that_has_joined_and_is_admitted_by_a_deposed_leader_makes_no_second_leader() {
+    for restarts in [false, true] {
+        let mut cluster = cluster(3, 2);
+        change(&mut cluster, &configuration(2, &[1, 2, 3], &[4]));
+        // Node 1 is paused before it reads an answer of node 2.
+        cluster.advance(HEARTBEAT);
+        cluster.deliver(1, 2);
+        let unread = std::mem::take(&mut cluster.link(2, 1).queue);
+        (cluster.link(1, 2).is_up, cluster.link(2, 1).is_up) = (false, false);
+        (3..=5).for_each(|other| cut(&mut cluster, 1, other));
 
-    // B stores both changes. Node 2 also stores a write, and hears of no commit.
-    cluster.deliver(1, 3);
-    cluster.sync(3);
-    cluster.deliver(3, 1);
-    cut(&mut cluster, 1, 3);
-    let written = cluster.propose(b"precious").unwrap();
-    cluster.sync(1);
-    cluster.deliver(1, 2);
-    cluster.sync(2);
-    cluster.deliver(2, 1);
-    cut(&mut cluster, 1, 2);
+        // Node 2 is elected, and node 4 takes the place of A. Then B joins, and is told so.
+        cluster.elect(2);
+        let without_a = configuration(2, &[1, 2, 4], &[3]);
+        let replacement = configure(&mut cluster, &without_a).unwrap();
+        cluster.settle();
+        assert!(has_settled(&cluster, 2, &without_a));
+        let mut told = founders(3);
+        told.set(replacement, Some(MembershipChange::Configure(without_a)));
+        told.commit(replacement);
+        cluster.swap(3, (Incarnation(103), Disk::joined(told)));
 
-    // B applies both changes and restarts. Node 1 is lost.
-    link(&mut cluster, 1, 3);
-    probe(&mut cluster);
-    cluster.isolate(1);
-    assert_eq!((cluster.replica(1).commit(), cluster.replica(3).applied()), (written, lowered));
-    cluster.crash(3);
-    assert!(cluster.replica(2).commit() < admission && cluster.replica(3).commit() < admission);
-    assert!(campaign_with_3(&mut cluster, 2).is_some(), "the election waits for A");
-    write(&mut cluster);
-    assert!(cluster.replica(cluster.leader().unwrap()).commit() > written);
-    assert_agreement(&cluster);
+        // Node 1 goes on in its old term, and admits B at an earlier index.
+        link(&mut cluster, 1, 3);
+        cluster.link(2, 1).queue = unread;
+        cluster.settle();
+        assert!(admit(&mut cluster).unwrap() < replacement);
+        cluster.settle();
+        cluster.crash(1);
+        if restarts {
+            cluster.crash(3);
+        }
+        assert_eq!(campaign_with_3(&mut cluster, 1), None, "node 2 leads term {}", cluster.replica(2).term());
+    }
 }
