@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use super::html::Escaped;
 use super::terminal::WIDTH;
@@ -271,14 +272,19 @@ fn a_cluster_on_other_machines_has_no_figures_of_usage() {
     assert!(!page.contains("of a core") && !page.contains("times the floor"));
 }
 
-/// The page in a frame of this width and height. A script writes the results of its checks into the title.
-fn framed(page: &str, (width, height): (u32, u32)) -> String {
+/// Each page in a frame of its width and height. A script writes the results of its checks into the title.
+fn framed(pages: &[(&str, (u32, u32))]) -> String {
+    let frame = |(page, (width, height)): &(&str, (u32, u32))| {
+        let page = Escaped(page);
+        format!(
+            "<iframe width=\"{width}\" height=\"{height}\" style=\"border:0\" srcdoc=\"{page}\"></iframe>"
+        )
+    };
     format!(
         "<!doctype html><title></title>
-<iframe width=\"{width}\" height=\"{height}\" style=\"border:0\" srcdoc=\"{}\"></iframe>
+{}
 <script>
-addEventListener('load', () => {{
-  const page = document.querySelector('iframe').contentDocument;
+function check({{ contentDocument: page }}) {{
   const pictures = [...page.querySelectorAll('svg[role=img]')];
   const letters = pictures.flatMap(svg => [...svg.querySelectorAll('text')].map(text =>
     parseFloat(getComputedStyle(text).fontSize) * svg.getBoundingClientRect().width / svg.viewBox.baseVal.width));
@@ -286,7 +292,7 @@ addEventListener('load', () => {{
     const [inner, outer] = [text.getBoundingClientRect(), svg.getBoundingClientRect()];
     return inner.left < outer.left - 1 || inner.right > outer.right + 1;
   }}));
-  document.title = JSON.stringify({{
+  return {{
     width: page.documentElement.scrollWidth,
     screen: page.documentElement.clientWidth,
     first: page.querySelector('.lead').getBoundingClientRect().bottom,
@@ -297,23 +303,26 @@ addEventListener('load', () => {{
     outside: outside.map(text => text.textContent).join(' '),
     closed: [...page.querySelectorAll('details > :not(summary)')]
       .filter(part => !part.checkVisibility()).length,
-  }});
+  }};
+}}
+addEventListener('load', () => {{
+  document.title = JSON.stringify([...document.querySelectorAll('iframe')].map(check));
 }});
 </script>",
-        Escaped(page)
+        pages.iter().map(frame).collect::<String>()
     )
 }
 
-/// Finds a browser that can render a page from the command line. Each browser is tried, as some executables
-/// only point to a package that is not installed.
-fn browser() -> Option<PathBuf> {
+/// A browser that can render a page from the command line. Each browser is tried, as some executables only
+/// point to a package that is not installed.
+static BROWSER: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     let path = std::env::var_os("PATH")?;
     let names = ["chromium", "chromium-browser", "google-chrome"];
     std::env::split_paths(&path)
         .flat_map(|directory| names.map(|name| directory.join(name)))
         .filter(|program| program.is_file())
         .find(|program| dom(program, "<title>shown</title>").is_some_and(|dom| dom.contains("shown")))
-}
+});
 
 /// Returns the HTML of the page after the browser has run its scripts. None if the browser fails.
 fn dom(browser: &PathBuf, page: &str) -> Option<String> {
@@ -337,11 +346,11 @@ fn dom(browser: &PathBuf, page: &str) -> Option<String> {
     output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
 }
 
-/// What the script of [`framed`] has found out about the page.
-fn seen(browser: &PathBuf, page: &str, size: (u32, u32)) -> serde_json::Value {
-    let dom = dom(browser, &framed(page, size)).unwrap();
+/// What the script of [`framed`] has found out about each page. They share a browser, which is slow to start.
+fn seen<const N: usize>(browser: &PathBuf, pages: [(&str, (u32, u32)); N]) -> [serde_json::Value; N] {
+    let dom = dom(browser, &framed(&pages)).unwrap();
     let title = dom.split("<title>").nth(1).and_then(|rest| rest.split("</title>").next()).unwrap();
-    serde_json::from_str(&title.replace("&amp;", "&")).unwrap()
+    serde_json::from_str::<Vec<_>>(&title.replace("&amp;", "&")).unwrap().try_into().unwrap()
 }
 
 #[test]
@@ -358,14 +367,15 @@ fn no_colour_of_the_dark_mode_is_printed() {
 #[test]
 #[expect(clippy::print_stdout, reason = "tests print for people who look at what they did")]
 fn on_paper_no_table_is_cut_and_all_details_are_open() {
-    let Some(browser) = browser() else {
+    let Some(browser) = &*BROWSER else {
         println!("skipped: no Chromium is installed that can show a page");
         return;
     };
     for report in [whole(), large()] {
         let page = super::page(&report);
-        assert_ne!(seen(&browser, &page, PAPER)["closed"], 0, "they are closed on a screen");
-        let seen = seen(&browser, &page.replace("@media print", "@media all"), PAPER);
+        let printed = page.replace("@media print", "@media all");
+        let [on_screen, seen] = seen(browser, [(&page, PAPER), (&printed, PAPER)]);
+        assert_ne!(on_screen["closed"], 0, "they are closed on a screen");
         assert_eq!((&seen["width"], &seen["closed"]), (&seen["screen"], &0.into()), "{seen}");
     }
 }
@@ -373,14 +383,14 @@ fn on_paper_no_table_is_cut_and_all_details_are_open() {
 #[test]
 #[expect(clippy::print_stdout, reason = "tests print for people who look at what they did")]
 fn on_a_phone_and_a_laptop_nothing_is_too_wide_or_too_small() {
-    let Some(browser) = browser() else {
+    let Some(browser) = &*BROWSER else {
         println!("skipped: no Chromium is installed that can show a page");
         return;
     };
     for (report, is_small) in [(places(), true), (large(), false)] {
         let page = super::page(&report);
-        for (width, height) in SCREENS {
-            let seen = seen(&browser, &page, (width, height));
+        let seen = seen(browser, SCREENS.map(|screen| (page.as_str(), screen)));
+        for (seen, (_, height)) in seen.iter().zip(SCREENS) {
             assert_eq!(seen["width"], seen["screen"], "the page is as wide as the screen: {seen}");
             assert_eq!(seen["clipped"], "", "only wide tables scroll: {seen}");
             assert_eq!(seen["pictures"], count_of(&page, "role=\"img\""), "{seen}");

@@ -18,6 +18,8 @@
 
 mod chains;
 mod scene;
+#[path = "../support/mod.rs"]
+mod support;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -30,10 +32,8 @@ use quorate_client::load::{self, Control, QuorateTarget, Reads, Record, Report, 
 use quorate_client::{Client, Durability};
 use quorate_protocol::Quorums;
 use scene::{Output, Tally};
+use support::{DEADLINE, PROGRAM, sample_or_all, setting};
 use tempfile::TempDir;
-
-/// Number of kills, unless `QUORATE_KILLS` is set.
-const KILLS: u64 = 120;
 
 /// With at least this many kills, every kind of moment must have been hit, such as the writing of a
 /// checkpoint.
@@ -52,9 +52,6 @@ const OPTIONS: [&str; 6] =
 const SEGMENT_BYTES: u64 = 1 << 20;
 
 const CHAINS: u64 = 8;
-
-/// How long the tests wait for a condition before they fail.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Some kills are aimed at a moment that may never come, such as the start of a new segment. After this time,
 /// the kill happens anyway.
@@ -151,7 +148,7 @@ impl Run {
     fn start(quorums: Quorums, seed: u64) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster::start(Settings {
-            program: Program::harness(env!("CARGO_BIN_EXE_bench-harness")).with_options(OPTIONS),
+            program: Program::harness(PROGRAM).with_options(OPTIONS),
             quorums,
             durability: Durability::Fsync,
             leader: Some(LEADER),
@@ -332,7 +329,7 @@ impl Run {
     /// Waits until this many more writes have been acknowledged, which shows that the cluster still works.
     fn wait_for_writes(&mut self, clients: &Clients, writes: u64) {
         let wanted = clients.load.control.acknowledged() + writes;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + DEADLINE;
         while clients.load.control.acknowledged() < wanted {
             self.check_up(clients);
             assert!(Instant::now() < deadline, "no write is acknowledged after {}", self.tally);
@@ -341,7 +338,7 @@ impl Run {
     }
 
     fn ready(&mut self) {
-        if let Err(error) = smol::block_on(self.cluster.wait_ready(PATIENCE)) {
+        if let Err(error) = smol::block_on(self.cluster.wait_ready(DEADLINE)) {
             panic!("after {}: {error:#}", self.tally);
         }
     }
@@ -399,15 +396,10 @@ impl Run {
     }
 }
 
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
-}
-
 #[test]
 fn kills_at_any_moment_lose_nothing_and_double_nothing() {
-    let kills = setting("QUORATE_KILLS", KILLS);
-    let seed = setting("QUORATE_KILLS_SEED", 2026);
+    let kills = setting("QUORATE_KILLS").unwrap_or(sample_or_all(32, KILLS_LONG));
+    let seed = setting("QUORATE_KILLS_SEED").unwrap_or(2026);
     let mut total = Tally::default();
     for (place, (replicas, quorum)) in CLUSTERS.into_iter().enumerate() {
         let began = Instant::now();

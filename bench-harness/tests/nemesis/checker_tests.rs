@@ -1,6 +1,8 @@
 //! Tests of the checker with handmade histories: it accepts correct ones and names the violation in wrong
 //! ones.
 
+use super::CALLS_LONG;
+use super::support::sample_or_all;
 use quorate_protocol::{Index, Term};
 
 use super::checker::{Summary, check};
@@ -254,7 +256,7 @@ fn a_long_history_that_is_right_is_taken_and_a_fault_anywhere_in_it_found() {
     let summary = accept(&history);
     assert!(summary.open_seen > 0 && summary.failed > 0, "{summary:?}");
     let mut random = fastrand::Rng::with_seed(2);
-    for _ in 0..50 {
+    for _ in 0..sample_or_all(10, 50) {
         let mut wrong = history.clone();
         let (broken, call) = loop {
             let at = random.usize(..wrong.len());
@@ -277,6 +279,7 @@ fn a_long_history_that_is_right_is_taken_and_a_fault_anywhere_in_it_found() {
 }
 
 #[test]
-fn a_million_calls_are_checked() {
-    assert!(accept(&right_history(1_000_000, 3)).terms > 500);
+fn the_calls_of_the_longest_run_are_checked() {
+    let calls = sample_or_all(100_000, CALLS_LONG);
+    assert!(accept(&right_history(calls, 3)).terms > calls / 2000);
 }

@@ -1,4 +1,4 @@
-//! Tests exactly-once writes and sessions on real processes while leaders are killed (T13, T14).
+//! Tests exactly-once writes and sessions on real processes while leaders are killed.
 //!
 //! Each client counts on a key of its own, to which no other client writes. It sets the next value on
 //! condition that the key still has the revision of its own last write. If a write was applied twice, or if
@@ -16,16 +16,13 @@ use quorate_protocol::{Index, Quorums};
 
 use super::clients::{CALL, Load};
 use super::scene::{Scene, Setup};
-use super::support::wait_for;
-use super::{machine, seed, setting};
+use super::seed;
+use super::support::{sample_or_all, setting, wait_for};
 
 const COUNTERS: usize = 16;
 
 /// Deadline of each call. It is longer than a failover.
 const DEADLINE: Duration = Duration::from_secs(5);
-
-/// Number of leaders that are killed, unless `QUORATE_FAILOVERS` is set.
-const KILLS: u64 = 2;
 
 #[derive(Default)]
 struct Tally {
@@ -122,8 +119,7 @@ fn start(servers: &[String], tally: &Arc<Tally>) -> thread::JoinHandle<Vec<(Stri
 
 #[test]
 fn what_is_counted_is_counted_once_and_seen_whoever_leads_and_whoever_is_asked() {
-    let _machine = machine();
-    let kills = setting("QUORATE_FAILOVERS").unwrap_or(KILLS);
+    let kills = setting("QUORATE_FAILOVERS").unwrap_or(sample_or_all(2, 10));
     let load = Load {
         connections: 1,
         callers: 1,
@@ -141,7 +137,7 @@ fn what_is_counted_is_counted_once_and_seen_whoever_leads_and_whoever_is_asked()
     for _ in 0..kills {
         let counted = tally.counted.load(Ordering::Relaxed);
         wait_for("counters that go on", || {
-            (tally.counted.load(Ordering::Relaxed) > counted + 1000 || counting.is_finished()).then_some(())
+            (tally.counted.load(Ordering::Relaxed) > counted + 200 || counting.is_finished()).then_some(())
         });
         let leader = wait_for("a leader", || scene.leader());
         scene.kill(leader);

@@ -16,25 +16,18 @@ use quorate_protocol::Quorums;
 
 use super::clients::{Counts, Load};
 use super::scene::{Scene, Setup};
-use super::support::wait_for;
-use super::{machine, seed, setting};
+use super::seed;
+use super::support::{sample_or_all, setting, wait_for};
 
 /// Deadline of each call, the same as the client's default.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 const CLIENTS: usize = 64;
 
-/// Number of leaders that are killed, unless `QUORATE_FAILOVERS` is set.
-const KILLS: u64 = 2;
-
-/// Shortest length of the test in seconds, unless `QUORATE_FAILOVER_SECONDS` is set.
-const SECONDS: u64 = 4;
-
 #[test]
 fn clients_outlive_failovers_and_lose_nothing() {
-    let _machine = machine();
-    let kills = setting("QUORATE_FAILOVERS").unwrap_or(KILLS);
-    let time = Duration::from_secs(setting("QUORATE_FAILOVER_SECONDS").unwrap_or(SECONDS));
+    let kills = setting("QUORATE_FAILOVERS").unwrap_or(sample_or_all(2, 10));
+    let time = Duration::from_secs(setting("QUORATE_FAILOVER_SECONDS").unwrap_or(sample_or_all(2, 60)));
     let load = Load {
         connections: CLIENTS,
         callers: 1,

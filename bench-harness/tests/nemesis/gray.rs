@@ -4,25 +4,21 @@
 //! before.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bench_harness::model::plan::LinkSettings;
 use quorate_client::NodeStatus;
 
 use super::clients::{CALL, Load};
-use super::machine;
 use super::scene::{Scene, Setup};
-use super::support::wait_for;
+use super::support::{sample_or_all, wait_for};
 use quorate_protocol::Quorums;
-
-/// Number of timed writes. They are made one after another beside the load.
-const WRITES: usize = 500;
 
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 
 const SLOW_LINK: Duration = Duration::from_millis(100);
 
-/// Rate of a narrow link, in bytes per second. The load writes more than that.
+/// Rate of a narrow link, in bytes per second.
 const NARROW_LINK: u64 = 50_000;
 
 /// A disk that makes no progress for this long is stuck.
@@ -40,11 +36,12 @@ fn leader_and_follower(scene: &Scene) -> (u8, u8) {
     (leader, scene.nodes().rev().find(|node| *node != leader).unwrap())
 }
 
-/// The 99th percentile of the time of a write.
+/// The 99th percentile of the time of a write. The writes are made one after another beside the load.
 fn p99(scene: &mut Scene, when: &str) -> Duration {
-    let mut times: Vec<_> = (0..WRITES).map(|_| scene.wait_for_progress(when)).collect();
+    let writes = sample_or_all(50, 500);
+    let mut times: Vec<_> = (0..writes).map(|_| scene.wait_for_progress(when)).collect();
     times.sort_unstable();
-    times[WRITES * 99 / 100]
+    times[writes * 99 / 100]
 }
 
 /// Measures how long writes take before and during a fault, which `begin` injects. Prints the 99th percentile
@@ -52,13 +49,11 @@ fn p99(scene: &mut Scene, when: &str) -> Duration {
 fn compare(scene: &mut Scene, what: &str, begin: impl FnOnce(&mut Scene)) {
     let healthy = p99(scene, "a healthy cluster");
     begin(scene);
-    let began = Instant::now();
     let slow = p99(scene, what);
     println!(
-        "{what}: p99 of a write {:.2} ms, {:.2} times that before ({WRITES} writes in {:.1?})",
+        "{what}: p99 of a write {:.2} ms, {:.2} times that before",
         slow.as_secs_f64() * 1e3,
         slow.as_secs_f64() / healthy.as_secs_f64(),
-        began.elapsed(),
     );
 }
 
@@ -95,7 +90,6 @@ fn wait_stuck(scene: &Scene, node: u8) {
 
 #[test]
 fn a_follower_that_is_slow_in_any_way_holds_nobody_up() {
-    let _machine = machine();
     let mut scene = start();
     let (_, slow) = leader_and_follower(&scene);
 
@@ -115,6 +109,7 @@ fn a_follower_that_is_slow_in_any_way_holds_nobody_up() {
     compare(&mut scene, "a follower whose links carry 50 kB/s", |scene| {
         let narrow = LinkSettings { bytes_per_second: Some(NARROW_LINK), ..LinkSettings::default() };
         scene.cluster.set_link(slow, narrow).unwrap();
+        scene.write_much();
         wait_behind(scene, slow, SLOW_LINK);
     });
     scene.heal_links();
@@ -128,7 +123,6 @@ fn a_follower_that_is_slow_in_any_way_holds_nobody_up() {
 
 #[test]
 fn a_leader_whose_disk_hangs_gives_way_while_its_process_goes_on() {
-    let _machine = machine();
     let mut scene = start();
     let (old, _) = leader_and_follower(&scene);
     let process = scene.cluster.process_id(old);

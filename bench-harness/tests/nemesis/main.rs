@@ -6,8 +6,8 @@
 //! - `/livez` must succeed on each running node, whatever its links and its disk do (`liveness.rs`).
 //! - At the end, all nodes must hold the same data.
 //!
-//! By default this takes about half a minute. These commands run a million calls, or a longer time with
-//! another seed, or with 64 clients that make one call at a time:
+//! By default each cluster gets about one round of faults. These commands run a million calls, or a longer
+//! time with another seed, or with 64 clients that make one call at a time:
 //!
 //! ```sh
 //! QUORATE_NEMESIS_OPS=1000000 cargo test -p bench-harness --test nemesis linearizable -- --nocapture
@@ -34,7 +34,6 @@ mod scene;
 #[path = "../support/mod.rs"]
 mod support;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use checker::Summary;
@@ -42,9 +41,7 @@ use clients::{CALL, Load};
 use faults::{Nemesis, Tally};
 use quorate_protocol::Quorums;
 use scene::{Scene, Setup};
-
-/// Length of the test for all clusters together, in seconds, unless `QUORATE_NEMESIS_SECONDS` is set.
-const SECONDS: u64 = 20;
+use support::{sample_or_all, setting};
 
 /// From this number of answered calls on, every kind of fault must have occurred.
 const CALLS_LONG: u64 = 1_000_000;
@@ -54,19 +51,6 @@ const CLUSTERS: [(u8, u8); 5] = [(3, 2), (3, 1), (3, 3), (5, 3), (4, 3)];
 
 /// MiB of entries between two checkpoints, unless `QUORATE_NEMESIS_CHECKPOINT_MIB` is set.
 const CHECKPOINT_MIB: u64 = 1;
-
-/// Real processes need the whole machine, so these tests run one after another.
-static MACHINE: Mutex<()> = Mutex::new(());
-
-fn machine() -> MutexGuard<'static, ()> {
-    MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Reads a number from an environment variable.
-fn setting(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
-}
 
 fn seed() -> u64 {
     setting("QUORATE_NEMESIS_SEED").unwrap_or(2026)
@@ -98,9 +82,10 @@ fn torment((replicas, quorum): (u8, u8), seed: u64, time: Duration, calls: u64) 
 
 #[test]
 fn real_processes_are_linearizable_under_a_nemesis_and_go_on_while_there_is_a_quorum() {
-    let _machine = machine();
-    let calls = setting("QUORATE_NEMESIS_OPS").unwrap_or(0).div_ceil(CLUSTERS.len() as u64);
-    let seconds = setting("QUORATE_NEMESIS_SECONDS").unwrap_or(SECONDS);
+    let calls = setting("QUORATE_NEMESIS_OPS")
+        .unwrap_or(sample_or_all(0, CALLS_LONG))
+        .div_ceil(CLUSTERS.len() as u64);
+    let seconds = setting("QUORATE_NEMESIS_SECONDS").unwrap_or(sample_or_all(5, 120));
     let time = Duration::from_secs(seconds) / CLUSTERS.len() as u32;
     let (mut summary, mut tally) = (Summary::default(), Tally::default());
     for (place, cluster) in CLUSTERS.into_iter().enumerate() {

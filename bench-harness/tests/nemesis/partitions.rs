@@ -16,17 +16,14 @@ use std::time::Duration;
 
 use super::clients::{CALL, Load};
 use super::scene::{Scene, Setup};
-use super::support::wait_for;
-use super::{machine, seed, setting};
+use super::seed;
+use super::support::{sample_or_all, setting, wait_for};
 use quorate_protocol::Quorums;
 
 /// Bit i of a state cuts direction i.
 const DIRECTIONS: [(u8, u8); 6] = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
 
 const STATES: u8 = 1 << DIRECTIONS.len();
-
-/// Number of states that are tested by default.
-const SAMPLE: u64 = 16;
 
 /// Longest default time that a node waits for a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(600);
@@ -90,7 +87,6 @@ fn print(seen: &[Observations]) {
 
 #[test]
 fn in_all_states_of_the_links_a_node_that_reaches_a_quorum_both_ways_leads() {
-    let _machine = machine();
     let mut random = fastrand::Rng::with_seed(seed());
     let load = Load {
         connections: 6,
@@ -104,12 +100,13 @@ fn in_all_states_of_the_links_a_node_that_reaches_a_quorum_both_ways_leads() {
     let mut scene = Scene::start(Setup { quorums: Quorums::new(3, 2).unwrap(), load, checkpoint_mib: 1 });
     let mut states: Vec<u8> = (0..STATES).collect();
     random.shuffle(&mut states);
-    states.truncate(setting("QUORATE_PARTITIONS").unwrap_or(SAMPLE) as usize);
+    states.truncate(setting("QUORATE_PARTITIONS").unwrap_or(sample_or_all(8, STATES.into())) as usize);
     let mut seen = Vec::new();
     for state in states {
         if random.u8(..3) > 0 {
             scene.heal_links();
             scene.wait_for_progress(&format!("healed, before state {state:06b}"));
+            scene.write_much();
         }
         seen.push(go_through(&mut scene, state));
     }
@@ -117,14 +114,16 @@ fn in_all_states_of_the_links_a_node_that_reaches_a_quorum_both_ways_leads() {
     assert!(seen.iter().any(|seen| seen.held > 0), "nothing was sent into any cut");
     scene.heal_links();
     for node in scene.nodes() {
-        wait_for("a checkpoint", || (scene.status(node)?.view().checkpoint > 0).then_some(()));
+        wait_for("a checkpoint", || {
+            scene.write_much();
+            (scene.status(node)?.view().checkpoint > 0).then_some(())
+        });
     }
     scene.finish();
 }
 
 #[test]
 fn a_leader_that_hears_too_few_for_a_write_gives_way_to_one_that_hears_enough() {
-    let _machine = machine();
     let load = Load {
         connections: 2,
         callers: 2,

@@ -386,6 +386,11 @@ impl Scene {
         summary
     }
 
+    /// Tries to write a quarter of a MiB beside the load, whose small values take long to fill a log or a link.
+    pub(crate) fn write_much(&self) {
+        let _ = smol::block_on(self.probe.set("much", vec![0; 256 << 10]));
+    }
+
     /// Saves the history beside the nodes' logs.
     fn keep(&self, calls: &[Call]) {
         let mut sorted = calls.to_vec();

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use crate::support::{PROGRAM, harness, nodes_of, saved, signal, text, wait_for_progress, wait_until_gone};
+use crate::support::{
+    PROGRAM, harness, nodes_of, saved, side_by_side, signal, text, wait_for_progress, wait_until_gone,
+};
 use bench_harness::model::report::{Report, State};
 use quorate_command_line::hangup;
 use rustix::process::{Pid, Signal, kill_process};
@@ -99,7 +101,7 @@ fn a_short_run_measures_two_followers_and_loses_nothing() {
     let directory = tempfile::tempdir().unwrap();
     // A fixed leader, a quorum of all replicas and a long deadline make this test independent of the
     // machine's speed.
-    let arguments = "--duration 1s --warmup 200ms --clients 8 --keys 1000 --format json --leader 1 --quorum 3 \
+    let arguments = "--duration 500ms --warmup 100ms --clients 8 --keys 1000 --format json --leader 1 --quorum 3 \
                      --deadline 60s";
     let output = harness(directory.path(), arguments).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
@@ -140,7 +142,8 @@ fn every_quorum_is_a_row_of_the_table() {
 fn an_interrupt_ends_with_130_saves_what_was_measured_and_leaves_no_node() {
     // If the tests were started with `nohup`, the harness ignores SIGHUP, too.
     let signals = [Signal::INT, Signal::TERM, Signal::HUP];
-    for asked in signals.into_iter().filter(|signal| *signal != Signal::HUP || !hangup::is_ignored()) {
+    let heeded = signals.into_iter().filter(|signal| *signal != Signal::HUP || !hangup::is_ignored());
+    side_by_side(heeded, |asked| {
         let directory = tempfile::tempdir().unwrap();
         let arguments = "--leader 1 --duration 60s --warmup 0s --clients 4";
         let mut child = harness(directory.path(), arguments).spawn().unwrap();
@@ -155,7 +158,7 @@ fn an_interrupt_ends_with_130_saves_what_was_measured_and_leaves_no_node() {
         let run = &report.runs[0];
         assert!(run.interrupted && run.duration_s < 60.0 && run.writes.acknowledged > 0, "{run:?}");
         assert_eq!(run.verified, None);
-    }
+    });
 }
 
 /// A shell command that runs the harness in the same way as [`harness`].
@@ -184,14 +187,14 @@ fn a_harness_that_was_started_with_nohup_goes_on_without_its_terminal() {
 
 #[test]
 fn output_that_cannot_be_written_ends_no_measurement() {
-    for lost in [">/dev/full 2>/dev/full", ">&- 2>&-", "| true", "2>&1 | head -n 1"] {
+    side_by_side([">/dev/full 2>/dev/full", ">&- 2>&-", "| true", "2>&1 | head -n 1"], |lost| {
         let directory = tempfile::tempdir().unwrap();
         let line = line(directory.path(), "--leader 1 --duration 300ms --warmup 0s --clients 4");
         let code = directory.path().join("code");
         let output = shell(&format!("{{ {line}; echo $? >{}; }} {lost}", code.display())).output().unwrap();
         assert_eq!(std::fs::read_to_string(code).unwrap(), "0\n", "{lost}: {}", text(&output.stderr));
         assert_eq!(saved(directory.path()).state, State::Complete, "{lost}");
-    }
+    });
 }
 
 #[test]
@@ -215,7 +218,9 @@ fn runs_that_begin_at_the_same_time_have_a_directory_each() {
     let directory = tempfile::tempdir().unwrap();
     let run = || {
         let mut command = Command::new(PROGRAM);
-        command.current_dir(&directory).args("--replicas 1 --duration 1s --warmup 0s --clients 1".split(' '));
+        command
+            .current_dir(&directory)
+            .args("--replicas 1 --duration 300ms --warmup 0s --clients 1".split(' '));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let runs: Vec<_> = (0..3).map(|_| run()).collect();

@@ -7,7 +7,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    DEADLINE, PROGRAM, harness, listen_address, nodes_of, saved, signal, text, wait_for, wait_for_progress,
+    DEADLINE, PROGRAM, harness, listen_address, nodes_of, sample_or_all, saved, side_by_side, signal, text,
+    wait_for, wait_for_progress,
 };
 use bench_harness::model::plan::Plan;
 use bench_harness::model::report::{Report, Run, State};
@@ -33,9 +34,11 @@ fn run_of(arguments: &str) -> Run {
 }
 
 #[test]
-fn a_constant_rate_has_exactly_the_calls_that_it_should() {
-    let run = run_of("--rate 300 --arrivals constant --clients 4 --duration 2s --warmup 300ms --keys 1000");
-    assert!(run.generator.scheduled.abs_diff(600) <= 1, "{:?}", run.generator.scheduled);
+fn a_constant_rate_has_exactly_its_calls_the_stages_of_the_lag_add_up_and_an_idle_cluster_has_none() {
+    let run = run_of(
+        "--leader 1 --rate 23 --arrivals constant --clients 2 --duration 2s --warmup 200ms --keys 100",
+    );
+    assert!(run.generator.scheduled.abs_diff(46) <= 1, "{:?}", run.generator.scheduled);
     // If the machine stalls at the end of the run, the last calls may be missing.
     assert!(
         run.generator.issued <= run.generator.scheduled && run.generator.issued > 0,
@@ -46,11 +49,21 @@ fn a_constant_rate_has_exactly_the_calls_that_it_should() {
     assert_eq!(writes.acknowledged + writes.refused + writes.unknown, run.generator.issued);
     assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), writes.acknowledged);
     assert_eq!(run.generator.schedule_lag_us.count, run.generator.issued);
+    for follower in &run.followers {
+        let (lag, stages) = (follower.lag_us.as_ref().unwrap(), follower.stages.as_ref().unwrap());
+        let sum = stages.queue_us.mean + stages.network_us.mean + stages.disk_us.mean;
+        assert!((sum - lag.mean).abs() <= lag.mean * 0.05, "{sum} is not {}", lag.mean);
+        // At this rate, the cluster is idle most of the time.
+        assert!(
+            follower.samples.iter().any(|sample| (sample.entries, sample.lag_us) == (0, 0)),
+            "{follower:?}"
+        );
+    }
 }
 
 #[test]
 fn reads_are_measured_beside_writes_and_come_from_followers_when_asked() {
-    for from in ["leader", "followers"] {
+    side_by_side(["leader", "followers"], |from| {
         let arguments = format!(
             "--leader 1 --reads 50% --read-from {from} --clients 8 --duration 500ms --warmup 100ms --deadline 60s"
         );
@@ -58,7 +71,7 @@ fn reads_are_measured_beside_writes_and_come_from_followers_when_asked() {
         let reads = run.reads.expect("reads were asked for");
         assert!(reads.acknowledged > 0 && run.writes.acknowledged > 0, "{from}");
         assert_eq!((reads.refused, reads.unknown), (0, 0), "{:?}", reads.reasons);
-    }
+    });
 }
 
 #[test]
@@ -108,11 +121,10 @@ fn writes_count_for_the_copies_that_they_get_while_a_follower_is_dead() {
 }
 
 #[test]
-fn a_single_node_has_one_copy_and_without_probes_nothing_is_said_about_copies() {
-    let arguments = "--replicas 1 --quorum 1 --clients 4 --duration 1s --warmup 200ms --keys 1000";
-    let run = run_of(&format!("{arguments} --probes 50"));
+fn a_single_node_has_one_copy() {
+    let run =
+        run_of("--replicas 1 --quorum 1 --probes 50 --clients 4 --duration 1s --warmup 200ms --keys 1000");
     assert_eq!(copies_of(&run).into_keys().collect::<Vec<_>>(), [1]);
-    assert_eq!(run_of(&format!("{arguments} --probes 0")).receipts, None);
 }
 
 #[test]
@@ -123,21 +135,7 @@ fn the_last_calls_of_a_short_run_take_what_the_link_takes_and_count_over_the_tim
     assert!(run.writes.latency_us.min >= round_trip_us * 0.99, "{:?}", run.writes.latency_us);
     assert!(run.writes.per_second <= 1e6 / round_trip_us + 0.1, "{:?}", run.writes);
     assert!(run.duration_s >= 1.0, "{}", run.duration_s);
-}
-
-#[test]
-fn the_stages_of_the_lag_add_up_and_an_idle_cluster_has_none() {
-    let run = run_of("--leader 1 --rate 20 --clients 2 --duration 2s --warmup 200ms --keys 100");
-    for follower in &run.followers {
-        let (lag, stages) = (follower.lag_us.as_ref().unwrap(), follower.stages.as_ref().unwrap());
-        let sum = stages.queue_us.mean + stages.network_us.mean + stages.disk_us.mean;
-        assert!((sum - lag.mean).abs() <= lag.mean * 0.05, "{sum} is not {}", lag.mean);
-        // At 20 writes per second, the cluster is idle most of the time.
-        assert!(
-            follower.samples.iter().any(|sample| (sample.entries, sample.lag_us) == (0, 0)),
-            "{follower:?}"
-        );
-    }
+    assert_eq!(run.receipts, None, "without probes, nothing is said about copies");
 }
 
 #[test]
@@ -160,7 +158,7 @@ fn a_leader_that_is_killed_has_a_successor_which_the_report_names() {
     // killed node is back.
     let run = wait_for("a successor", || {
         let run = run_of(
-            "--fault 500ms_kill_leader --fault 5s_restart_leader --election-timeout 1s --clients 4 --duration 6s \
+            "--fault 500ms_kill_leader --fault 3s_restart_leader --election-timeout 1s --clients 4 --duration 4s \
              --warmup 200ms --keys 1000",
         );
         let [kill, restart] = run.events.as_slice() else { panic!("{:?}", run.events) };
@@ -200,7 +198,7 @@ async fn longest_time_between_writes(client: &Client, nodes: &[u32]) -> Duration
 
 #[test]
 fn the_time_without_writes_after_a_killed_leader_is_what_another_client_sees() {
-    for quorum in 1..=3 {
+    for quorum in sample_or_all(2..=2, 1..=3) {
         // On a machine that stalls, one of the two clients may be held up, or the harness may end before this
         // test's client has seen the failover.
         wait_for("a run in which both see the same", || {
@@ -379,7 +377,7 @@ fn a_closed_cluster_is_measured_with_a_token_that_nothing_shows() {
     ] {
         let mut command = std::process::Command::new(PROGRAM);
         command.args(["--connect", &cluster.addresses().join(",")]).args(options.split_whitespace());
-        command.args("--output out --duration 1s --warmup 0s --clients 2 --keys 50".split(' '));
+        command.args("--output out --duration 300ms --warmup 0s --clients 2 --keys 50".split(' '));
         let output = command.env("QUORATE_TOKEN", variable).current_dir(&directory).output().unwrap();
         let said = text(&output.stdout) + &text(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{said}");

@@ -16,6 +16,26 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_bench-harness");
 /// How long the tests wait for a condition before they fail.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
+/// Reads a number from an environment variable.
+pub(crate) fn setting(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
+}
+
+/// How much a test tries: a sample, or all with `QUORATE_EXHAUSTIVE=1`.
+pub(crate) fn sample_or_all<T>(sample: T, all: T) -> T {
+    if setting("QUORATE_EXHAUSTIVE").is_some_and(|on| on != 0) { all } else { sample }
+}
+
+/// Tests all variants at once, as a short run waits for most of its time.
+pub(crate) fn side_by_side<T: Send>(variants: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {
+    thread::scope(|scope| {
+        for variant in variants {
+            scope.spawn(|| test(variant));
+        }
+    });
+}
+
 pub(crate) fn harness(directory: &Path, arguments: &str) -> Command {
     let mut command = Command::new(PROGRAM);
     command.arg("--output").arg(directory.join("out")).arg("--data-dir").arg(directory.join("data"));

@@ -112,7 +112,7 @@ fn a_change_has_the_sign_and_the_size_that_follow_from_the_medians() {
 
 #[test]
 fn of_a_hundred_figures_of_equal_runs_at_most_one_differs() {
-    let reports: Vec<_> = (0..20).map(|seed| repeated(5, seed)).collect();
+    let reports: Vec<_> = (0..sample::sample_or_all(8, 20)).map(|seed| repeated(5, seed)).collect();
     let mut figures = 0;
     let mut differing = 0;
     for (index, before) in reports.iter().enumerate() {
@@ -123,7 +123,8 @@ fn of_a_hundred_figures_of_equal_runs_at_most_one_differs() {
             differing += compared.iter().filter(|figure| figure.differs()).count();
         }
     }
-    assert!(figures == 190 * 9 && differing * 100 <= figures, "{differing} of {figures} differ");
+    let pairs = reports.len() * (reports.len() - 1) / 2;
+    assert!(figures == pairs * 9 && differing * 100 <= figures, "{differing} of {figures} differ");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! A realistic report for tests of the modules that read reports: three quorums, two followers, and every
 //! field filled in.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -9,6 +10,11 @@ use super::*;
 use crate::model::floor::{Floor, FloorPart};
 use crate::model::plan::tests::case;
 use crate::model::plan::{Arrivals, PeerKind, Place, Plan, Spacing, System};
+
+/// How much a test tries: a sample, or all with `QUORATE_EXHAUSTIVE=1`.
+pub(crate) fn sample_or_all<T>(sample: T, all: T) -> T {
+    if std::env::var_os("QUORATE_EXHAUSTIVE").is_some_and(|on| on != "0") { all } else { sample }
+}
 
 /// Random numbers around a median, in the unit of the histogram.
 pub(crate) fn spread(median: u64, count: u64) -> Histogram<u64> {
@@ -34,8 +40,13 @@ pub(crate) fn whole() -> Report {
     report
 }
 
-/// A run of quorum n of 3.
+/// A run of quorum n of 3. Each is made once, as its histograms take longer than most tests.
 pub(crate) fn run(quorum: u8) -> Run {
+    static RUNS: LazyLock<Vec<Run>> = LazyLock::new(|| (1..=5).map(new_run).collect());
+    RUNS[usize::from(quorum) - 1].clone()
+}
+
+fn new_run(quorum: u8) -> Run {
     let case = case(quorum);
     let seconds = case.load.duration.as_secs();
     let median_ns = 1_000_000 + u64::from(quorum) * 150_000;
@@ -209,6 +220,11 @@ pub(crate) fn run_with_a_kill(quorum: u8, without_writes_s: f64) -> Run {
 /// A large report: five quorums of five replicas, each measured three times at a given rate with some reads
 /// and a paused follower, and a run of another system.
 pub(crate) fn large() -> Report {
+    static LARGE: LazyLock<Report> = LazyLock::new(new_large);
+    LARGE.clone()
+}
+
+fn new_large() -> Report {
     let mut report = report();
     for quorum in 1..=5 {
         report.runs.extend((1..=3).map(|repeat| run_of_five(quorum, repeat)));

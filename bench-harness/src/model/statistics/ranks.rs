@@ -210,6 +210,7 @@ fn tail(before: usize, after: usize) -> Box<dyn Fn(usize) -> f64> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::model::report::sample::sample_or_all;
 
     /// Noise of the runs, as a fraction of the figure.
     const NOISE: f64 = 0.03;
@@ -287,7 +288,7 @@ pub(crate) mod tests {
     #[test]
     fn the_approximation_continues_the_exact_numbers() {
         let mut random = fastrand::Rng::with_seed(2);
-        for round in 0..20 {
+        for round in (0..20).step_by(sample_or_all(6, 1)) {
             let (before, after) =
                 (runs(&mut random, 32, 100.0), runs(&mut random, 32, 100.0 + round as f64 * 0.1));
             let (before, after): (Vec<_>, Vec<_>) =
@@ -332,16 +333,20 @@ pub(crate) mod tests {
     #[test]
     fn intervals_hold_the_truth_as_often_as_they_say() {
         let mut random = fastrand::Rng::with_seed(3);
-        for (count, alpha) in [(5, 0.01), (10, 0.05), (40, 0.05)] {
-            let missed = (0..1_000)
+        let few = sample_or_all(200, 1_000);
+        for (count, alpha, tries) in [(5, 0.01, 1_000), (10, 0.05, few), (40, 0.05, few)] {
+            let missed = (0..tries)
                 .filter(|_| {
                     let (before, after) = (runs(&mut random, count, 100.0), runs(&mut random, count, 120.0));
                     let (low, high) = shift(&before, &after, alpha).unwrap().interval.unwrap();
                     !(low..=high).contains(&1.2)
                 })
                 .count();
-            // About 1,000 × `alpha` intervals should miss the true ratio. The factor 1.5 allows for chance.
-            assert!((missed as f64) < 1_000.0 * alpha * 1.5, "{missed} of 1000 intervals miss at {alpha}");
+            // A part `alpha` of the intervals should miss the true ratio. The factor 1.5 allows for chance.
+            assert!(
+                (missed as f64) < f64::from(tries) * alpha * 1.5,
+                "{missed} of {tries} intervals miss at {alpha}"
+            );
         }
     }
 
