@@ -6,6 +6,7 @@
 //! count either.
 
 mod lone_node;
+#[path = "../samples/mod.rs"]
 mod samples;
 
 use std::env;
