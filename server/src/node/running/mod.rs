@@ -39,8 +39,10 @@ impl Running {
     pub(super) fn start(base: &mut Base, mut recovered: Recovered) -> Self {
         let (settings, identity) = (&base.settings, base.members.identity());
         let (writes, reads) = (Writes::new(identity), Reads::new(&recovered));
-        if recovered.members == Membership::default() {
-            recovered.members = identity.membership(); // The directory did not record the members yet.
+        for members in [&mut recovered.members, &mut base.storage.checkpoints.members] {
+            if *members == Membership::default() {
+                *members = identity.membership(); // The directory did not record the members yet.
+            }
         }
         let replica = Replica::new(
             replica::Settings {

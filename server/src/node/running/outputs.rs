@@ -150,7 +150,13 @@ impl Running {
         generation: Option<u64>,
         effects: &mut impl Effects,
     ) {
-        base.storage.restore(index, generation.is_some(), base.settings.watch_history_bytes, effects);
+        base.storage.restore(
+            index,
+            generation.is_some(),
+            base.settings.watch_history_bytes,
+            base.members.identity(),
+            effects,
+        );
         base.access.store_replaced(&base.storage.store, &self.replica);
         self.reads.watches.store_replaced();
         self.reads.watches.end_forbidden(&mut Turn { now, replica: &mut self.replica, base }, effects);

@@ -1,6 +1,7 @@
 //! Decides when the node takes a checkpoint, and what the log may drop afterwards.
 
 use quorate_protocol::Index;
+use quorate_protocol::entry::Entry;
 
 use super::Storage;
 use crate::checkpoint::{self, BlockPace, CheckpointEvent, CheckpointHeader};
@@ -44,6 +45,9 @@ pub(crate) struct Checkpoints {
     /// The last applied entry when this node last asked for the removal of partly received checkpoints. It
     /// asks again only when it has applied more, or after a failure.
     parts_removed_at: Index,
+    /// The members after the applied entries. The replica's own list would not do: it forgets the index of old
+    /// changes, and may be many changes ahead of the store.
+    pub(crate) members: Membership,
 }
 
 impl Checkpoints {
@@ -61,6 +65,16 @@ impl Checkpoints {
             previous,
             made_room_at: 0,
             parts_removed_at: 0,
+            members: Membership::default(),
+        }
+    }
+
+    /// Follows the members, if an applied entry changes them.
+    #[inline]
+    pub(super) fn follow_members(&mut self, entry: &Entry<'_>) {
+        if let Some(change) = entry.membership_change() {
+            self.members.set(entry.index, Some(change));
+            self.members.commit(entry.index);
         }
     }
 
@@ -269,8 +283,8 @@ impl Storage {
         if is_on(Mutant::LogDroppedEarly) {
             effects.log(LogCommand::DropBefore(index + 1));
         }
-        let (members, configuration) =
-            (replica.members().at(index), replica.members().configuration_at(index));
+        let applied = &self.checkpoints.members;
+        let (members, configuration) = (applied.at(index), applied.configuration_at(index));
         effects.begin_checkpoint(CheckpointHeader { index, term, cluster, terms, members, configuration });
     }
 

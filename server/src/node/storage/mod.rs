@@ -143,6 +143,7 @@ impl Storage {
     ) {
         self.checksum.add(entry);
         self.memory.applied(entry.index);
+        self.checkpoints.follow_members(entry);
         effects.applied(entry);
         if self.checkpoints.applied(entry.index, entry.bytes.len(), self.store.bytes()) {
             self.begin_checkpoint(entry.index, replica, identity, effects);

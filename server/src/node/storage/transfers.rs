@@ -171,9 +171,10 @@ impl Storage {
         index: Index,
         new_log: bool,
         history_bytes: usize,
+        identity: &Identity,
         effects: &mut impl Effects,
     ) {
-        let Installed { info, mut store, .. } =
+        let Installed { header, info, mut store, .. } =
             self.installed.take().expect("what is restored was installed in this turn");
         debug_assert_eq!(info.index, index);
         tracing::info!(
@@ -187,6 +188,7 @@ impl Storage {
         effects.discard(std::mem::replace(&mut self.store, store));
         self.checksum = Checksum::after(index);
         self.memory.applied(index);
+        self.checkpoints.members = members_at(&header, identity);
         self.checkpoints.count_from(self.store.bytes());
     }
 

@@ -435,3 +435,33 @@ fn a_leader_lets_another_one_try_its_new_address() {
     assert_ne!(next, first);
     assert_eq!(members(&world.ask(next, Operation::Members)).index, 0);
 }
+
+#[test]
+fn a_checkpoint_has_the_members_of_its_index_however_many_changes_are_applied_with_it() {
+    let mut world = World::led(3, 2, Leadership::Elected, |settings| {
+        settings.replica_addresses = (1..=3).map(|id| (node_id(id), format!("host:{id}"))).collect();
+        settings.checkpoint_interval_bytes = 50_000;
+    })
+    .form();
+    let leader = world.wait_for_leader();
+    let away = follower(leader);
+    world.isolate(away);
+    world.ask(leader, set("large", &"v".repeat(50_000))).receipt();
+    for _ in 0..20 {
+        members(&configure(&mut world, leader, set_address(4, "host:4")));
+        members(&configure(&mut world, leader, ConfigurationChange::Remove { node: node_id(4) }));
+    }
+    world.meet_all();
+    let (from, now) = (world.identity(leader), world.now);
+    for _ in 0..10 {
+        world.deliver(leader);
+        // The follower takes all appends that wait for it in one turn.
+        while let Some((_, bytes)) = world.machine(away).inbox.pop_front() {
+            world.machine(away).handle(now, Event::message(from, &bytes).unwrap());
+        }
+        world.finish(away);
+        world.work_log(away);
+    }
+    let [early, late] = [leader, away].map(|id| world.machine(id).checkpoints.clone());
+    assert_eq!((early.len(), &early), (1, &late));
+}

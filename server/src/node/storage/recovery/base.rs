@@ -52,13 +52,12 @@ impl Base {
         }
     }
 
-    /// The members from which the replay starts. `noted` are those in the files that list the members.
-    pub(super) fn members(&self, identity: &Identity, noted: Option<&Membership>) -> Membership {
-        let members = match &self.header {
+    /// The members at the checkpoint's last entry.
+    pub(super) fn members(&self, identity: &Identity) -> Membership {
+        match &self.header {
             Some(header) => members_at(header, identity),
             None => identity.membership(),
-        };
-        Membership::of_checkpoint(members, self.index(), noted)
+        }
     }
 
     /// The last entry of the checkpoint before this one; `None` if there is no usable one.

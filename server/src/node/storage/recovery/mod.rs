@@ -178,9 +178,11 @@ impl Start<'_> {
 
         let reader = log.reader();
         let noted = directory::load_members(disk, path)?;
-        let members = base.members(&identity, noted.as_ref());
+        let members = Membership::of_checkpoint(base.members(&identity), base.index(), noted.as_ref());
         let interval_bytes = self.node.checkpoint_interval_bytes;
-        let checkpoints = Checkpoints::new(interval_bytes, base.index(), older.unwrap_or(0), store.bytes());
+        let mut checkpoints =
+            Checkpoints::new(interval_bytes, base.index(), older.unwrap_or(0), store.bytes());
+        checkpoints.members = base.members(&identity);
         let marks = if base.index() > 0 { directory::load_checksum(disk, path) } else { [].into() };
         let checksum = Checksum::resume(base.index(), marks);
         let mut replay = Replay::run(&reader, &recovery, &base, store, members, checksum, checkpoints)?;

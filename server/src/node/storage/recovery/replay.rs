@@ -101,6 +101,7 @@ impl Replay {
         for (entry, decoded) in batch.drain(..) {
             self.store.apply_decoded(&decoded);
             self.checksum.add(&entry);
+            self.checkpoints.follow_members(&entry);
             self.checkpoints.replayed(entry.index, entry.bytes.len(), self.store.bytes());
             self.applied = entry.index;
         }
