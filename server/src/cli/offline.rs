@@ -32,7 +32,7 @@ pub(super) enum Tool {
     /// Run a whole cluster on this machine, to try Quorate or to develop with it
     ///
     /// Starts one process for each node, listening only at 127.0.0.1, and says how to reach them once the
-    /// cluster takes writes. A node that ends is reported, and the others go on. Ctrl-C stops all nodes. The
+    /// cluster takes writes. If a node ends after that, the others go on. Ctrl-C stops all nodes. The
     /// next start goes on with their data.
     #[command(after_help = local::AFTER_HELP)]
     Local(Local),

@@ -7,22 +7,7 @@
 //! simulator runs the same code as production.
 //!
 //! A node is *forming* until all replicas have met, and *running* from then on. Only a running node has a
-//! replica. Each part below owns its state, and imports only the parts after it.
-//!
-//! | part | owns |
-//! |---|---|
-//! | `running`, `forming` | the order of all that happens at an event and at the end of a turn |
-//! | `writes` | the writes and sessions that are in the log and not answered |
-//! | `reads` | the reads that wait, the watches, and how old the data is |
-//! | `administration` | the admissions, changes of members and leadership transfers under way |
-//! | `base` | the four parts below, which a forming node has, too |
-//! | `access` | the users, and who each client is |
-//! | `members` | the identity, the members' addresses, the links, and the comparison of checksums |
-//! | `storage` | the store, the log's and the checkpoints' bookkeeping, and the limits of memory and disk |
-//! | `metrics` | counters and histograms |
-//!
-//! `status` and `health` own nothing, and report on these parts. `connections` has the methods of [`Node`] that
-//! the event loop calls for handshakes and links.
+//! replica. Each folder owns its state: `docs/architecture.md` lists them in the order of their imports.
 //!
 //! # Invariants
 //!

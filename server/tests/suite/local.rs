@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_client::Client;
+use quorate_client::{Client, ConfigurationChange};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{PATIENCE, PROGRAM, Server, command, wait_for};
@@ -91,7 +91,7 @@ fn a_local_cluster_outlives_its_leader_keeps_its_data_and_leaves_no_process() {
     assert!(files.all(|file| file.path().extension().is_none_or(|extension| extension != "pid")));
 
     for other in ["--port 0 --replicas 5", "--port 0 --quorum 3"] {
-        assert_refused(local(directory, other), 3, "has the data of a cluster with --replicas 3 --quorum 2");
+        assert_refused(local(directory, other), 3, "has a cluster with --replicas 3 --quorum 2");
     }
     assert_refused(local(directory, "--port 0 --data cluster/node-1"), 3, "the data of a single node");
     let (second, _, client) = start(local(directory, "--port 0 --replicas 3 --quorum 2"), directory);
@@ -99,6 +99,26 @@ fn a_local_cluster_outlives_its_leader_keeps_its_data_and_leaves_no_process() {
     signal(pid(directory, "node-1"), Signal::STOP);
     second.signal(Signal::KILL);
     wait_for("the end of all nodes", || (processes_in(directory) == 0).then_some(()));
+
+    // Even a start that fails removes the ids of these processes.
+    assert_refused(local(directory, "--port 65535"), 2, "a port above 65535");
+    assert!(!directory.join("cluster/leader.pid").exists());
+    fs::remove_dir_all(directory.join("cluster/node-3")).unwrap();
+    let (third, ..) = start(local(directory, "--port 0"), directory);
+    third.wait_logged("node 3 has lost its data, and has no vote until 'quorate admit 3'");
+}
+
+#[test]
+fn a_local_cluster_states_the_quorum_that_was_set_after_a_node_was_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (mut first, _, client) = start(local(directory, "--port 0"), directory);
+    smol::block_on(client.configure(ConfigurationChange::Remove { node: 1.try_into().unwrap() })).unwrap();
+    signal(pid(directory, "node-1"), Signal::KILL);
+    smol::block_on(client.configure(ConfigurationChange::SetQuorum(1))).unwrap();
+    first.signal(Signal::INT);
+    first.wait_end();
+    assert_refused(local(directory, "--port 0 --quorum 2"), 3, "--replicas 3 --quorum 1");
 }
 
 #[test]

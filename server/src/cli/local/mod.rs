@@ -19,7 +19,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory};
 use quorate_command_line::arguments;
-use quorate_protocol::{NodeId, Quorums, limits};
+use quorate_protocol::{Index, NodeId, Quorums, limits};
 
 use super::log_output::{Failure, LogOutput, run_with_log};
 use super::settings::{Number, default_memory_bytes_max};
@@ -87,8 +87,10 @@ pub(super) fn run(local: &Local) -> ExitCode {
     run_with_log(|log| {
         let size = local.size()?;
         let _lock = lock(&local.data)?;
+        process::remove_pid_files(&local.data);
         let nodes = local.nodes(size.founded)?;
         remark_on_variables(log);
+        local.remark_on_lost_data(size.founded, log);
         if size.current.replicas() > size.founded.replicas() {
             log.say("this cluster has nodes that were added by hand: start them by hand, too");
         }
@@ -103,7 +105,9 @@ impl Local {
             return Err((dirt, EXIT_WRONG_SETTING));
         }
         let [replicas, quorum] = [self.replicas, self.quorum].map(|given| given.map(|number| number.0));
-        let kept = ids(limits::REPLICAS_MAX).find_map(|node| kept_size(&self.data_of(node)));
+        // A node that was removed, or was down, has not stored the latest changes.
+        let stored = ids(limits::REPLICAS_MAX).filter_map(|node| kept_size(&self.data_of(node)));
+        let kept = stored.max_by_key(|(changed_at, _)| *changed_at).map(|(_, size)| size);
         let m = replicas.or(kept.map(|kept| kept.founded.replicas())).unwrap_or(REPLICAS);
         let Some(kept) = kept else {
             let new = Quorums::new(m, quorum.unwrap_or(m / 2 + 1));
@@ -115,7 +119,7 @@ impl Local {
             return Ok(kept);
         }
         let why = format!(
-            "{} has the data of a cluster with --replicas {kept_m} --quorum {kept_n}: leave out both flags to go \
+            "the directory '{}' has a cluster with --replicas {kept_m} --quorum {kept_n}: leave out both flags to go \
              on with it, or give --data another directory",
             self.data.display()
         );
@@ -154,6 +158,16 @@ impl Local {
         (0..replicas).map(|at| reserve(if first == 0 { 0 } else { first + offset + at })).collect()
     }
 
+    /// Names the nodes that start without data in a cluster that has some.
+    fn remark_on_lost_data(&self, founded: Quorums, log: &LogOutput) {
+        let nodes = ids(founded.replicas());
+        let has_formed = |node| Identity::load(&RealDisk, &self.data_of(node)).is_ok_and(|its| its.formed);
+        let has_formed = nodes.clone().any(has_formed);
+        for node in nodes.filter(|node| has_formed && !self.data_of(*node).join(IDENTITY).exists()) {
+            log.say(&format!("node {node} has lost its data, and has no vote until 'quorate admit {node}'"));
+        }
+    }
+
     fn data_of(&self, node: NodeId) -> PathBuf {
         self.data.join(format!("node-{node}"))
     }
@@ -163,17 +177,22 @@ fn ids(replicas: u8) -> impl Iterator<Item = NodeId> + Clone {
     (1..=replicas).filter_map(|id| NodeId::try_from(id).ok())
 }
 
-/// The size that a node's directory has stored. If the directory is damaged, the node will say so.
-fn kept_size(data: &Path) -> Option<Size> {
+/// The size that a node's directory has stored, after the index of its last committed change. If the directory
+/// is damaged, the node will say so.
+fn kept_size(data: &Path) -> Option<(Index, Size)> {
     let identity = Identity::load(&RealDisk, data).ok()?;
     let members = directory::load_members(&RealDisk, data).ok().flatten();
-    Some(Size { founded: identity.quorums, current: identity.current_quorums(members.as_ref()) })
+    let size = Size { founded: identity.quorums, current: identity.current_quorums(members.as_ref()) };
+    Some((members.map_or(0, |members| members.last_committed(0)), size))
 }
 
 /// Creates the cluster's directory, and keeps a second `local` out of it.
 fn lock(data: &Path) -> Result<DirectoryLock, Failure> {
     if data.join(IDENTITY).exists() {
-        let why = format!("{} has the data of a single node: give --data another directory", data.display());
+        let why = format!(
+            "the directory '{}' has the data of a single node: give --data another directory",
+            data.display()
+        );
         return Err((why, NotForUs.exit_code()));
     }
     directory::create_durably(&RealDisk, data)

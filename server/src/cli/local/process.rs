@@ -139,6 +139,17 @@ impl Drop for PidFile {
     }
 }
 
+/// Removes the files that a killed `local` has left in its directory. Their ids may be those of other processes now.
+pub(super) fn remove_pid_files(data: &Path) {
+    let files = fs::read_dir(data).into_iter().flatten().flatten().map(|file| file.path());
+    files.filter(|file| is_pid_file(file)).for_each(|file| PidFile(file).remove());
+}
+
+fn is_pid_file(file: &Path) -> bool {
+    let name = file.file_name().and_then(|name| name.to_str()?.strip_suffix(".pid"));
+    name.is_some_and(|name| matches!(name, "local" | "leader") || name.starts_with("node-"))
+}
+
 fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> Failure {
     move |error| (format!("cannot write {}: {error}", path.display()), EXIT_FAILURE)
 }

@@ -24,6 +24,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long the nodes may take to recover their data and elect a leader.
 const START_DEADLINE: Duration = Duration::from_secs(60);
 
+/// After this time of a start, the user is told what it waits for.
+const START_PATIENCE: Duration = Duration::from_secs(5);
+
 /// A node that has not stopped after this time is killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
 
@@ -55,7 +58,7 @@ pub(super) fn run(
     };
     let running = async {
         let leader = supervisor.start().await?;
-        supervisor.record(Some(leader))?;
+        supervisor.record(Some(leader));
         let mut out = io::stdout();
         let printed =
             out.write_all(supervisor.overview(quorums, leader).as_bytes()).and_then(|()| out.flush());
@@ -71,21 +74,23 @@ impl Supervisor<'_> {
     /// Starts all nodes, and returns the leader once the cluster takes writes.
     async fn start(&mut self) -> Result<NodeId, Failure> {
         self.nodes.iter_mut().try_for_each(|node| node.start().map(drop))?;
-        let deadline = Instant::now() + START_DEADLINE;
+        let (began, mut has_told) = (Instant::now(), false);
         loop {
             Timer::after(PAUSE).await;
             let serving = self.serving().await;
             if let Some(failure) = self.nodes.iter_mut().find_map(NodeProcess::ended) {
                 return Err(failure);
             }
-            match serving {
+            let why = match serving {
                 Ok(leader) => return Ok(leader),
-                Err(why) if Instant::now() >= deadline => {
-                    let (seconds, log) = (START_DEADLINE.as_secs(), self.nodes[0].log.display());
-                    let why = format!("the cluster takes no writes after {seconds} s ({why}): see {log}");
-                    return Err((why, EXIT_FAILURE));
-                }
-                Err(_) => {}
+                Err(why) => format!("({why}): see {}", self.nodes[0].log.display()),
+            };
+            if began.elapsed() >= START_DEADLINE {
+                let seconds = START_DEADLINE.as_secs();
+                return Err((format!("the cluster takes no writes after {seconds} s {why}"), EXIT_FAILURE));
+            }
+            if began.elapsed() >= START_PATIENCE && !std::mem::replace(&mut has_told, true) {
+                self.log.say(&format!("still waiting for the cluster {why}"));
             }
         }
     }
@@ -134,7 +139,7 @@ impl Supervisor<'_> {
             let leader = self.leader().await;
             if recorded != self.pid_of(leader) {
                 recorded = self.pid_of(leader);
-                self.record(leader).unwrap_or_else(|(why, _)| self.log.say(&why));
+                self.record(leader);
             }
             if let Some(leader) = leader.filter(|leader| *leader != told) {
                 self.log.say(&format!("node {leader} leads"));
@@ -164,9 +169,11 @@ impl Supervisor<'_> {
     }
 
     /// Keeps the leader's process id in its file, which is absent while none of these processes leads.
-    fn record(&self, leader: Option<NodeId>) -> Result<(), Failure> {
+    fn record(&self, leader: Option<NodeId>) {
         self.leader_file.remove();
-        self.pid_of(leader).map_or(Ok(()), |pid| self.leader_file.write(pid))
+        if let Some(Err((why, _))) = self.pid_of(leader).map(|pid| self.leader_file.write(pid)) {
+            self.log.say(&why);
+        }
     }
 
     fn node(&self, id: NodeId) -> Option<&NodeProcess> {

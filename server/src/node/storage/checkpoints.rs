@@ -285,6 +285,7 @@ impl Storage {
         }
         let applied = &self.checkpoints.members;
         let (members, configuration) = (applied.at(index), applied.configuration_at(index));
+        assert!(!members.is_empty(), "a checkpoint without members would count as a restored backup");
         effects.begin_checkpoint(CheckpointHeader { index, term, cluster, terms, members, configuration });
     }
 
