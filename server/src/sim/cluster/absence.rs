@@ -22,6 +22,9 @@ impl Cluster {
         let (leader, term) = self.lasting_leadership();
         let members = self.oracle.configurations.newest();
         let others: Vec<Place> = members.places().filter(|place| *place != leader).collect();
+        if others.iter().any(|place| self.members[*place].harm.is_some()) {
+            return; // A node is not admitted or repaired yet, so the leader may need all others.
+        }
         let missed = self.random.of(&others);
         let length = 200 * MILLISECOND + self.random.below(2 * SECOND);
         self.members[missed].paused_until = self.schedule.now + length;

@@ -47,10 +47,7 @@ impl Cluster {
             return; // Some nodes are not admitted yet.
         }
         few.sort_unstable();
-        // A power cut may still wait for the next file that the leader stores. These nodes could elect no other.
-        if let Some(life) = &mut self.members[leader].life {
-            life.process.effects.torn_after = None;
-        }
+        self.members[leader].keep_power(); // These nodes could elect no other leader.
         self.heal_these(few.clone());
         // After this time, the leader has noticed that the other nodes are gone.
         self.run_until(self.schedule.now + SETTLING);
