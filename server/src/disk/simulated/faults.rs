@@ -179,11 +179,6 @@ impl SimDisk {
         self.lock_state().power = Some(changes);
     }
 
-    /// Takes back [`cut_power_after`](Self::cut_power_after).
-    pub(crate) fn keep_power(&self) {
-        self.lock_state().power = None;
-    }
-
     /// Counts a call. If it must fail, returns an error, or the failure that the caller must simulate.
     pub(super) fn call(&self, call: Call) -> Result<(MutexGuard<'_, State>, Option<Failure>), io::Error> {
         let mut state = self.lock_state();

@@ -46,8 +46,10 @@ impl Cluster {
         if few.len() < usize::from(count) {
             return; // Some nodes are not admitted yet.
         }
+        if self.members[leader].may_die {
+            return; // A fault still waits for its disk, and these nodes could elect no other leader.
+        }
         few.sort_unstable();
-        self.members[leader].keep_power(); // These nodes could elect no other leader.
         self.heal_these(few.clone());
         // After this time, the leader has noticed that the other nodes are gone.
         self.run_until(self.schedule.now + SETTLING);

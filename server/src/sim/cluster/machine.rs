@@ -334,14 +334,6 @@ impl Machine {
         }
     }
 
-    /// Takes back a power cut that [`tear_next_promise`](Self::tear_next_promise) has planned.
-    pub(super) fn keep_power(&mut self) {
-        if let Some(life) = &mut self.life {
-            life.process.effects.torn_after = None;
-            self.disk.keep_power();
-        }
-    }
-
     /// Lets the power fail when the node next stores its term and vote, or its identity: after `changes`
     /// changes to the disk.
     pub(super) fn tear_next_promise(&mut self, changes: u64) {
