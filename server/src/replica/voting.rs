@@ -124,9 +124,11 @@ impl Replica {
     /// least a quorum is assumed, as every committed entry has that many. While the quorum changes, the lower
     /// one counts.
     pub fn survivable_losses(&self, holders: u8) -> u8 {
-        let quorums = || self.voters().map(|voters| voters.quorums);
-        let copies = quorums().map(Quorums::quorum).min().map_or(holders, |quorum| quorum.max(holders));
-        quorums().map(|quorums| quorums.survivable_losses(copies)).min().unwrap_or(0)
+        let (newest, earlier) = (self.quorums(), || self.voting.pending.iter().map(|(_, its)| its.quorums));
+        let copies = earlier().map(Quorums::quorum).fold(newest.quorum(), u8::min).max(holders);
+        earlier()
+            .map(|quorums| quorums.survivable_losses(copies))
+            .fold(newest.survivable_losses(copies), u8::min)
     }
 
     /// This node and all nodes to which it connects: the members, and removed nodes that may not know yet

@@ -121,9 +121,8 @@ impl Running {
                 let entry = entry.map_err(damaged)?;
                 batch.push((entry, base.storage.store.decode(&entry).map_err(damaged)?));
             }
-            if batch.is_empty() {
-                return Ok(());
-            }
+            let Some((last, _)) = batch.last() else { return Ok(()) };
+            base.storage.memory.applied(last.index);
             base.storage.store.look_ahead(batch.iter().map(|(_, decoded)| decoded));
             for (entry, decoded) in &batch {
                 let applied = base.storage.store.apply_decoded(decoded);

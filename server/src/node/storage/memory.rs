@@ -157,7 +157,7 @@ impl MemoryLimit {
     }
 
     /// Removes the pending entries up to `index`, because they are applied.
-    pub(super) fn applied(&mut self, index: Index) {
+    pub(crate) fn applied(&mut self, index: Index) {
         while let Some((_, growth)) = self.pending.pop_front_if(|(pending, _)| *pending <= index) {
             self.is_over(growth);
         }

@@ -142,7 +142,6 @@ impl Storage {
         effects: &mut impl Effects,
     ) {
         self.checksum.add(entry);
-        self.memory.applied(entry.index);
         self.checkpoints.follow_members(entry);
         effects.applied(entry);
         if self.checkpoints.applied(entry.index, entry.bytes.len(), self.store.bytes()) {
