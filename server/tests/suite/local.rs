@@ -113,7 +113,12 @@ fn a_local_cluster_states_the_quorum_that_was_set_after_a_node_was_removed() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let (mut first, _, client) = start(local(directory, "--port 0"), directory);
-    smol::block_on(client.configure(ConfigurationChange::Remove { node: 1.try_into().unwrap() })).unwrap();
+    let removal = ConfigurationChange::Remove { node: 1.try_into().unwrap() };
+    wait_for("the removal", || {
+        // A leader does not remove itself.
+        let removed = smol::block_on(client.configure(removal.clone()));
+        removed.inspect_err(|_| _ = smol::block_on(client.hand_over(None))).ok()
+    });
     signal(pid(directory, "node-1"), Signal::KILL);
     smol::block_on(client.configure(ConfigurationChange::SetQuorum(1))).unwrap();
     first.signal(Signal::INT);
