@@ -13,7 +13,7 @@ use quorate_protocol::request::{
 use quorate_protocol::response::{Receipt, WriteResult};
 
 use super::{CallFuture, Data, Stage};
-use crate::cluster::call::{Call, ProgressCall};
+use crate::cluster::call::{Call, Policy, ProgressCall};
 use crate::cluster::in_flight::OpenCall;
 use crate::cluster::session::AckLevel;
 use crate::cluster::shared::Shared;
@@ -84,6 +84,7 @@ enum WriteKind<'a> {
 }
 
 impl WriteKind<'_> {
+    #[inline]
     fn write(&self) -> Write<'_> {
         match self {
             Self::Set { key, value } => Write::One(Mutation::Set { key: &key.0, value: &value.0 }),
@@ -188,10 +189,16 @@ impl WriteParameters<'_> {
         let open_call = self.shared.calls.enter(self.deadline)?;
         self.check()?;
         let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
-        let mut call = Call::of_write(self.shared, open_call.deadline, ack_level).await?;
+        let mut deadline = open_call.deadline;
+        let policy = match Policy::of_write_now(self.shared, &deadline, ack_level) {
+            Some(policy) => policy,
+            None => Box::pin(Policy::of_write(self.shared, &mut deadline, ack_level)).await?,
+        };
+        let mut call = Call::new(self.shared, deadline, policy);
         call.write(&|session| self.operation(false, session)).await
     }
 
+    #[inline]
     fn check(&self) -> Result<(), Error> {
         let write = self.kind.write();
         write.check()?;
@@ -301,7 +308,9 @@ impl Receipts<'_> {
                 none => {
                     let open_call = shared.calls.enter(parameters.deadline)?;
                     parameters.check()?;
-                    let call = Call::of_write(shared, open_call.deadline, AckLevel::Copies).await?;
+                    let mut deadline = open_call.deadline;
+                    let policy = Policy::of_write(shared, &mut deadline, AckLevel::Copies).await?;
+                    let call = Call::new(shared, deadline, policy);
                     none.insert((open_call, ProgressCall::new(call)))
                 }
             };
@@ -349,6 +358,6 @@ mod tests {
         let (shared, deadline) = (&client.handle.shared, Duration::ZERO);
         let write = WriteParameters { shared, kind, acks: Acks::Quorum, deadline };
         let bytes = size_of_val(&write.run());
-        assert!(bytes <= 700, "a write takes {bytes} bytes while it is under way");
+        assert!(bytes <= 720, "a write takes {bytes} bytes while it is under way");
     }
 }

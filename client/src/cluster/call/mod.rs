@@ -119,6 +119,7 @@ pub(crate) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
+    #[inline]
     pub(crate) fn new(shared: &'a Arc<Shared>, deadline: Deadline, policy: Policy<'a>) -> Self {
         let target = policy.target();
         Self {
@@ -134,19 +135,6 @@ impl<'a> Call<'a> {
             not_ready: None,
             opening: None,
         }
-    }
-
-    /// Creates the call of a write. If the client uses sessions, this waits for a number in one.
-    pub(crate) async fn of_write(
-        shared: &'a Arc<Shared>,
-        mut deadline: Deadline,
-        ack_level: AckLevel,
-    ) -> Result<Self, Error> {
-        let policy = match shared.settings.exactly_once {
-            true => Policy::ExactlyOnce(opening::take_slot(shared, &mut deadline, ack_level).await?),
-            false => Policy::AtMostOnce,
-        };
-        Ok(Self::new(shared, deadline, policy))
     }
 
     /// Runs a call that sends the same operation in each try.

@@ -30,6 +30,33 @@ const ROUND_MIN: Duration = Duration::from_millis(100);
 /// not answer.
 const ROUND_MAX: Duration = Duration::from_secs(10);
 
+impl<'a> Policy<'a> {
+    /// The policy of a write that need not wait. Nearly all writes get it here, without the cost of a future.
+    #[inline]
+    pub(crate) fn of_write_now(
+        shared: &'a Arc<Shared>,
+        deadline: &Deadline,
+        ack_level: AckLevel,
+    ) -> Option<Self> {
+        match shared.settings.exactly_once {
+            true => shared.sessions.begin_write(ack_level, deadline.looked_at()).ok().map(Self::ExactlyOnce),
+            false => Some(Self::AtMostOnce),
+        }
+    }
+
+    /// The policy of a write. If the client uses sessions, this waits for a number in one.
+    pub(crate) async fn of_write(
+        shared: &'a Arc<Shared>,
+        deadline: &mut Deadline,
+        ack_level: AckLevel,
+    ) -> Result<Self, Error> {
+        match shared.settings.exactly_once {
+            true => take_slot(shared, deadline, ack_level).await.map(Self::ExactlyOnce),
+            false => Ok(Self::AtMostOnce),
+        }
+    }
+}
+
 /// Gets a sequence number for a write in the client's session. The clock must just have been read for
 /// `deadline`, as that reading serves as the current time.
 pub(super) async fn take_slot<'a>(
