@@ -186,15 +186,14 @@ impl WriteParameters<'_> {
     /// Carries out the write. Takes `self` by reference to keep the future small: an async function stores an
     /// argument twice if it is passed by value.
     async fn run(&self) -> Result<Written, Error> {
-        let open_call = self.shared.calls.enter(self.deadline)?;
+        let mut open_call = self.shared.calls.enter(self.deadline)?;
         self.check()?;
         let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
-        let mut deadline = open_call.deadline;
-        let policy = match Policy::of_write_now(self.shared, &deadline, ack_level) {
+        let policy = match Policy::of_write_now(self.shared, &open_call.deadline, ack_level) {
             Some(policy) => policy,
-            None => Box::pin(Policy::of_write(self.shared, &mut deadline, ack_level)).await?,
+            None => Box::pin(Policy::of_write(self.shared, &mut open_call.deadline, ack_level)).await?,
         };
-        let mut call = Call::new(self.shared, deadline, policy);
+        let mut call = Call::new(self.shared, open_call.deadline, policy);
         call.write(&|session| self.operation(false, session)).await
     }
 
@@ -358,6 +357,6 @@ mod tests {
         let (shared, deadline) = (&client.handle.shared, Duration::ZERO);
         let write = WriteParameters { shared, kind, acks: Acks::Quorum, deadline };
         let bytes = size_of_val(&write.run());
-        assert!(bytes <= 720, "a write takes {bytes} bytes while it is under way");
+        assert!(bytes <= 700, "a write takes {bytes} bytes while it is under way");
     }
 }
