@@ -4,7 +4,8 @@
 //! *held* position. Until its log reaches that position again, the replica does not campaign. It votes only
 //! for candidates whose logs reach at least as far. It never acknowledges entries that it lacks. The leader
 //! sends it the missing entries, as to any other follower. The replica also asks where the leader's log ends.
-//! The repair is done when the replica's log reaches the held position or that end.
+//! The repair is done when the replica's log reaches the held position or that end. Only a node that still
+//! leads can give that answer.
 //!
 //! Sometimes no leader can be elected without the damaged replica's vote, and no other log reaches the held
 //! position. The missing entries may never have been committed. To find out, the replica asks the others
@@ -165,8 +166,11 @@ impl Replica {
             return;
         }
         if inquire.term <= self.promise.term {
-            // The question names an old term. The answer tells the sender the current one.
-            return self.send_position(from, &Inquire { pre_vote: true, ..*inquire });
+            // The question names an old term. The answer tells the sender the current one. It must not repeat
+            // the number of the question, or the sender could take it for its leader's. This node may have led
+            // the term, and have lost committed entries in a restart because its own disk lacked them.
+            let other = Inquire { pre_vote: true, question: !inquire.question, ..*inquire };
+            return self.send_position(from, &other);
         }
         if !inquire.pre_vote {
             self.enter_term(now, inquire.term, None);

@@ -142,3 +142,26 @@ fn a_replica_with_a_damaged_log_does_not_tell_where_its_log_ends() {
         assert!(!outputs.iter().any(|output| matches!(output, Output::Send { .. })), "R19");
     });
 }
+
+/// A leader may commit entries that its own disk lacks. After a restart it follows in the same term without them.
+#[test]
+fn the_log_end_of_a_leader_that_has_restarted_ends_no_repair() {
+    let mut node = Damaged::holding((1, 9));
+    let append = Append { term: 1, previous_index: 0, previous_term: 0, commit: 0, round: 0, entries: &[] };
+    let inquire = node.message(PeerMessage::Append(append)).into_iter().find_map(inquired);
+    let message = &PeerMessage::Inquire(inquire.expect("it asks its leader"));
+
+    let mut recovered = fresh(3);
+    recovered.promise.term = 1;
+    let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 2) };
+    let mut former = Replica::new(settings, recovered);
+    let outputs = turn(&mut former, 2 * ELECTION_TIMEOUT, Input::Message { from: member(2), message });
+    let answer = outputs.into_iter().find_map(|output| match output {
+        Output::Send {
+            message: Message::Ballot { message: PeerMessage::Position(position), .. }, ..
+        } => Some(position),
+        _ => None,
+    });
+    node.message(PeerMessage::Position(answer.expect("it tells its term")));
+    assert_eq!(node.replica.held(), Some((1, 9)));
+}
