@@ -14,6 +14,7 @@ use criterion::measurement::WallTime;
 use criterion::{Bencher, BenchmarkGroup, Criterion, Throughput, criterion_group, criterion_main};
 use quorate_client::load::{self, Key, KeyPrefix};
 use quorate_protocol::entry::{self, Payload};
+use quorate_protocol::extension::Item;
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Durability, Index};
 use quorate_server::disk::RealDisk;
@@ -44,7 +45,7 @@ impl Storage {
     fn memory() -> Self {
         let mut store = Store::default();
         for number in 0..KEYS {
-            store.restore(&load::key(&KeyPrefix::DEFAULT, number), 0, VALUE);
+            store.restore(Item::plain(&load::key(&KeyPrefix::DEFAULT, number), 0, VALUE));
         }
         store.restored(0);
         Self { store, log: None, last: 0, entries: Vec::new(), _directory: None }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use criterion::{Criterion, criterion_group, criterion_main};
 use quorate_client::load::{self, KeyPrefix};
 use quorate_protocol::entry::{self, Payload};
+use quorate_protocol::extension;
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Durability, Incarnation, Index, Leadership, NodeId, Quorums};
 use quorate_server::checkpoint::{self, Block, CheckpointHeader, CheckpointWriter};
@@ -79,15 +80,14 @@ impl Directory {
             terms: vec![(1, 1)],
             members: Vec::new(),
             configuration: None,
+            is_extended: false,
         };
         let mut writer =
             CheckpointWriter::create(self.disk.clone(), &self.path.join("checkpoint"), &header).unwrap();
         let mut records = Vec::new();
         for number in 0..KEYS {
             checkpoint::encode_record(
-                &load::key(&KeyPrefix::DEFAULT, number),
-                number + 1,
-                VALUE,
+                extension::Item::plain(&load::key(&KeyPrefix::DEFAULT, number), number + 1, VALUE),
                 &mut records,
             );
             if records.len() >= checkpoint::BLOCK_BYTES {

@@ -5,7 +5,7 @@
 //! use quorate_client::blocking::Wait;
 //!
 //! fn main() -> Result<(), quorate_client::Error> {
-//!     let client = Client::connect(["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"])?;
+//!     let client = Client::connect(["127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"])?;
 //!     let written = client.set("greeting", "hello").wait()?;
 //!     println!("on {} replicas, survives {} losses", written.receipt.holders.len(), written.receipt.survivable_losses);
 //!     if let Some(found) = client.get("greeting").wait()?.value {
@@ -19,20 +19,89 @@
 //! Add the client to an application with `cargo add --path CLONE/client`, where `CLONE` is your clone.
 //! `quorate-server local --replicas 3 --quorum 2` runs a cluster at these addresses.
 //!
-//! In async code, on any executor, await the same calls: `client.set("greeting", "hello").await?`.
+//! In async code, on any executor, await the same calls: `client.set("greeting", "hello").await?`. Make one client
+//! and clone it. [`Client::from_env`] takes the servers from `QUORATE_SERVERS`.
+//!
+//! # A tour: the parts of a job queue
+//!
+//! ```
+//! use std::time::Duration;
+//! use quorate_client::table::{Event, Row};
+//! use quorate_client::{Client, Condition, Table};
+//!
+//! # async fn tour(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//! // A table has sorted keys, and values of any serde type. Its handle can be kept in a struct.
+//! // A job and the claim on it share a table, so that one watch follows both.
+//! let queue: Table<(i64, u8), String> = client.table("queue");
+//! const JOB: u8 = 0;
+//! const CLAIM: u8 = 1;
+//!
+//! // A counter gives each number once.
+//! let id = client.increment("last-job", 1).await?;
+//! queue.set(&(id, JOB), &"wash".into()).await?;
+//!
+//! // This gives the rows that are there, then `Event::Current`, and then each change. If the history was lost
+//! // meanwhile, it gives what differs, and a claim that has expired is `Deleted`.
+//! let mut events = queue.watch().with_current();
+//! while let Some(event) = events.next().await {
+//!     let id = match event? {
+//!         Event::Set(Row { key: (id, JOB), .. }) => id,
+//!         Event::Expired { key: (id, CLAIM), .. } | Event::Deleted { key: (id, CLAIM), .. } => id,
+//!         _ => continue,
+//!     };
+//!     let (job, claim) = ((id, JOB), (id, CLAIM));
+//!     let Some(Row { value: task, .. }) = queue.get(&job).await? else { continue };
+//!
+//!     // Only one worker gets the claim. If that worker dies, the claim expires.
+//!     let claiming = queue.set(&claim, &"ada".into()).ttl(Duration::from_secs(60)).if_absent();
+//!     let Ok(claimed) = claiming.only_if(queue.key(&job), Condition::Present).await? else { continue };
+//!     println!("doing {task}");
+//!
+//!     // A batch happens completely or not at all. This one happens only if the claim is still this worker's.
+//!     let result = client.set(format!("results/{id}"), "clean");
+//!     let finish = client.batch_of([result, queue.delete(&job), queue.delete(&claim)]);
+//!     if let Err(unmet) = finish.only_if(queue.key(&claim), Condition::Revision(claimed.revision())).await? {
+//!         println!("too late: {unmet}");
+//!     }
+//! #   break;
+//! }
+//!
+//! // A lock is a claim that renews itself, for work of any length. `try_once()` does not wait for it.
+//! let guard = client.lock("report").await?;
+//! let (mut keys, mut rows) = (queue.scan().keys(), 0);
+//! while keys.next().await.transpose()?.is_some() {
+//!     rows += 1;
+//! }
+//! client.set("rows", rows.to_string()).only_if(guard.name(), guard.condition()).await??;
+//! guard.release().await?;
+//! # assert!(queue.get(&(id, JOB)).await?.is_none());
+//! # Ok(())
+//! # }
+//! # let cluster = quorate_server::testing::TestCluster::start(1, 1).unwrap();
+//! # let client = Client::connect(cluster.addresses()).unwrap().with_deadline(Duration::from_secs(30));
+//! # smol::block_on(tour(client)).unwrap();
+//! ```
+//!
+//! The crate's `examples` are whole programs: a job queue, a rate limiter, a service registry and more.
 //!
 //! # What it offers
 //!
+//! Calls are set up like builders, and happen when they are awaited. Keys and values are text or bytes.
+//!
 //! | | |
 //! |---|---|
-//! | [`get`](Client::get), [`set`](Client::set), [`delete`](Client::delete), [`compare_and_set`](Client::compare_and_set), [`batch`](Client::batch) | calls that are set up like builders and then awaited |
-//! | [`checked`](WriteCall::checked) | a condition that did not hold becomes a result that the compiler does not let you overlook |
-//! | [`scan`](Client::scan) | the keys of a range, page by page |
-//! | [`watch`](Client::watch), [`watch_key`](Client::watch_key) | the changes of a range, in order, without gaps or repetitions |
+//! | [`get`](Client::get), [`get_many`](Client::get_many), [`set`](Client::set), [`delete`](Client::delete), [`batch_of`](Client::batch_of) | one key, or several at once |
+//! | [`if_absent`](WriteCall::if_absent), [`if_revision`](WriteCall::if_revision), [`only_if`](WriteCall::only_if) | writes with [conditions](Conditional), whose failure the compiler does not let you overlook |
+//! | [`ttl`](WriteCall::ttl), [`expire`](Client::expire), [`persist`](Client::persist), [`Client::ttl`] | keys that expire |
+//! | [`increment`](Client::increment), [`update`](Client::update) | counters; a new value from the old one, whatever others write |
+//! | [`scan`](Client::scan), [`delete_prefix`](Client::delete_prefix) | the keys [`starting_with`] something, or of a [range](KeyRange), page by page, in both directions |
+//! | [`watch`](Client::watch) | the changes of a range or of [`exactly`] one key, in order, without gaps or repetitions |
+//! | [`with_current`](Watch::with_current), [`events`](Watch::events) | the keys that are there, and then every change; which keys have expired |
+//! | [`table`](Client::table) | keys and values of your own types, sorted by key |
+//! | [`lock`](Client::lock) | locks and leader election: a guard that renews itself, says when it may be lost, and has a fencing token |
 //! | [`acks`](WriteCall::acks), [`progress`](WriteCall::progress) | how many durable copies a write waits for; a receipt for each further copy |
 //! | [`Consistency`], [`SessionToken`] | how fresh reads are; what a client has seen, to hand on to another process |
 //! | [`members`](Client::members), [`configure`](Client::configure) | the members of the cluster and its quorum; changes of them while the cluster runs |
-//! | [`typed`](Client::typed), [`batch_of`](Client::batch_of) | keys and values of your own types; several such writes in one batch |
 //! | [`blocking`] | the same calls without async |
 //! | [`Builder`] | deadlines, limits, which replicas answer reads, and the token of a user |
 //!
@@ -57,7 +126,7 @@
 //!   that is only slow.
 //! - **Everything is bounded**: keys (1 byte to 4 KiB), values (1 MiB), requests (2 MiB; see [`limits`]),
 //!   calls in flight ([`Builder::in_flight_max`]), the data queued for a connection, the watches of one
-//!   client at one replica (64, clones included), and the changes that a watch buffers.
+//!   client at one replica (10,000, clones included), and the changes that a watch buffers.
 //! - **Each replica in use has one pipelined connection.** All requests that are queued when the connection
 //!   is ready go out in one send.
 //!
@@ -67,7 +136,11 @@
 //! - A [`batch`](Client::batch) is atomic. Several calls together are not, and the pages of a scan are not a
 //!   snapshot.
 //! - "At most once" ends with the process: if the process dies, no other client can find out what became of
-//!   the calls in flight. Use [`compare_and_set`](Client::compare_and_set) where that matters.
+//!   the calls in flight. Use a [condition](Conditional) where that matters.
+//! - Keys expire by the leader's clock, so they expire early if it jumps forward. Session and local reads may see
+//!   a key shortly after its time.
+//! - Expiry, counters, updates, locks and most conditions fail with [`Refusal::Unsupported`] until all members of
+//!   the cluster run release 0.1.2 or newer.
 //! - A client belongs to the first cluster that it connects to. If another cluster takes over the same
 //!   addresses, for example one restored from a backup, the client refuses it, because its session and tokens
 //!   mean nothing there. Create a new client.
@@ -88,6 +161,8 @@
 //! # Features
 //!
 //! - `tls`: encrypted connections, with [`Builder::tls`].
+//! - `tracing`: a span for each call, and events about connections, leaders and retries, under the target
+//!   `quorate_client`. They have no values and no tokens.
 //! - `load`: generates load in a closed or open loop, and records latency histograms.
 //! - `cli`: the command line `quorate`.
 
@@ -107,18 +182,28 @@ pub use api::blocking;
 pub use api::builder::Builder;
 pub use api::checked::{CheckedWrite, Conflict};
 pub use api::client::Client;
+pub use api::condition::{Condition, Conditional, Unmet};
+pub use api::expiry::Ttl;
+pub use api::increment::{Increment, IncrementError};
+pub use api::lock::{Held, Holder, Holders, Lock, LockGuard};
+pub use api::range::{KeyRange, exactly, prefix, starting_with};
 pub use api::read::{Consistency, GetCall};
-pub use api::scan::{Scan, prefix};
+pub use api::scan::{Entries, Scan};
+pub use api::table::{self, Table};
 pub use api::typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
-pub use api::watch::Watch;
+pub use api::watch::{Events, Watch};
 pub use api::write::{Progress, WriteCall};
 pub use cluster::driver::Driver;
 #[doc(hidden)]
 pub use cluster::retry;
 pub use model::error::{Appended, Error, ErrorKind, Unknown, Why};
-pub use model::reply::{Change, KeyValue, Lookup, NodeStatus, Page, Value, Written};
+pub use model::event::Event;
+pub use model::reply::{
+    Change, Entry, EntryPage, KeyValue, Lookup, Lookups, NodeStatus, Page, Value, Written,
+};
 pub use model::settings::{ReadFrom, WhenFull};
 pub use model::token::{InvalidToken, SessionToken};
+pub use quorate_protocol::extension::ValueKind;
 pub use quorate_protocol::handshake::HelloRefusal;
 pub use quorate_protocol::health::{Health, Problem, ProblemKind};
 pub use quorate_protocol::request::{Acks, Expected, InvalidRequest, Mutation, Range, RangeEnd};

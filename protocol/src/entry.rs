@@ -6,7 +6,7 @@
 //!  4   4   CRC-32C       u32 LE   of the body
 //!  8   8   term          u64 LE
 //! 16   8   index         u64 LE
-//! 24   …   payload                postcard `Payload`
+//! 24   …   payload                postcard `Payload`, or 127 and `extension::Payload`
 //! ```
 //!
 //! Entries follow each other without a separator: the next entry begins where the body ends. The checksum
@@ -17,6 +17,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::extension::{self, MARK, Timestamp};
 use crate::message::{append, bounded};
 use crate::request::{SessionSequence, Write};
 use crate::{Configuration, Index, Member, MessageError, SessionId, Term, limits, parse};
@@ -39,6 +40,9 @@ const CONFIGURE: u8 = 5;
 
 /// The first payload byte of an entry with [`Payload::Settle`].
 const SETTLE: u8 = 6;
+
+/// The second payload byte of an entry with [`extension::Payload::Write`].
+const TIMED_WRITE: u8 = 0;
 
 /// What an entry does.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -125,7 +129,7 @@ impl<'a> Entry<'a> {
         u32::from_le_bytes(self.bytes[4..PREFIX_BYTES].try_into().expect("a slice of four bytes"))
     }
 
-    /// Decodes what the entry does.
+    /// Decodes what the entry does, unless it [is an extension](Self::extension).
     pub fn payload(&self) -> Result<Payload<'a>, MessageError> {
         parse(&self.bytes[HEADER_BYTES..])
     }
@@ -141,6 +145,28 @@ impl<'a> Entry<'a> {
         }
         let ((_, session), write) = postcard::take_from_bytes::<Before>(&self.bytes[HEADER_BYTES..]).ok()?;
         Some((session, write))
+    }
+
+    /// Whether the entry has an [`extension::Payload`].
+    #[inline]
+    pub fn is_extension(&self) -> bool {
+        self.bytes.get(HEADER_BYTES) == Some(&MARK)
+    }
+
+    /// Decodes what the entry does if it has an [`extension::Payload`].
+    pub fn extension(&self) -> Option<Result<extension::Payload<'a>, MessageError>> {
+        self.is_extension().then(|| parse(&self.bytes[HEADER_BYTES + 1..]))
+    }
+
+    /// Like [`write`](Self::write), and also for the writes of [`extension::Payload`]. The bytes are those of an
+    /// [`extension::Write`]. The first value is the leader's time; 0 if the entry has none.
+    #[inline]
+    pub fn any_write(&self) -> Option<(Timestamp, Option<SessionSequence>, &'a [u8])> {
+        let Some([MARK, TIMED_WRITE, rest @ ..]) = self.bytes.get(HEADER_BYTES..) else {
+            return self.write().map(|(session, write)| (0, session, write));
+        };
+        let ((now, session), write) = postcard::take_from_bytes(rest).ok()?;
+        Some((now, session, write))
     }
 
     /// Returns the new voting member if the entry is a [`Payload::Admit`]. For other entries, this reads only
@@ -196,6 +222,20 @@ impl<'a> Entry<'a> {
 ///
 /// Panics if the payload cannot be serialised. This never happens with a [`Payload`].
 pub fn encode(term: Term, index: Index, payload: &Payload<'_>, out: &mut Vec<u8>) -> usize {
+    encode_any(term, index, payload, out)
+}
+
+/// Like [`encode`], for an entry with an [`extension::Payload`].
+pub fn encode_extension(
+    term: Term,
+    index: Index,
+    payload: &extension::Payload<'_>,
+    out: &mut Vec<u8>,
+) -> usize {
+    encode_any(term, index, &(MARK, payload), out)
+}
+
+fn encode_any(term: Term, index: Index, payload: &impl Serialize, out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.extend_from_slice(&[0; PREFIX_BYTES]);
     out.extend_from_slice(&term.to_le_bytes());

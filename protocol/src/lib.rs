@@ -9,7 +9,7 @@
 //!   incomplete frame is a normal result.
 //! - [`handshake`]: the first message on a connection, and its answer.
 //! - [`request`] and [`response`]: what clients ask, and what they are answered.
-//! - [`extension`]: the requests that were added after release 0.1.1, such as that for a node's [`health`].
+//! - [`extension`]: what was added after release 0.1.1: deadlines, conditions, counters, and a node's [`health`].
 //! - [`peer`]: the messages between replicas.
 //! - [`entry`]: one entry of the replicated log, with the same bytes on every connection and disk.
 //! - [`user`]: users, their rights, and the keys that hold them.
@@ -60,8 +60,12 @@ pub const VERSION: u16 = 5;
 
 /// The newest protocol version that two replicas use with each other. From version 7 on, a hello names the node
 /// that it is for, and replicas compare checksums of the entries that they have applied.
-pub const REPLICA_VERSION: u16 = 7;
+pub const REPLICA_VERSION: u16 = 8;
 
 /// The first protocol version whose replicas know users, and log entries that change the configuration.
 /// Replicas with an earlier version are accepted until the log has such an entry.
 pub const CONFIGURATION_VERSION: u16 = 6;
+
+/// The first protocol version whose replicas know the log entries of [`extension::Payload`]. Replicas with an
+/// earlier version are accepted until the log has such an entry.
+pub const STEPS_VERSION: u16 = 8;

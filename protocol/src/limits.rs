@@ -18,6 +18,18 @@ pub const SCAN_ITEMS_MAX: usize = 10_000;
 /// A page of a scan ends once its keys and values have this many bytes. It has at least one item.
 pub const SCAN_PAGE_BYTES_MAX: usize = 1 << 20;
 
+/// The most bytes of values that one read of several keys returns.
+pub const READ_BYTES_MAX: usize = 3 << 20;
+
+/// The largest value in bytes that the answer to a failed condition has.
+pub const FOUND_BYTES_MAX: usize = 4 << 10;
+
+/// The longest time to live in milliseconds: 100 years.
+pub const TTL_MS_MAX: u64 = 36_525 * 24 * 60 * 60 * 1000;
+
+/// The latest deadline of a key: the end of the year 9999, in milliseconds since 1970.
+pub const DEADLINE_MAX: u64 = 253_402_300_799_999;
+
 /// The size of a session's window of sequence numbers. The window begins at the lowest number whose answer
 /// the client still waits for. A write with a number above the window is refused (R24).
 pub const SESSION_WINDOW: u64 = 16 << 10;
@@ -29,8 +41,8 @@ pub const SESSIONS_MAX: usize = 64 << 10;
 /// The most sessions that one log entry can end.
 pub const ENDED_SESSIONS_MAX: usize = 1024;
 
-/// The most watches on one connection.
-pub const WATCHES_MAX: usize = 64;
+/// The most watches on one connection. Releases before 0.1.2 accept 64.
+pub const WATCHES_MAX: usize = 10_000;
 
 /// The largest frame body during the handshake, in bytes.
 pub const HELLO_BYTES_MAX: usize = 4 << 10;
@@ -67,3 +79,4 @@ const _: () =
 const _: () = assert!(PEER_BYTES_MAX > ENTRY_BYTES_MAX + 1024 && PEER_BYTES_MAX > APPEND_BYTES_MAX + 1024);
 const _: () = assert!(PEER_BYTES_MAX > CHECKPOINT_CHUNK_BYTES_MAX + 1024);
 const _: () = assert!(HELLO_BYTES_MAX > 2 * CLUSTER_NAME_BYTES_MAX + 1024);
+const _: () = assert!(RESPONSE_BYTES_MAX > READ_BYTES_MAX + BATCH_MUTATIONS_MAX * 32);

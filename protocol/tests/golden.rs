@@ -11,6 +11,9 @@
 //!
 //! The diff of the file then shows how the change affects the network and the disks.
 
+#[path = "golden/extensions.rs"]
+mod extensions;
+
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write as _};
 use std::path::PathBuf;
@@ -559,14 +562,14 @@ fn golden_user() -> Golden {
     }
 }
 
-fn health_request() -> extension::Request {
+fn health_request() -> extension::Request<'static> {
     let mut request = extension::Request::new(extension::Operation::Health);
     (request.id, request.deadline_ms) = (300, 2000);
     request
 }
 
 /// A report with a problem of each kind.
-fn health_response() -> extension::Response {
+fn health_response() -> extension::Response<'static> {
     use ProblemKind::{Diverged, NotHeard, NotMember, NotReached, Obstacle, Outvoted, Refused};
     let kinds = [Outvoted, Diverged, NotMember, Obstacle, Refused, NotReached, NotHeard];
     let problems = kinds.map(|kind| Problem::new(kind, [node(3)], "why")).into();
@@ -579,7 +582,7 @@ fn extensions_are_unknown_to_earlier_releases_and_no_other_message_passes_for_on
     let unknown = Some(quorate_protocol::MessageError::Unknown);
     assert_eq!(parse::<Request<'_>>(&golden(String::new(), health_request()).bytes).err(), unknown);
     assert_eq!(parse::<Response<'_>>(&golden(String::new(), health_response()).bytes).err(), unknown);
-    assert_eq!(parse::<extension::Request>(&[1, 0, 126, 0]).err(), unknown);
+    assert_eq!(parse::<extension::Request<'_>>(&[1, 0, 126, 0]).err(), unknown);
 }
 
 #[test]
@@ -637,6 +640,7 @@ fn goldens() -> Vec<Golden> {
     goldens.push(golden_user());
     goldens.push(golden("extension::Request::Health".into(), health_request()));
     goldens.push(golden("extension::Response::Health".into(), health_response()));
+    goldens.extend(extensions::goldens());
     goldens
 }
 

@@ -143,6 +143,22 @@ pub(crate) enum Mutant {
     /// A data directory counts among the old members although its own admission was never committed, because
     /// the admission of another directory of its node follows.
     PassingDiskCounted,
+    /// A replica applies an entry with the time of its own wall clock, instead of the time in the entry.
+    AppliedWithOwnClock,
+    /// A linearizable read shows a key whose deadline has passed.
+    DueKeyShown,
+    /// A read of one key says that a due key is absent, but does not have it removed. So a leader with a slower
+    /// clock shows it again.
+    DueKeyOnlyHidden,
+    /// A checkpoint lacks the deadlines, so the keys of a node that loads it never expire.
+    DeadlinesNotInCheckpoint,
+    /// Writes do not remove due keys, and the leader's entry spares a key that has just got a new revision. So a
+    /// counter that is written all the time never expires.
+    BusyKeyNeverExpires,
+    /// A session does not keep the result of an increment, so a repeated increment counts twice.
+    IncrementNotRemembered,
+    /// A leader takes the first steps although a member runs a release that does not know them.
+    VersionsIgnored,
 }
 
 #[cfg(not(test))]

@@ -4,6 +4,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::extension;
 use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::request::Request;
 use quorate_protocol::response::{Outcome, Response};
@@ -84,6 +85,12 @@ impl Effects for World {
     }
 
     fn send(&mut self, _: NodeId, _: &PeerMessage<'_>, _: Option<&Postscript>) {}
+    fn respond_extension(&mut self, _: ClientId, _: &extension::Response<'_>) {}
+
+    fn wall_clock(&self) -> extension::Timestamp {
+        0
+    }
+
     fn has_room(&self, _: ClientId) -> bool { true }
     fn read_log(&mut self, _: ReadFor, _: Index, _: Index, _: usize) {}
     fn transfer(&mut self, _: TransferCommand) {}

@@ -23,6 +23,8 @@ const VARIABLES_OF_OTHERS: &[&str] = &[
     // Read by `quorate`:
     "QUORATE_SERVERS",
     "QUORATE_TOKEN",
+    // Set by `quorate lock` for its command:
+    "QUORATE_FENCING_TOKEN",
     // Read by `quorate` and `quorate-server`:
     "QUORATE_TLS",
     // Read by `quorate-server`:

@@ -2,7 +2,7 @@
 //!
 //! - [`text`] reads text files in any common encoding.
 //! - [`arguments`] parses the command line and environment variables.
-//! - [`duration`] reads a duration with its unit.
+//! - [`duration`] reads and writes durations with their units.
 //! - [`hangup`] tells whether a program should continue without its terminal.
 //! - [`message`] writes to standard error, and ignores failures to write.
 //! - [`reference`](mod@reference) prints completions for shells and pages for `man`.

@@ -18,7 +18,12 @@
 //! }
 //! ```
 
+use std::time::Duration;
+
+use async_io::Timer;
 use futures_lite::{Stream, stream};
+
+use crate::cluster::deadline::within;
 
 /// Waits for a future in code that is not async. Do not use this trait in async code, because it blocks the
 /// thread.
@@ -26,6 +31,13 @@ pub trait Wait: Future + Sized {
     /// Blocks the thread until the future is done. A call is done at its deadline at the latest.
     fn wait(self) -> Self::Output {
         async_io::block_on(self)
+    }
+
+    /// Blocks the thread until the future is done, but for at most `timeout`. Then drops the future, and returns
+    /// none. A watch loses nothing by that: `watch.next().wait_timeout(timeout)` can be repeated. A write may
+    /// still happen, so give it a [deadline](crate::WriteCall::deadline) instead.
+    fn wait_timeout(self, timeout: Duration) -> Option<Self::Output> {
+        within(Timer::after(timeout), self).wait()
     }
 }
 

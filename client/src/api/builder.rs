@@ -1,5 +1,6 @@
 //! [`Builder`]: the settings of a client.
 
+use std::env;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +46,11 @@ impl Client {
         Self::builder().servers(servers).connect()
     }
 
+    /// Like [`connect`](Self::connect), with the [environment variables](Builder::from_env) of the command line.
+    pub fn from_env() -> Result<Self, Error> {
+        Builder::from_env().connect()
+    }
+
     /// Returns a builder, for settings other than the defaults.
     pub fn builder() -> Builder {
         Builder::default()
@@ -63,10 +69,29 @@ impl Default for Builder {
 }
 
 impl Builder {
+    /// Returns a builder with the environment variables that the command line reads: `QUORATE_SERVERS` has the
+    /// [`servers`](Self::servers), as in `a:7401,b:7401`, `QUORATE_TOKEN` the [`token`](Self::token), and
+    /// `QUORATE_TLS` the directory for [`tls`](Self::tls). A variable that is empty or not set adds nothing.
+    pub fn from_env() -> Self {
+        let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+        let text = |name| variable(name).map(|value| value.to_string_lossy().into_owned());
+        let mut builder = Self::default().servers(text("QUORATE_SERVERS"));
+        if let Some(token) = text("QUORATE_TOKEN") {
+            builder = builder.token(token);
+        }
+        if let Some(directory) = variable("QUORATE_TLS") {
+            builder = builder.tls(directory);
+        }
+        builder
+    }
+
     /// Adds the addresses of some servers; any replicas of the cluster will do. An address has the form
-    /// `HOST:PORT`, and an IPv6 address needs brackets. Spaces around an address are ignored.
+    /// `HOST:PORT`, and an IPv6 address needs brackets. An item may list several addresses, with commas between
+    /// them: `["a:7401,b:7401"]`. Spaces around an address are ignored.
     pub fn servers(mut self, servers: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.settings.servers.extend(servers.into_iter().map(Into::into));
+        for list in servers {
+            self.settings.servers.extend(list.into().split(',').map(String::from));
+        }
         self
     }
 

@@ -5,24 +5,23 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use quorate_protocol::health::Health;
-use quorate_protocol::request::{Operation, Range};
+use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Refusal, Role};
 use quorate_protocol::{ConfigurationChange, Members, NodeId, Term, extension};
 
-use crate::api::scan::Scan;
 use crate::api::watch::Watch;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::link::Outgoing;
 use crate::cluster::shared::Handle;
 use crate::model::reply::Reply;
-use crate::{Consistency, Error, NodeStatus, SessionToken, Written};
+use crate::{Consistency, Error, KeyRange, NodeStatus, SessionToken, Written};
 
 /// The longest time for ending the session when a client is closed. A session that cannot be ended expires
 /// later.
 const END_SESSION_MAX: Duration = Duration::from_secs(5);
 
-/// The message of the error if a server does not know requests about members.
+/// The message of the error if a server does not know a request.
 const NEEDS_NEWER_SERVER: &str =
     "it runs an older release, which does not know this request: upgrade it first";
 
@@ -67,19 +66,14 @@ impl Client {
         self.handle.shared.sessions.saw(token.0);
     }
 
-    /// Reads the keys of a range with their values, in order.
-    pub fn scan<'a>(&'a self, range: Range<'a>) -> Scan<'a> {
-        Scan::new(&self.handle.shared, range, self.consistency, self.deadline)
+    /// Follows the committed changes of a [range](KeyRange).
+    pub fn watch(&self, range: impl Into<KeyRange>) -> Watch {
+        Watch::new(self.clone(), range.into().borrowed())
     }
 
-    /// Follows the committed changes of a range.
-    pub fn watch(&self, range: Range<'_>) -> Watch {
-        Watch::new(self.handle.clone(), self.deadline, range)
-    }
-
-    /// Follows the committed changes of one key.
+    /// Follows the committed changes of one key. For text, use `watch(exactly("key"))`.
     pub fn watch_key(&self, key: &[u8]) -> Watch {
-        Watch::of_key(self.handle.clone(), self.deadline, key)
+        Watch::of_key(self.clone(), key)
     }
 
     /// Returns the status of the leader, or of another node while no leader is known. `histograms` adds the
@@ -146,12 +140,10 @@ impl Client {
     ///
     /// Fails with [`Refusal::Unsupported`] if the node runs a release before 0.1.2.
     pub async fn health(&self) -> Result<Health, Error> {
-        if let Reply::Extension(outcome) = self.ask_leader(extension::Operation::Health).await?
-            && let extension::Outcome::Health(health) = *outcome
-        {
-            return Ok(health);
+        match self.ask_leader(extension::Operation::Health).await? {
+            Reply::Health(health) => Ok(*health),
+            _ => Err(Error::BadAnswer),
         }
-        Err(Error::BadAnswer)
     }
 
     /// Changes the members or the quorum of the cluster while it runs. Waits until only the new configuration
@@ -285,7 +277,7 @@ impl Client {
 
 /// If `error` says that the server does not know the request, replaces its message by one that says that the
 /// server needs a newer release.
-fn of_older_server(error: Error) -> Error {
+pub(super) fn of_older_server(error: Error) -> Error {
     match error {
         Error::Refused(Refusal::Unsupported(_)) => {
             Error::Refused(Refusal::Unsupported(NEEDS_NEWER_SERVER.into()))

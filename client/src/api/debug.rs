@@ -6,7 +6,8 @@ use std::fmt::{Debug, Formatter, Result};
 use crate::api::checked::CheckedWrite;
 use crate::api::typed::Unchecked;
 use crate::{
-    Client, Driver, GetCall, Progress, Scan, Typed, TypedGet, TypedScan, TypedWatch, Watch, WriteCall,
+    Client, Conditional, Driver, Entries, Events, GetCall, Increment, Progress, Scan, Typed, TypedGet,
+    TypedScan, TypedWatch, Watch, WriteCall,
 };
 
 impl Debug for Client {
@@ -59,6 +60,10 @@ by_name! {
     [] Driver;
     [] WriteCall<'_>;
     [] CheckedWrite<'_>;
+    [] Conditional<'_>;
+    [] Increment<'_>;
+    [] Entries;
+    [] Events;
     [] Progress<'_>;
     [] GetCall<'_>;
     [] Scan<'_>;

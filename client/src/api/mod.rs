@@ -5,11 +5,19 @@ pub mod blocking;
 pub(crate) mod builder;
 pub(crate) mod checked;
 pub(crate) mod client;
+pub(crate) mod condition;
 mod debug;
+pub(crate) mod expiry;
+pub(crate) mod increment;
+pub(crate) mod lock;
+pub(crate) mod range;
 pub(crate) mod read;
 mod readable;
 pub(crate) mod scan;
+mod steps;
+pub mod table;
 pub(crate) mod typed;
+mod update;
 pub(crate) mod watch;
 pub(crate) mod write;
 
@@ -66,6 +74,14 @@ impl<P, R> Stage<P, R> {
     fn change(&mut self, change: impl FnOnce(&mut P)) {
         if let Self::Setup(parameters) = self {
             change(parameters);
+        }
+    }
+
+    /// Returns what was set up. Panics if the call has started.
+    fn into_setup(self) -> P {
+        match self {
+            Self::Setup(parameters) => parameters,
+            _ => panic!("this call has already begun: set it up before awaiting it"),
         }
     }
 

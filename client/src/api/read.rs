@@ -1,4 +1,4 @@
-//! The read of one key, and how fresh reads are.
+//! The reads of single keys, and how fresh reads are.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -6,18 +6,74 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate_protocol::request::{self, Operation, check_key};
+use quorate_protocol::{extension, limits};
 
+use super::client::of_older_server;
 use super::{CallFuture, Data, Stage};
 use crate::cluster::call::{Call, Policy, Target};
+use crate::cluster::deadline::Deadline;
+use crate::cluster::link::Outgoing;
 use crate::cluster::shared::Shared;
-use crate::model::reply::Reply;
-use crate::{Client, Error, Lookup};
+use crate::model::reply::{Records, Reply};
+use crate::{Client, Entry, Error, Lookup, Lookups};
 
 impl Client {
     /// Reads the value of a key.
     pub fn get<'a>(&'a self, key: impl Into<Data<'a>>) -> GetCall<'a> {
         let (shared, consistency, deadline) = (&self.handle.shared, self.consistency, self.deadline);
         GetCall(Stage::Setup(GetParameters { shared, key: key.into(), consistency, deadline }))
+    }
+
+    /// Reads several keys at one log position, so that it sees all of a batch or nothing of it. It takes up to
+    /// [`limits::BATCH_MUTATIONS_MAX`] keys, whose values may have [`limits::READ_BYTES_MAX`] together.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// for entry in client.get_many(["host", "port"]).await?.entries.into_iter().flatten() {
+    ///     println!("{} bytes, until {:?}", entry.value.len(), entry.expires_at);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn get_many<'a>(
+        &self,
+        keys: impl IntoIterator<Item = impl Into<Data<'a>>>,
+    ) -> Result<Lookups, Error> {
+        let keys: Vec<Data<'a>> = keys.into_iter().map(Into::into).collect();
+        let Records { token, found, .. } = self.records(&keys, true).await?;
+        let with_key = |(entry, key): (Option<Entry>, Data<'_>)| Some(Entry { key: key.0.into(), ..entry? });
+        Ok(Lookups { token, entries: found.into_iter().zip(keys).map(with_key).collect() })
+    }
+
+    pub(super) async fn records(&self, keys: &[Data<'_>], values: bool) -> Result<Records, Error> {
+        let open_call = self.handle.shared.calls.enter(self.deadline)?;
+        let (count, max) = (keys.len(), limits::BATCH_MUTATIONS_MAX);
+        if count > max {
+            return Err(Error::bad_request(format!(
+                "a read of {count} keys is over the limit of {max}: split it"
+            )));
+        }
+        keys.iter().try_for_each(|key| check_key(&key.0))?;
+        let keys = extension::Keys(keys.iter().map(|key| &*key.0).collect());
+        let operation = |consistency| extension::Operation::GetMany { consistency, keys, values };
+        match self.read(open_call.deadline, operation).await? {
+            Reply::Records(records) if records.found.len() == count => {
+                self.see(records.token);
+                Ok(*records)
+            }
+            _ => Err(Error::BadAnswer),
+        }
+    }
+
+    /// Runs a read with the client's consistency.
+    pub(super) async fn read<O: Outgoing>(
+        &self,
+        deadline: Deadline,
+        operation: impl FnOnce(request::Consistency) -> O,
+    ) -> Result<Reply, Error> {
+        let (consistency, to) = self.consistency.of(&self.handle.shared);
+        let mut call = Call::new(&self.handle.shared, deadline, Policy::Harmless(to));
+        call.run(&operation(consistency)).await.map_err(of_older_server)
     }
 }
 

@@ -1,22 +1,37 @@
-//! [`Scan`]: reads a range page by page.
+//! [`Scan`] and [`Entries`]: read a range page by page.
 
-use std::collections::VecDeque;
+use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use std::vec;
 
 use futures_lite::{Stream, StreamExt};
-use quorate_protocol::request::{Operation, Range, RangeEnd};
-use quorate_protocol::{limits, user};
+use quorate_protocol::request::Operation;
+use quorate_protocol::{extension, limits};
 
-use crate::cluster::call::{Call, Policy};
-use crate::cluster::shared::Shared;
+use super::CallFuture;
 use crate::model::reply::Reply;
-use crate::{Consistency, Error, KeyValue, Page};
+use crate::{Client, Consistency, Entry, EntryPage, Error, KeyRange, KeyValue, Page, Refusal};
 
 /// The default number of items per page.
-const ITEMS_PER_PAGE: usize = 1000;
+pub(super) const ITEMS_PER_PAGE: usize = 1000;
+
+impl Client {
+    /// Reads the keys of a [range](KeyRange) with their values, in order. The scan borrows nothing.
+    pub fn scan(&self, range: impl Into<KeyRange>) -> Scan<'static> {
+        let parameters = Parameters {
+            client: self.clone(),
+            items_per_page: ITEMS_PER_PAGE,
+            reverse: false,
+            values: true,
+            details: false,
+        };
+        let entries =
+            Entries { parameters, rest: Some(range.into()), items: Default::default(), running: None };
+        Scan(entries, PhantomData)
+    }
+}
 
 /// The keys of a range with their values, in order: a [`Stream`].
 ///
@@ -25,91 +40,90 @@ const ITEMS_PER_PAGE: usize = 1000;
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
-/// let mut scan = client.scan(quorate_client::prefix(b"user/"));
+/// let mut scan = client.scan(quorate_client::starting_with("user/"));
 /// while let Some(item) = scan.next().await {
 ///     println!("{}", String::from_utf8_lossy(&item?.key));
 /// }
+/// let last_before_n = client.scan(.."n").reverse().items_per_page(1).next().await.transpose()?;
 /// # Ok(())
 /// # }
 /// ```
 #[must_use = "a scan reads when its items are asked for"]
-pub struct Scan<'a> {
-    parameters: Parameters<'a>,
-    /// The first key of the next page; none after the last page.
-    next: Option<Vec<u8>>,
-    items: VecDeque<KeyValue>,
-    running: Option<PageFuture<'a>>,
+// Released programs name the lifetime.
+pub struct Scan<'a>(Entries, PhantomData<&'a ()>);
+
+/// A [`Scan`] that also says when each key expires, and of which kind its value is: a [`Stream`].
+#[must_use = "a scan reads when its items are asked for"]
+pub struct Entries {
+    parameters: Parameters,
+    /// The part of the range that is still to be read; none after the last page.
+    rest: Option<KeyRange>,
+    items: vec::IntoIter<Entry>,
+    running: Option<CallFuture<'static, EntryPage>>,
 }
 
-type PageFuture<'a> = Pin<Box<dyn Future<Output = Result<Page, Error>> + Send + 'a>>;
-
-#[derive(Clone, Copy)]
-struct Parameters<'a> {
-    shared: &'a Arc<Shared>,
-    end: RangeEnd<'a>,
+#[derive(Clone)]
+struct Parameters {
+    /// It has the scan's consistency and deadline.
+    client: Client,
     items_per_page: usize,
-    consistency: Consistency,
-    deadline: Duration,
+    reverse: bool,
+    values: bool,
+    /// Whether kinds and times of expiry are wanted.
+    details: bool,
 }
 
-impl<'a> Scan<'a> {
-    pub(crate) fn new(
-        shared: &'a Arc<Shared>,
-        range: Range<'a>,
-        consistency: Consistency,
-        deadline: Duration,
-    ) -> Self {
-        let parameters =
-            Parameters { shared, end: range.end, items_per_page: ITEMS_PER_PAGE, consistency, deadline };
-        Self { parameters, next: Some(range.start.to_vec()), items: VecDeque::new(), running: None }
-    }
-
+impl Scan<'_> {
     /// The most items that a page may have. Default: 1000; at most [`limits::SCAN_ITEMS_MAX`]. A page also
     /// ends when its keys and values reach [`limits::SCAN_PAGE_BYTES_MAX`].
     pub fn items_per_page(mut self, items: usize) -> Self {
-        self.parameters.items_per_page = items;
+        self.0.parameters.items_per_page = items;
         self
     }
 
     /// How fresh each page is. Default: the client's consistency.
     pub fn consistency(mut self, consistency: Consistency) -> Self {
-        self.parameters.consistency = consistency;
+        self.0.parameters.client.consistency = consistency;
         self
     }
 
     /// How long each page may take, retries included. Default: the client's deadline.
     pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.parameters.deadline = deadline;
+        self.0.parameters.client.deadline = deadline;
         self
+    }
+
+    /// Begins with the last key of the range, and descends.
+    pub fn reverse(mut self) -> Self {
+        self.0.parameters.reverse = true;
+        self
+    }
+
+    /// Leaves the values empty, so that they need not be sent.
+    pub fn keys_only(mut self) -> Self {
+        self.0.parameters.values = false;
+        self
+    }
+
+    /// Gives an [`Entry`] for each key. Call this before reading the first item.
+    pub fn entries(mut self) -> Entries {
+        self.0.parameters.details = true;
+        self.0
     }
 
     /// Returns the next page; none after the last. Items of the current page that [`next`](Self::next) has
     /// not returned yet are skipped.
     pub async fn next_page(&mut self) -> Option<Result<Page, Error>> {
-        self.items.clear();
-        std::future::poll_fn(|cx| self.poll_page(cx)).await
+        Some(self.0.next_page().await?.map(|EntryPage { token, entries, more }| Page {
+            token,
+            items: entries.into_iter().map(KeyValue::from).collect(),
+            more,
+        }))
     }
 
     /// Returns the next key with its value; none after the last.
     pub async fn next(&mut self) -> Option<Result<KeyValue, Error>> {
         StreamExt::next(self).await
-    }
-
-    fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Page, Error>>> {
-        if self.running.is_none() {
-            let Some(start) = self.next.clone() else { return Poll::Ready(None) };
-            self.running = Some(Box::pin(self.parameters.page(start)));
-        }
-        let running = self.running.as_mut().expect("just set");
-        let page = std::task::ready!(running.as_mut().poll(cx));
-        self.running = None;
-        if let Ok(page) = &page {
-            self.next = match page.items.last() {
-                Some(last) if page.more => Some(after(&last.key)),
-                _ => None,
-            };
-        }
-        Poll::Ready(Some(page))
     }
 }
 
@@ -117,58 +131,77 @@ impl Stream for Scan<'_> {
     type Item = Result<KeyValue, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        Pin::new(&mut self.0).poll_next(cx).map_ok(KeyValue::from)
+    }
+}
+
+impl Entries {
+    /// See [`Scan::next_page`].
+    pub async fn next_page(&mut self) -> Option<Result<EntryPage, Error>> {
+        self.items = Default::default();
+        std::future::poll_fn(|cx| self.poll_page(cx)).await
+    }
+
+    /// Returns the next entry; none after the last.
+    pub async fn next(&mut self) -> Option<Result<Entry, Error>> {
+        StreamExt::next(self).await
+    }
+
+    pub(super) fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<EntryPage, Error>>> {
+        let Some(rest) = &self.rest else { return Poll::Ready(None) };
+        let running =
+            self.running.get_or_insert_with(|| Box::pin(self.parameters.clone().page(rest.clone())));
+        let page = ready!(running.as_mut().poll(cx));
+        self.running = None;
+        if let Ok(page) = &page {
+            let beyond = if self.parameters.reverse { KeyRange::below } else { KeyRange::above };
+            self.rest = page.entries.last().filter(|_| page.more).map(|last| beyond(rest, &last.key));
+        }
+        Poll::Ready(Some(page))
+    }
+}
+
+impl Stream for Entries {
+    type Item = Result<Entry, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            if let Some(item) = self.items.pop_front() {
+            if let Some(item) = self.items.next() {
                 return Poll::Ready(Some(Ok(item)));
             }
-            match std::task::ready!(self.poll_page(cx)) {
-                Some(Ok(page)) => self.items = page.items.into(),
-                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
+            match ready!(self.poll_page(cx)?) {
+                Some(page) => self.items = page.entries.into_iter(),
                 None => return Poll::Ready(None),
             }
         }
     }
 }
 
-impl Parameters<'_> {
-    async fn page(self, start: Vec<u8>) -> Result<Page, Error> {
-        let open_call = self.shared.calls.enter(self.deadline)?;
-        let (consistency, to) = self.consistency.of(self.shared);
-        let range = Range { start: &start, end: self.end };
-        let items_max = self.items_per_page.clamp(1, limits::SCAN_ITEMS_MAX) as u32;
-        let mut call = Call::new(self.shared, open_call.deadline, Policy::Harmless(to));
-        match call.run(&Operation::Scan { consistency, range, items_max }).await? {
-            Reply::Page(page) => {
-                self.shared.sessions.saw(page.token.0);
-                Ok(page)
-            }
-            _ => Err(Error::BadAnswer),
+impl Parameters {
+    async fn page(self, range: KeyRange) -> Result<EntryPage, Error> {
+        let Self { client, items_per_page, reverse, values, details } = self;
+        let range = range.borrowed();
+        let items_max = items_per_page.clamp(1, limits::SCAN_ITEMS_MAX) as u32;
+        let mut open_call = client.handle.shared.calls.enter(client.deadline)?;
+        let plain = |consistency| Operation::Scan { consistency, range, items_max };
+        let extended =
+            |consistency| extension::Operation::Scan { consistency, range, items_max, reverse, values };
+        let reply = match reverse || !values || details {
+            false => client.read(open_call.deadline, plain).await,
+            true => match client.read(open_call.deadline, extended).await {
+                // An older node has only plain keys, so its scan says all that there is to say.
+                Err(Error::Refused(Refusal::Unsupported(_))) if !reverse => {
+                    open_call.deadline.refresh();
+                    client.read(open_call.deadline, plain).await
+                }
+                reply => reply,
+            },
+        };
+        let Reply::Page(mut page) = reply? else { return Err(Error::BadAnswer) };
+        if !values {
+            page.entries.iter_mut().for_each(|entry| entry.value = Vec::new());
         }
-    }
-}
-
-/// Returns the lowest possible key after `last`, with which the next page begins.
-fn after(last: &[u8]) -> Vec<u8> {
-    let next = [last, &[0]].concat();
-    // Keys with the prefix `RESERVED` belong to the cluster itself. A page that began at this prefix would
-    // show them, so skip them.
-    if next == user::RESERVED { [last, &[1]].concat() } else { next }
-}
-
-/// Returns the range of all keys that begin with `prefix`. An empty prefix means all keys.
-pub fn prefix(prefix: &[u8]) -> Range<'_> {
-    Range { start: prefix, end: RangeEnd::Prefix(prefix) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_after_the_key_before_the_reserved_ones_passes_over_them() {
-        assert_eq!(after(b"a"), b"a\0");
-        let start = after(b"\0quorate");
-        assert!(start > user::key_of("z"));
-        assert!(!user::begins_reserved(&Range { start: &start, end: RangeEnd::Open }));
+        client.see(page.token);
+        Ok(page)
     }
 }

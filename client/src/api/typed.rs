@@ -1,4 +1,4 @@
-//! Keys and values of any serde type.
+//! Keys and values of serde types, as releases before tables stored them.
 
 use std::marker::PhantomData;
 use std::ops::Deref;
@@ -20,8 +20,11 @@ use crate::{
 /// A part of the store with keys of one type and values of another, encoded with
 /// [postcard](https://postcard.jamesmunns.com/wire-format).
 ///
-/// All keys of a part begin with the same prefix, which separates the part from others. Scans return keys in
-/// the order of their encoded bytes: short texts come before long ones, and numbers have no useful order.
+/// For new data, use a [`Table`](crate::Table).
+///
+/// All keys of a part begin with the same prefix, so a part also sees those of a part with a longer prefix. Scans
+/// return keys in the order of their encoded bytes: short texts come before long ones, and numbers have no useful
+/// order.
 ///
 /// To write to several [`Typed`] parts in one batch, use [`Client::batch_of`].
 ///
@@ -91,6 +94,10 @@ pub struct TypedValue<V> {
 
 impl Client {
     /// Returns the part of the store whose keys begin with `prefix`, with keys and values of these types.
+    #[deprecated(
+        since = "0.1.2",
+        note = "use `Client::table`, whose keys sort by value; docs/using/tables.md says how to move data"
+    )]
     pub fn typed<K, V>(&self, prefix: impl Into<Vec<u8>>) -> Typed<'_, K, V> {
         Typed(Unchecked { client: self, prefix: prefix.into(), types: PhantomData })
     }

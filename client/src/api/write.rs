@@ -3,60 +3,61 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_lite::{Stream, StreamExt, stream};
-use quorate_protocol::limits;
-use quorate_protocol::request::{
-    Acks, Expected, Mutation, Operation, SessionSequence, Token, Write, WriteOptions,
-};
+use quorate_protocol::extension::{Expiry, ValueKind};
+use quorate_protocol::request::{Acks, Expected, Mutation, SessionSequence, Token, WriteOptions};
 use quorate_protocol::response::{Receipt, WriteResult};
 
-use super::{CallFuture, Data, Stage};
+use super::client::of_older_server;
+use super::steps::{Action, Step, Steps, WriteTry};
+use super::{CallFuture, Data, Stage, expiry};
 use crate::cluster::call::{Call, Policy, ProgressCall};
 use crate::cluster::in_flight::OpenCall;
 use crate::cluster::session::AckLevel;
 use crate::cluster::shared::Shared;
 use crate::model::error::Appended;
 use crate::model::reply::Reply;
-use crate::{Client, Error, Written};
+use crate::{Client, Error, Refusal, Written};
 
 impl Client {
-    /// Sets the value of a key.
+    /// Sets the value of a key. The key then does not expire, unless you give it a [`ttl`](WriteCall::ttl).
     pub fn set<'a>(&'a self, key: impl Into<Data<'a>>, value: impl Into<Data<'a>>) -> WriteCall<'a> {
-        self.write(WriteKind::Set { key: key.into(), value: value.into() })
+        self.write_one(key.into(), Action::set(value.into()))
     }
 
     /// Removes a key. It is not an error if the key is absent.
     pub fn delete<'a>(&'a self, key: impl Into<Data<'a>>) -> WriteCall<'a> {
-        self.write(WriteKind::Delete { key: key.into() })
+        self.write_one(key.into(), Action::Delete)
     }
 
     /// Sets the value of a key if the key's current state is as expected. Otherwise the call still returns
     /// `Ok`: look at [`Written::applied`], or use [`checked`](WriteCall::checked) to get an error instead.
+    /// [`only_if`](WriteCall::only_if) knows more conditions, and cannot be overlooked.
     pub fn compare_and_set<'a>(
         &'a self,
         key: impl Into<Data<'a>>,
         expected: Expected,
         value: impl Into<Data<'a>>,
     ) -> WriteCall<'a> {
-        self.write(WriteKind::CompareAndSet { key: key.into(), expected, value: value.into() })
+        let (condition, action) = (Some(expected.into()), Action::set(value.into()));
+        self.write(Steps::One(Step { key: key.into(), condition, action }))
     }
 
     /// Applies all mutations in order. If a condition does not hold, none of them is applied, and the call
     /// still returns `Ok`, as with [`compare_and_set`](Self::compare_and_set).
     pub fn batch<'a>(&'a self, mutations: Vec<Mutation<'a>>) -> WriteCall<'a> {
-        self.write(WriteKind::Batch(mutations))
+        self.write(Steps::Batch(mutations.into_iter().map(Step::from).collect()))
     }
 
     /// Applies several writes as one [`batch`](Self::batch): in order, or none of them if a condition does
-    /// not hold. The writes may have [typed](Self::typed) keys and values. Deadline and number of copies are
-    /// those of the batch; the settings of the single writes are ignored.
+    /// not hold. Each write keeps its [`ttl`](WriteCall::ttl). The call's deadline and the number of copies are
+    /// those of the batch. Add conditions to the batch with [`only_if`](WriteCall::only_if).
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
-    /// let (names, ages) = (client.typed::<u64, String>("name/"), client.typed::<u64, u8>("age/"));
-    /// client.batch_of([names.set(&7, &"Ada".into())?, ages.set(&7, &36)?]).await?;
+    /// client.batch_of([client.delete("todo/7"), client.set("done/7", "Ada")]).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -65,38 +66,23 @@ impl Client {
     ///
     /// Panics if one of the writes was polled before.
     pub fn batch_of<'a>(&'a self, writes: impl IntoIterator<Item = WriteCall<'a>>) -> WriteCall<'a> {
-        self.write(WriteKind::BatchOf(writes.into_iter().map(WriteCall::into_kind).collect()))
+        self.write(Steps::join(writes.into_iter().map(|write| write.into_parameters().steps)))
     }
 
-    fn write<'a>(&'a self, kind: WriteKind<'a>) -> WriteCall<'a> {
-        let (shared, deadline) = (&self.handle.shared, self.deadline);
-        WriteCall(Stage::Setup(WriteParameters { shared, kind, acks: Acks::Quorum, deadline }))
+    /// Returns a write that ends with `error`. So does a batch that contains it.
+    pub(crate) fn failed_write(&self, error: Error) -> WriteCall<'_> {
+        self.write(Steps::Failed(error))
     }
-}
 
-#[derive(Clone, Debug)]
-enum WriteKind<'a> {
-    Set { key: Data<'a>, value: Data<'a> },
-    Delete { key: Data<'a> },
-    CompareAndSet { key: Data<'a>, expected: Expected, value: Data<'a> },
-    Batch(Vec<Mutation<'a>>),
-    BatchOf(Vec<WriteKind<'a>>),
-}
-
-impl WriteKind<'_> {
     #[inline]
-    fn write(&self) -> Write<'_> {
-        match self {
-            Self::Set { key, value } => Write::One(Mutation::Set { key: &key.0, value: &value.0 }),
-            Self::Delete { key } => Write::One(Mutation::Delete { key: &key.0 }),
-            Self::CompareAndSet { key, expected, value } => {
-                Write::One(Mutation::CompareAndSet { key: &key.0, expected: *expected, value: &value.0 })
-            }
-            Self::Batch(mutations) => Write::Batch(mutations.clone()),
-            Self::BatchOf(all) => {
-                Write::Batch(all.iter().flat_map(|kind| kind.write().mutations().to_vec()).collect())
-            }
-        }
+    pub(super) fn write_one<'a>(&'a self, key: Data<'a>, action: Action<'a>) -> WriteCall<'a> {
+        self.write(Steps::One(Step { key, condition: None, action }))
+    }
+
+    #[inline]
+    fn write<'a>(&'a self, steps: Steps<'a>) -> WriteCall<'a> {
+        let (shared, deadline) = (&self.handle.shared, self.deadline);
+        WriteCall(Stage::Setup(WriteParameters { shared, steps, acks: Acks::Quorum, deadline }))
     }
 }
 
@@ -122,24 +108,43 @@ impl WriteKind<'_> {
 #[must_use = "a write happens when it is awaited"]
 pub struct WriteCall<'a>(Stage<WriteParameters<'a>, CallFuture<'a, Written>>);
 
-struct WriteParameters<'a> {
+pub(super) struct WriteParameters<'a> {
     shared: &'a Arc<Shared>,
-    kind: WriteKind<'a>,
-    acks: Acks,
-    deadline: Duration,
+    pub(super) steps: Steps<'a>,
+    pub(super) acks: Acks,
+    pub(super) deadline: Duration,
 }
 
 impl<'a> WriteCall<'a> {
-    /// Returns the operation of the write, to put it into a batch.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the write was polled before.
-    fn into_kind(self) -> WriteKind<'a> {
-        match self.0 {
-            Stage::Setup(parameters) => parameters.kind,
-            _ => panic!("this write has already begun: add it to the batch before awaiting it"),
-        }
+    /// Takes the write apart, to make another call of it. Panics if it was polled before.
+    pub(super) fn into_parameters(self) -> WriteParameters<'a> {
+        self.0.into_setup()
+    }
+
+    /// Makes each key that the write sets expire after this time, by the clock of the leader. It has no effect on
+    /// a delete. A part of a millisecond counts as a whole one. The write fails with [`Error::Refused`] if the time
+    /// is zero, or more than 100 years.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.0.change(|parameters| parameters.steps.expire(expiry::after(ttl)));
+        self
+    }
+
+    /// Like [`ttl`](Self::ttl), with a time in the years 1970 to 9999. It may have passed.
+    pub fn expires_at(mut self, time: SystemTime) -> Self {
+        self.0.change(|parameters| parameters.steps.expire(expiry::at(time)));
+        self
+    }
+
+    /// Lets each key that the write sets expire when it would have expired without the write.
+    pub fn keep_ttl(mut self) -> Self {
+        self.0.change(|parameters| parameters.steps.expire(Expiry::Keep));
+        self
+    }
+
+    /// Says how the values that the write sets are to be read. Default: as plain bytes.
+    pub fn kind(mut self, kind: ValueKind) -> Self {
+        self.0.change(|parameters| parameters.steps.set_kind(kind));
+        self
     }
 
     /// How many replicas must hold the write durably before the call ends. Default: the cluster's quorum n.
@@ -167,10 +172,7 @@ impl<'a> WriteCall<'a> {
     ///
     /// Panics if the write was polled before.
     pub fn progress(self) -> Progress<'a> {
-        match self.0 {
-            Stage::Setup(parameters) => Progress::new(parameters),
-            _ => panic!("this write has already begun: call `progress` before awaiting it"),
-        }
+        Progress::new(self.into_parameters())
     }
 }
 
@@ -178,44 +180,44 @@ impl Future for WriteCall<'_> {
     type Output = Result<Written, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.running(|parameters| Box::pin(async move { parameters.run().await })).as_mut().poll(cx)
+        self.0
+            .running(|parameters| Box::pin(async move { parameters.run(Reply::into_written).await }))
+            .as_mut()
+            .poll(cx)
     }
 }
 
 impl WriteParameters<'_> {
-    /// Carries out the write. Takes `self` by reference to keep the future small: an async function stores an
-    /// argument twice if it is passed by value.
-    async fn run(&self) -> Result<Written, Error> {
+    /// Carries out the write. `result` takes the reply apart, and returns none if it belongs to another kind of
+    /// write.
+    ///
+    /// Takes `self` by reference to keep the future small: an async function stores an argument twice if it is
+    /// passed by value.
+    pub(super) async fn run<T>(&self, result: impl FnOnce(Reply) -> Option<T>) -> Result<T, Error> {
         let mut open_call = self.shared.calls.enter(self.deadline)?;
-        self.check()?;
+        self.steps.check()?;
         let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
         let policy = match Policy::of_write_now(self.shared, &open_call.deadline, ack_level) {
             Some(policy) => policy,
             None => Box::pin(Policy::of_write(self.shared, &mut open_call.deadline, ack_level)).await?,
         };
         let mut call = Call::new(self.shared, open_call.deadline, policy);
-        call.write(&|session| self.operation(false, session)).await
+        let reply = call.write(&|session| self.operation(false, session)).await.map_err(explained)?;
+        result(reply).ok_or_else(|| Error::bad_answer_to_write(None))
     }
 
-    #[inline]
-    fn check(&self) -> Result<(), Error> {
-        let write = self.kind.write();
-        write.check()?;
-        // The encoding of a batch may take gigabytes, because the batch may refer to the same large value
-        // thousands of times. So check its size first.
-        match write {
-            Write::Batch(_) if write.data_bytes() > limits::REQUEST_BYTES_MAX => {
-                Err(Error::RequestTooLong(write.data_bytes()))
-            }
-            _ => Ok(()),
-        }
+    fn operation(&self, progress: bool, session: Option<SessionSequence>) -> WriteTry<'_> {
+        WriteTry { options: WriteOptions { acks: self.acks, progress, session }, steps: &self.steps }
     }
+}
 
-    fn operation(&self, progress: bool, session: Option<SessionSequence>) -> Operation<'_> {
-        Operation::Write {
-            options: WriteOptions { acks: self.acks, progress, session },
-            write: self.kind.write(),
+/// Older nodes refuse steps with words that do not say what to do. A newer leader's own words do, so they stay.
+fn explained(error: Error) -> Error {
+    match &error {
+        Error::Refused(Refusal::Unsupported(why)) if why.starts_with("it does not know this operation") => {
+            of_older_server(error)
         }
+        _ => error,
     }
 }
 
@@ -241,7 +243,7 @@ pub struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    fn new(parameters: WriteParameters<'a>) -> Self {
+    pub(super) fn new(parameters: WriteParameters<'a>) -> Self {
         // `fuse` is needed because the stream of `unfold` panics if it is polled after its end.
         Self { receipts: Box::pin(receipts(parameters).fuse()), result: None }
     }
@@ -306,7 +308,7 @@ impl Receipts<'_> {
                 Some(begun) => begun,
                 none => {
                     let open_call = shared.calls.enter(parameters.deadline)?;
-                    parameters.check()?;
+                    parameters.steps.check()?;
                     let mut deadline = open_call.deadline;
                     let policy = Policy::of_write(shared, &mut deadline, AckLevel::Copies).await?;
                     let call = Call::new(shared, deadline, policy);
@@ -323,14 +325,14 @@ impl Receipts<'_> {
                         }
                         (receipt, None)
                     }
-                    Reply::Written(written) => {
+                    reply => {
+                        let written = reply.into_written().ok_or_else(|| progressing.bad_answer())?;
                         self.is_over = true;
                         if written.result.is_some() {
                             shared.sessions.saw(written.token().0);
                         }
                         (written.receipt, written.result)
                     }
-                    _ => return Err(progressing.bad_answer()),
                 };
             let copies = receipt.holders.len();
             let uncommitted = Appended { index: receipt.index, copies: copies as u8 };
@@ -353,10 +355,8 @@ mod tests {
     #[test]
     fn a_call_is_small() {
         let (client, _driver) = Client::builder().servers(["127.0.0.1:1"]).build().unwrap();
-        let kind = WriteKind::Set { key: "key".into(), value: "value".into() };
-        let (shared, deadline) = (&client.handle.shared, Duration::ZERO);
-        let write = WriteParameters { shared, kind, acks: Acks::Quorum, deadline };
-        let bytes = size_of_val(&write.run());
+        let write = client.set("key", "value").into_parameters();
+        let bytes = size_of_val(&write.run(Reply::into_written));
         assert!(bytes <= 700, "a write takes {bytes} bytes while it is under way");
     }
 }

@@ -1,5 +1,6 @@
 //! The command-line arguments of `quorate`.
 
+mod keys;
 mod users;
 
 use std::ffi::OsString;
@@ -13,6 +14,8 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorate_command_line::reference::Reference;
 use quorate_protocol::user::has_token;
 
+pub(super) use self::keys::{Conditions, LockArguments, TimeToLive};
+use self::keys::{time_to_live, time_to_live_or_none};
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
 use crate::api::address;
@@ -52,8 +55,8 @@ pub(super) struct Arguments {
     pub(super) tls: Option<PathBuf>,
 
     /// Time limit of the command, for example 500ms, 2s or 1m. For `scan` and `export` it applies to each
-    /// page, for `import` to each batch, for `watch` to each connection to a node, and for a change of the
-    /// members to each step
+    /// page, for `import` and `delete --prefix` to each batch, for `watch` to each connection to a node, for
+    /// `lock` to each request, and for a change of the members to each step
     #[arg(long, default_value = "2s", value_parser = duration, global = true, help_heading = EVERYWHERE)]
     pub(super) timeout: Duration,
 
@@ -87,11 +90,20 @@ pub(super) enum Command {
         /// Up to 1 MiB; `-` reads the value from standard input
         #[arg(allow_hyphen_values = true)]
         value: OsString,
+        /// Let the key expire after this time, for example 10s, 1h30m or 7d [default: it does not expire, even
+        /// if it had a deadline]
+        #[arg(long, value_name = "DURATION", value_parser = time_to_live, allow_hyphen_values = true)]
+        ttl: Option<Duration>,
+        /// Keep the deadline that the key has
+        #[arg(long, conflicts_with = "ttl")]
+        keep_ttl: bool,
+        #[command(flatten)]
+        conditions: Conditions,
         #[command(flatten)]
         acknowledged: Acknowledged,
         /// Print a line each time another node has stored the write, with the time since the write was sent,
         /// until all nodes have stored it
-        #[arg(long, conflicts_with = "acks")]
+        #[arg(long, conflicts_with_all = ["acks", "Conditions"])]
         progress: bool,
     },
     /// Print the value of a key and a newline; exit code 3 if the key is absent
@@ -104,12 +116,47 @@ pub(super) enum Command {
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Remove a key; no error if it is absent
+    /// Remove a key, or all keys with a prefix; no error if there is none
+    #[command(
+        override_usage = "quorate delete [OPTIONS] <KEY>\n       quorate delete [OPTIONS] --prefix <PREFIX>"
+    )]
     Delete {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
-        key: OsString,
+        #[arg(required_unless_present = "prefix")]
+        key: Option<OsString>,
+        /// Remove all keys that begin with PREFIX, and print how many. It must not be empty. The keys are
+        /// removed in batches, not all at once
+        #[arg(long, conflicts_with_all = ["key", "acks", "Conditions"])]
+        prefix: Option<OsString>,
+        #[command(flatten)]
+        conditions: Conditions,
         #[command(flatten)]
         acknowledged: Acknowledged,
+    },
+    /// Print how long a key has left, or change that; exit code 3 if the key is absent
+    ///
+    /// The time is printed like 1h29m58s, or as `none` if the key does not expire. JSON has it in `ttl_ms`.
+    Ttl {
+        /// 1 to 4096 bytes; write `--` before a key that begins with a dash
+        key: OsString,
+        /// Let the key expire this long from now, for example 10s, 1h30m or 7d; `none` removes its deadline
+        #[arg(value_name = "DURATION|none", value_parser = time_to_live_or_none)]
+        ttl: Option<TimeToLive>,
+    },
+    /// Add to the whole number in a key, exactly once, and print the sum
+    ///
+    /// An absent key counts as 0. The exit code is 1, and nothing changes, if the value is no whole number or
+    /// the sum does not fit into 64 bits.
+    Increment {
+        /// 1 to 4096 bytes; write `--` before a key that begins with a dash
+        key: OsString,
+        /// What to add; it may be negative
+        #[arg(default_value_t = 1, allow_negative_numbers = true, value_parser = keys::amount)]
+        by: i64,
+        /// If this creates the key, let it expire after this time, for example 10s, 1h30m or 7d. A key that
+        /// exists keeps its deadline
+        #[arg(long, value_name = "DURATION", value_parser = time_to_live, allow_hyphen_values = true)]
+        ttl: Option<Duration>,
     },
     /// Give a key a value if the key has the expected revision; exit code 1 if it has not
     Cas {
@@ -134,23 +181,43 @@ pub(super) enum Command {
         /// Print at most N keys
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
+        /// Begin with the last key, and descend
+        #[arg(long)]
+        reverse: bool,
+        /// Print the keys without their values
+        #[arg(long)]
+        keys_only: bool,
         #[command(flatten)]
         freshness: Freshness,
     },
     /// Print every change of the keys that begin with PREFIX, in order, as it is committed, until Ctrl-C
     ///
     /// A text line has these columns, separated by tabs: `set` or `delete`, the index in the log, the key,
-    /// and for `set` the value. A JSON line also has a `token`: another watch with `--after TOKEN` continues
+    /// and for `set` the value. A key that has expired is a `delete` with `expired` after the key.
+    ///
+    /// A JSON line also has a `token`: another watch with `--after TOKEN` continues
     /// after that line. A write that changes nothing is not printed. When the watch ends, it says on standard
     /// error how to continue; changes of a batch that was partly printed may then be printed again. If a node
     /// fails, the watch continues at another one without a gap. If it reaches no node for as long as
     /// `--timeout`, it ends with exit code 4. Nodes keep a limited history: if it no longer reaches back to
     /// `--after`, the exit code is 1.
     Watch(WatchArguments),
+    /// Wait for a lock, run a command while holding it, and pass on the command's exit code
+    ///
+    /// The command finds the lock's fencing token in QUORATE_FENCING_TOKEN. Each holder gets a higher number
+    /// than those before it. Standard input and output belong to the command, and SIGINT, SIGTERM and SIGHUP
+    /// are passed on to it. With `--format json`, one object with the token is printed before it starts.
+    ///
+    /// If the lock may be lost, the command and its children get SIGTERM, and SIGKILL before the lock
+    /// expires. The exit code is then 7. It is 4 if the lock was not free in time, 126 or 127 if the command
+    /// cannot be started, and 128 + N if signal N has ended it.
+    Lock(LockArguments),
     /// Print the keys that begin with PREFIX, in order, as lines that `import` can read
     ///
     /// This is not a snapshot: each page of 1000 keys is read separately. Of two changes made during the
     /// export, the lines may contain only the later one.
+    ///
+    /// The line of a key that expires has its deadline, as `expires_at_ms` in milliseconds since 1970.
     Export {
         /// Leave PREFIX out for all keys; write `--` before one that begins with a dash
         #[arg(default_value = "")]
@@ -163,7 +230,7 @@ pub(super) enum Command {
     /// Lines are key, tab, value; with `--format json` they are objects with `key` or `key_hex` and `value`
     /// or `value_hex`. They are written in batches, several at a time. If two lines have the same key, the
     /// later one wins. If the outcome of a batch is unknown, it is sent again until `--timeout`, and never
-    /// written twice.
+    /// written twice. Keys keep their deadlines, and a line whose deadline has passed is skipped.
     ///
     /// The text is UTF-8 or UTF-16, with or without a byte-order mark, with the line ends of any system.
     /// Empty lines are ignored. Tabs, line ends and other control characters within a key or value must be
@@ -254,7 +321,11 @@ pub(super) struct WatchArguments {
     /// begin with the next change]
     #[arg(long, value_name = "TOKEN")]
     pub(super) after: Option<SessionToken>,
-    /// End after N changes
+    /// First print each key that is there as a `set`, and then a line `current`. No change is missed in
+    /// between
+    #[arg(long, conflicts_with = "after")]
+    pub(super) with_current: bool,
+    /// End after N changes; the keys of --with-current count, too
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) count: Option<u64>,
 }

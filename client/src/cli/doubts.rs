@@ -78,7 +78,7 @@ impl Doubts {
 }
 
 /// Recognises a line that names the two columns, such as "Key" and "Value", or "# keys" and "values".
-fn heading(Pair { key, value }: &Pair) -> Option<Doubt> {
+fn heading(Pair { key, value, .. }: &Pair) -> Option<Doubt> {
     let word = |cell: &[u8]| {
         let cell = String::from_utf8_lossy(cell).to_ascii_lowercase();
         cell.trim_matches(|character: char| !character.is_alphanumeric()).trim_end_matches('s').to_owned()
@@ -90,7 +90,7 @@ fn heading(Pair { key, value }: &Pair) -> Option<Doubt> {
     }
 }
 
-fn doubt(Pair { key, value }: &Pair) -> Option<Doubt> {
+fn doubt(Pair { key, value, .. }: &Pair) -> Option<Doubt> {
     let is_quoted = |text: &[u8]| matches!(text, [b'"', .., b'"']);
     if is_quoted(key) && is_quoted(value) {
         return Some(Doubt::Quotes);
@@ -175,7 +175,11 @@ mod tests {
 
     fn remarks(lines: &[(&str, &str)]) -> Vec<String> {
         let mut doubts = Doubts::default();
-        let pairs = lines.iter().map(|(key, value)| Pair { key: (*key).into(), value: (*value).into() });
+        let pairs = lines.iter().map(|(key, value)| Pair {
+            key: (*key).into(),
+            value: (*value).into(),
+            attributes: Default::default(),
+        });
         (1..).zip(pairs).flat_map(|(number, pair)| doubts.remarks(number, &pair)).collect()
     }
 

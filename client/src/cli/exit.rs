@@ -7,7 +7,7 @@ use quorate_command_line::message;
 
 use crate::cluster::link::NOT_ENCRYPTED;
 use crate::model::error::OUT_OF_REACH;
-use crate::{Error, ErrorKind, Refusal, SessionError, Unknown, Why};
+use crate::{Error, ErrorKind, IncrementError, Refusal, SessionError, Unknown, Why};
 
 /// The program's name. Every message on standard error begins with it.
 pub(super) const PROGRAM: &str = "quorate";
@@ -23,6 +23,7 @@ Exit codes:
   4  nothing was done, try later: not reachable, no quorum, overloaded
   5  the outcome is unknown, or could not be printed: check before you try again
   6  committed, but on fewer copies than --acks asked for
+  7  `lock` has ended its command, as the lock may be lost
   101  a fault of quorate itself: please report it
   130  an import was stopped by a signal: it says with which line to continue
 
@@ -54,6 +55,9 @@ pub(super) enum Exit {
     Later = 4,
     Unknown = 5,
     FewerCopies = 6,
+    LockLost = 7,
+    /// The command of `lock` cannot be started. Shells use the same code.
+    CannotStart = 126,
     /// The import was stopped by a signal. Shells report this code for a program that Ctrl-C has ended.
     Stopped = 130,
 }
@@ -92,6 +96,15 @@ impl From<Error> for Failure {
     }
 }
 
+impl From<IncrementError> for Failure {
+    fn from(error: IncrementError) -> Self {
+        match error {
+            IncrementError::Call(error) => error.into(),
+            error => Self::new(Exit::Refused, error.to_string()),
+        }
+    }
+}
+
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         let exit = match error.kind() {
@@ -100,6 +113,10 @@ impl From<io::Error> for Failure {
         };
         Self { exit, message: format!("cannot read the input or write the output: {error}") }
     }
+}
+
+pub(super) fn absent() -> Failure {
+    Failure::new(Exit::Absent, "the key is absent")
 }
 
 /// Whether the error's message already advises the user to read the key before writing it again. The message

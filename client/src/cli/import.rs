@@ -11,6 +11,7 @@
 //!   batch with one of its keys is in flight.
 //! - When the import ends, it reports how many lines were written. If it ends early, it also names a line.
 //!   All lines before that line were written or skipped.
+//! - A line whose deadline has passed is skipped. It changes nothing, like a key that an export has left out.
 //! - If the cluster refuses a batch because of one line, that line is the one that is named.
 //! - At most [`FLIGHTS_MAX`] batches are in flight. While they contain [`FLIGHT_BYTES`] or more, no further
 //!   batch is sent.
@@ -20,6 +21,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::future::pending;
 use std::io::{self, Read, Write};
+use std::time::SystemTime;
 
 use futures_lite::future;
 use quorate_protocol::request;
@@ -32,7 +34,7 @@ use super::input::Lines;
 use super::lines::{self, Pair};
 use super::output;
 use super::signals::StopSignals;
-use crate::{Client, Error, Refusal};
+use crate::{Client, Error, Refusal, WriteCall};
 
 const BATCH_LINES_MAX: usize = 256;
 
@@ -66,7 +68,8 @@ pub(super) async fn run(
             Err(import.stopped())
         }
     };
-    let counts = output::imported(out, format, import.written, import.skipped, client.session_token());
+    let counts =
+        output::imported(out, format, import.written, import.skipped, import.expired, client.session_token());
     let printed = printed(counts, out);
     match import.failed {
         Some((first, error)) => Err(not_written(first, error)),
@@ -177,6 +180,8 @@ struct Import<'a> {
     written: u64,
     /// The number of lines skipped.
     skipped: u64,
+    /// The number of lines that were skipped because their deadline has passed.
+    expired: u64,
     /// Finds lines that are valid, but may mean something else to the user.
     doubts: Doubts,
     /// The number of the first line that could not be written, and the error.
@@ -194,6 +199,7 @@ impl<'a> Import<'a> {
             taken: 0,
             written: 0,
             skipped: 0,
+            expired: 0,
             doubts: Doubts::default(),
             failed: None,
         }
@@ -235,6 +241,10 @@ impl<'a> Import<'a> {
                 pair.map_err(|reason| cell.flatten().unwrap_or((number, reason)))
             });
             match parsed {
+                Ok(pair) if pair.attributes.expires_at().is_some_and(|time| time < SystemTime::now()) => {
+                    self.skipped += 1;
+                    self.expired += 1;
+                }
                 Ok(pair) => {
                     if format == Format::Text {
                         self.doubts.remarks(number, &pair).iter().for_each(say);
@@ -352,8 +362,8 @@ async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<(), Unwri
     let (mut written, mut lines_max) = (0, pairs.len());
     while written < pairs.len() {
         let lines = lines_max.min(pairs.len() - written);
-        let part = pairs[written..written + lines].iter().map(Pair::set).collect();
-        let result = client.batch(part).await;
+        let part = pairs[written..written + lines].iter().map(|pair| set(&client, pair));
+        let result = client.batch_of(part).await;
         match result {
             Ok(_) => written += lines,
             Err(error) if lines > 1 && may_concern_one_line(&error) => lines_max = lines.div_ceil(2),
@@ -361,6 +371,14 @@ async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<(), Unwri
         }
     }
     (pairs, Ok(()))
+}
+
+fn set<'a>(client: &'a Client, Pair { key, value, attributes }: &'a Pair) -> WriteCall<'a> {
+    let set = client.set(key, value).kind(attributes.kind);
+    match attributes.expires_at() {
+        Some(time) => set.expires_at(time),
+        None => set,
+    }
 }
 
 #[cfg(test)]

@@ -1,24 +1,72 @@
 //! Converts keys and values to lines of text or JSON, and back, without changing a byte.
 //!
 //! ```text
-//! text   KEY<tab>VALUE
-//! JSON   {"key":"KEY","value":"VALUE"}
+//! text   KEY<tab>VALUE<tab>expires_at_ms=1800000000000<tab>kind=1
+//! JSON   {"key":"KEY","value":"VALUE","expires_at_ms":1800000000000,"kind":1}
 //! ```
+//!
+//! The last two are the [`Attributes`]. A string that does not expire has neither, so every release reads its
+//! line.
 //!
 //! In text, keys and values are [`escaped`]. In JSON, a key or value that is not UTF-8 is null, and `key_hex`
 //! or `value_hex` contains its bytes.
 
+use std::ops::Range;
+use std::time::{Duration, SystemTime};
+
 use quorate_command_line::text;
+use quorate_protocol::extension::Timestamp;
+use quorate_protocol::limits::DEADLINE_MAX;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
 use super::arguments::Format;
-use crate::Mutation;
+use crate::{Entry, Mutation, ValueKind};
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Pair {
     pub(super) key: Vec<u8>,
     pub(super) value: Vec<u8>,
+    pub(super) attributes: Attributes,
+}
+
+/// What a key has beside its value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Attributes {
+    expires_at_ms: Option<Timestamp>,
+    pub(super) kind: ValueKind,
+}
+
+/// As seconds, these are the years from 2001 on. As milliseconds they are before 1974, and would be skipped.
+const SECONDS_OF_TODAY: Range<u64> = 1_000_000_000..100_000_000_000;
+
+impl Attributes {
+    pub(super) fn of(entry: &Entry) -> Self {
+        let since_1970 = entry.expires_at.map(|time| time.duration_since(SystemTime::UNIX_EPOCH));
+        let expires_at_ms = since_1970.map(|since| since.unwrap_or_default().as_millis() as u64);
+        Self { expires_at_ms, kind: entry.kind }
+    }
+
+    fn checked(expires_at_ms: Option<u64>, kind: Option<u64>) -> Result<Self, String> {
+        if expires_at_ms.is_some_and(|ms| ms > DEADLINE_MAX) {
+            return Err("expires_at_ms is after the year 9999: write milliseconds since 1970".into());
+        }
+        if expires_at_ms.is_some_and(|ms| SECONDS_OF_TODAY.contains(&ms)) {
+            return Err("expires_at_ms seems to be in seconds: write milliseconds since 1970".into());
+        }
+        let kind = u8::try_from(kind.unwrap_or_default()).map_err(|_| "the kind must be from 0 to 255")?;
+        Ok(Self { expires_at_ms, kind: ValueKind(kind) })
+    }
+
+    pub(super) fn expires_at(self) -> Option<SystemTime> {
+        self.expires_at_ms.map(|ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms))
+    }
+
+    /// Returns the name and the number of each attribute that a line must have.
+    pub(super) fn fields(self) -> impl Iterator<Item = (&'static str, u64)> {
+        let kind = (self.kind != ValueKind::STRING).then_some(("kind", self.kind.0.into()));
+        self.expires_at_ms.map(|ms| ("expires_at_ms", ms)).into_iter().chain(kind)
+    }
 }
 
 impl Pair {
@@ -59,6 +107,7 @@ fn parse_text(line: &str) -> Result<Pair, String> {
     let (key, value) = line
         .split_once('\t')
         .ok_or("there is no tab between key and value (save a table with tabs between its columns; if the lines are JSON, use --format json)")?;
+    let (value, attributes) = split_attributes(value)?;
     if let Some(reason) = stray_tab(key, value) {
         return Err(reason.into());
     }
@@ -66,9 +115,31 @@ fn parse_text(line: &str) -> Result<Pair, String> {
         return Err(FROM_WATCH.into());
     }
     if value.contains('\t') {
-        return Err(r"there is a third column: write a tab that belongs to the value as \t".into());
+        return Err(r"there is a third column that is neither expires_at_ms=N nor kind=N: write a tab that belongs to the value as \t".into());
     }
-    Ok(Pair { key: unescaped(key.as_bytes())?, value: unescaped(value.as_bytes())? })
+    Ok(Pair { key: unescaped(key.as_bytes())?, value: unescaped(value.as_bytes())?, attributes })
+}
+
+/// Splits the columns after a key into the value and its attributes. These may have any order, and a spreadsheet
+/// may have put empty columns beside them. Returns all columns as the value if any other follows it.
+fn split_attributes(columns: &str) -> Result<(&str, Attributes), String> {
+    let (value, others) = columns.split_once('\t').unwrap_or((columns, ""));
+    let (mut expires_at_ms, mut kind) = (None, None);
+    for column in others.split('\t').filter(|column| !column.is_empty()) {
+        let (name, field, number) = match column.split_once('=') {
+            Some((name @ "expires_at_ms", number)) => (name, &mut expires_at_ms, number),
+            Some((name @ "kind", number)) => (name, &mut kind, number),
+            _ => return Ok((columns, Attributes::default())),
+        };
+        let number = number.parse().map_err(|_| format!("{name}= is not followed by a whole number"))?;
+        if field.replace(number).is_some() {
+            return Err(format!("it has {name}= twice: remove one of them"));
+        }
+    }
+    Ok((
+        if expires_at_ms.or(kind).is_some() { value } else { columns },
+        Attributes::checked(expires_at_ms, kind)?,
+    ))
 }
 
 /// Says where a line with only two columns has a tab too many. An editor does not show such a tab. `first` and
@@ -105,6 +176,8 @@ struct JsonLine {
     key_hex: Option<String>,
     value: Option<String>,
     value_hex: Option<String>,
+    expires_at_ms: Option<u64>,
+    kind: Option<u64>,
     #[serde(rename = "revision")]
     _revision: Option<u64>,
     #[serde(rename = "token")]
@@ -134,6 +207,7 @@ fn parse_json(line: &str) -> Result<Pair, String> {
     Ok(Pair {
         key: either("key", line.key, line.key_hex)?,
         value: either("value", line.value, line.value_hex)?,
+        attributes: Attributes::checked(line.expires_at_ms, line.kind)?,
     })
 }
 
@@ -237,7 +311,8 @@ mod tests {
         let every: Vec<u8> = (0..=255).collect();
         for value in [&every[..], b"", "\u{feff}gr\u{85}ün \\x41 \u{1f600}".as_bytes(), b"\xc3", b"\\\\t\r"]
         {
-            let pair = Pair { key: [value, b"k"].concat(), value: value.into() };
+            let pair =
+                Pair { key: [value, b"k"].concat(), value: value.into(), attributes: Attributes::default() };
             let text = format!("{}\t{}", escaped(&pair.key), escaped(&pair.value));
             assert!(!text.contains('\n'), "{text}");
             assert_eq!(parse(Format::Text, text.as_bytes()).as_ref(), Ok(&pair));
@@ -247,6 +322,26 @@ mod tests {
             let json = Json::Object(json).to_string();
             assert_eq!(parse(Format::Json, json.as_bytes()), Ok(pair));
         }
+    }
+
+    #[test]
+    fn only_columns_after_the_value_are_attributes() {
+        let parsed = |line: &str| {
+            let Pair { value, attributes, .. } = parse(Format::Text, line.as_bytes()).unwrap();
+            (String::from_utf8(value).unwrap(), attributes.expires_at_ms, attributes.kind.0)
+        };
+        assert_eq!(parsed("k\tkind=1"), ("kind=1".into(), None, 0));
+        assert_eq!(parsed("k\t\tkind=1"), (String::new(), None, 1));
+        assert_eq!(parsed("k\texpires_at_ms=7\tkind=255"), ("expires_at_ms=7".into(), None, 255));
+        assert_eq!(parsed("set\t11\texpires_at_ms=7\tkind=1"), ("11".into(), Some(7), 1));
+    }
+
+    #[test]
+    fn attributes_may_have_any_order_and_empty_columns_beside_them() {
+        let pair = |line: &str| parse(Format::Text, line.as_bytes()).unwrap();
+        assert_eq!(pair("k\tv\tkind=1\texpires_at_ms=5"), pair("k\tv\texpires_at_ms=5\tkind=1"));
+        assert_eq!(pair("k\tv\t\tkind=1"), pair("k\tv\tkind=1"));
+        assert_eq!(pair("k\t\texpires_at_ms=5\t"), pair("k\t\texpires_at_ms=5"));
     }
 
     #[test]
@@ -264,6 +359,13 @@ mod tests {
         for (line, reason) in [
             ("x\t1\t2", "a third column"),
             ("x\t1\t2\t", "a third column"),
+            ("x\t1\tcolour=1", "a third column"),
+            ("x\t1\tkind=256", "from 0 to 255"),
+            ("x\t1\texpires_at_ms=soon", "a whole number"),
+            ("x\t1\texpires_at_ms=1800000000000000", "after the year 9999"),
+            ("x\t1\texpires_at_ms=1800000000", "in seconds"),
+            ("x\t1\tkind=1\tkind=2", "twice"),
+            ("x\t1\t2\tkind=1", "a third column"),
             ("x\t1\t", "it ends with a tab"),
             ("x\t\t", "it ends with a tab"),
             ("set\t11\t", "it ends with a tab"),

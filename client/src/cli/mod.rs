@@ -10,7 +10,9 @@ mod doubts;
 mod exit;
 mod import;
 mod input;
+mod keys;
 mod lines;
+mod lock;
 mod members;
 mod output;
 mod safety;
@@ -32,11 +34,11 @@ use quorate_command_line::reference::Reference;
 use quorate_tls::{Owner, Tls};
 
 use self::arguments::{Arguments, Command, Format, Freshness, ReadConsistency};
-use self::exit::{Exit, Failure, PROGRAM, exit_of, printed, say};
+use self::exit::{Exit, Failure, PROGRAM, absent, exit_of, printed, say};
 use self::output::Kind;
 use self::signals::unless_interrupted;
 use crate::cluster::deadline::Deadline;
-use crate::{Builder, Client, Consistency, Error, KeyValue, NodeId, Role, SessionToken, prefix};
+use crate::{Builder, Client, Consistency, Entry, Error, NodeId, Role, Scan, SessionToken, prefix};
 
 const SCAN_PAGE_ITEMS: usize = 1000;
 
@@ -46,6 +48,9 @@ const ASK_STATUS: &str = "`quorate status` shows which node leads, and which nod
 /// Runs the command line.
 pub fn main() -> ExitCode {
     message::exit_on_panic(PROGRAM);
+    if let Some(code) = lock::keeper::main() {
+        return code;
+    }
     let arguments = match arguments::parse(env::args_os().collect()) {
         Ok(arguments) => arguments,
         // A request for help also ends here, with exit code 0.
@@ -58,9 +63,10 @@ pub fn main() -> ExitCode {
         unknown_variables::<Arguments>().iter().for_each(say);
     }
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let done = smol::block_on(run(&arguments, &mut out)).and_then(|()| Ok(out.flush()?));
+    let done = smol::block_on(run(&arguments, &mut out)).and_then(|code| Ok(out.flush().map(|()| code)?));
     match done {
-        Ok(()) | Err(Failure { exit: Exit::ReaderGone, .. }) => ExitCode::SUCCESS,
+        Ok(code) => code,
+        Err(Failure { exit: Exit::ReaderGone, .. }) => ExitCode::SUCCESS,
         Err(failure) => {
             // Print the results from before the failure, too.
             let _ = out.flush();
@@ -74,9 +80,9 @@ fn report(failure: Failure) -> ExitCode {
     ExitCode::from(failure.exit as u8)
 }
 
-async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure> {
+async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<ExitCode, Failure> {
     if let Command::Reference(reference) = &arguments.command {
-        return print_reference(reference, out);
+        return print_reference(reference, out).map(|()| ExitCode::SUCCESS);
     }
     if let Some(directory) = &arguments.tls {
         // Check the certificates first. The client would take an error in them for a temporary one, and try
@@ -88,30 +94,66 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure>
     }
     let token = token::find(arguments.token_file.as_deref())?;
     if let Command::Status { verbose } = &arguments.command {
-        return status::run(arguments, token.as_deref(), *verbose, out).await;
+        return status::run(arguments, token.as_deref(), *verbose, out).await.map(|()| ExitCode::SUCCESS);
     }
-    // Only `import` and `users` use a session, which makes it safe to send a write again. To open and close a
-    // session takes two more writes. The other commands make only one write, and report an unknown outcome
-    // instead.
-    let exactly_once = matches!(arguments.command, Command::Import { .. } | Command::Users(_));
+    // A session makes it safe to send a write again, but to open and close it takes two more writes. So a
+    // command that sets or removes one key has none, and reports an unknown outcome instead.
+    let exactly_once = matches!(
+        arguments.command,
+        Command::Import { .. }
+            | Command::Users(_)
+            | Command::Increment { .. }
+            | Command::Lock(_)
+            | Command::Delete { prefix: Some(_), .. }
+    );
     let builder = builder(arguments, token.as_deref()).servers(&arguments.servers);
     let client = builder.exactly_once(exactly_once).connect()?;
-    let format = arguments.format;
-    match &arguments.command {
-        Command::Set { key, value, acknowledged, progress } => {
+    let done = match &arguments.command {
+        Command::Lock(lock) => lock::run(&client, lock, arguments.format, out).await,
+        command => run_with(&client, command, arguments.format, out).await.map(|()| ExitCode::SUCCESS),
+    };
+    // An import ends its session itself, so that a signal can cut that short.
+    if exactly_once && !matches!(arguments.command, Command::Import { .. }) {
+        client.close().await;
+    }
+    done
+}
+
+async fn run_with(
+    client: &Client,
+    command: &Command,
+    format: Format,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    match command {
+        Command::Set { key, value, ttl, keep_ttl, conditions, acknowledged, progress } => {
             let call = client.set(key.as_bytes(), write::input(value)?);
+            let call = match ttl {
+                Some(ttl) => call.ttl(*ttl),
+                None if *keep_ttl => call.keep_ttl(),
+                None => call,
+            };
             match progress {
-                true => write::run_with_progress(&client, call, format, out).await,
-                false => write::run(&client, Kind::Set, call, *acknowledged, format, out).await,
+                true => write::run_with_progress(client, call, format, out).await,
+                false => {
+                    write::run(client, Kind::Set, call, conditions.get(), *acknowledged, format, out).await
+                }
             }
         }
-        Command::Delete { key, acknowledged } => {
-            let call = client.delete(key.as_bytes());
-            write::run(&client, Kind::Delete, call, *acknowledged, format, out).await
+        Command::Delete { prefix: Some(prefix), .. } => {
+            keys::delete_prefix(client, prefix.as_bytes(), format, out).await
+        }
+        Command::Delete { key, prefix: None, conditions, acknowledged } => {
+            let call = client.delete(key.as_deref().unwrap_or_default().as_bytes());
+            write::run(client, Kind::Delete, call, conditions.get(), *acknowledged, format, out).await
         }
         Command::Cas { key, value, revision, acknowledged } => {
-            let call = client.compare_and_set(key.as_bytes(), *revision, write::input(value)?);
-            write::run(&client, Kind::CompareAndSet(*revision), call, *acknowledged, format, out).await
+            let call = client.set(key.as_bytes(), write::input(value)?);
+            write::run(client, Kind::Set, call, Some((*revision).into()), *acknowledged, format, out).await
+        }
+        Command::Ttl { key, ttl } => keys::ttl(client, key.as_bytes(), *ttl, format, out).await,
+        Command::Increment { key, by, ttl } => {
+            keys::increment(client, key.as_bytes(), *by, *ttl, format, out).await
         }
         Command::Get { key, raw, freshness } => {
             let end = match (raw, format) {
@@ -122,16 +164,20 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure>
                     return Err(Failure::new(Exit::WrongUse, message));
                 }
             };
-            get(&reader(&client, *freshness)?, key.as_bytes(), format, end, out).await
+            get(&reader(client, *freshness)?, key.as_bytes(), format, end, out).await
         }
-        Command::Scan { prefix, limit, freshness } => {
-            let show = |out: &mut _, item: &_, token| output::item(out, format, item, Some(token));
-            scan(&reader(&client, *freshness)?, prefix.as_bytes(), *limit, out, show).await.map(drop)
+        Command::Scan { prefix: start, limit, reverse, keys_only, freshness } => {
+            let keys = reader(client, *freshness)?.scan(prefix(start.as_bytes()));
+            let keys = if *reverse { keys.reverse() } else { keys };
+            let keys = if *keys_only { keys.keys_only() } else { keys };
+            let show = |out: &mut _, entry: &_, token| output::scanned(out, format, entry, !keys_only, token);
+            scan(keys, *limit, out, show).await.map(drop)
         }
-        Command::Watch(arguments) => watch::run(&client, arguments, format, out).await,
-        Command::Export { prefix, freshness } => {
-            let show = |out: &mut _, item: &_, _| output::item(out, format, item, None);
-            let keys = scan(&reader(&client, *freshness)?, prefix.as_bytes(), None, out, show).await?;
+        Command::Watch(arguments) => watch::run(client, arguments, format, out).await,
+        Command::Export { prefix: start, freshness } => {
+            let show = |out: &mut _, entry: &_, _| output::exported(out, format, entry);
+            let keys =
+                scan(reader(client, *freshness)?.scan(prefix(start.as_bytes())), None, out, show).await?;
             out.flush()?;
             let keys = safety::count(keys, "key");
             say(format_args!(
@@ -143,7 +189,7 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure>
             if io::stdin().is_terminal() {
                 say("reading lines from the terminal: press Ctrl-D after the last one");
             }
-            import::run(&client, *skip_bad, format, io::stdin(), out).await
+            import::run(client, *skip_bad, format, io::stdin(), out).await
         }
         Command::Admit { node: id } => {
             let node = node(Some(*id))?.expect("one was named");
@@ -160,10 +206,10 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure>
             let leader = leader_in(&client.with_deadline(deadline.refresh()), term).await;
             printed(output::handed_over(out, format, leader, term), out)
         }
-        Command::Members(arguments) => members::run(&client, arguments, format, out).await,
-        Command::Quorum { quorum } => members::set_quorum(&client, *quorum, format, out).await,
-        Command::Users(arguments) => users::run(&client, arguments, format, out).await,
-        Command::Status { .. } | Command::Reference(_) => unreachable!("done above"),
+        Command::Members(arguments) => members::run(client, arguments, format, out).await,
+        Command::Quorum { quorum } => members::set_quorum(client, *quorum, format, out).await,
+        Command::Users(arguments) => users::run(client, arguments, format, out).await,
+        Command::Status { .. } | Command::Reference(_) | Command::Lock(_) => unreachable!("done above"),
     }
 }
 
@@ -240,28 +286,27 @@ async fn get(
     output::lookup(out, format, key, &lookup, end)?;
     match lookup.value {
         Some(_) => Ok(()),
-        None => Err(Failure::new(Exit::Absent, "the key is absent")),
+        None => Err(absent()),
     }
 }
 
-/// Calls `show` for each key that begins with `start`, and returns the number of keys. `show` also gets the
+/// Calls `show` for each key of a scan, and returns the number of keys. `show` also gets the
 /// session token of the page on which the key was read.
 async fn scan<W: Write>(
-    client: &Client,
-    start: &[u8],
+    scan: Scan<'_>,
     limit: Option<u64>,
     out: &mut W,
-    show: impl Fn(&mut W, &KeyValue, SessionToken) -> io::Result<()>,
+    show: impl Fn(&mut W, &Entry, SessionToken) -> io::Result<()>,
 ) -> Result<u64, Failure> {
     let mut left = limit.unwrap_or(u64::MAX);
     let page_items = usize::try_from(left).unwrap_or(usize::MAX).min(SCAN_PAGE_ITEMS);
-    let mut scan = client.scan(prefix(start)).items_per_page(page_items);
+    let mut scan = scan.items_per_page(page_items).entries();
     let mut shown = 0;
     while left > 0
         && let Some(page) = scan.next_page().await
     {
         let page = page?;
-        for item in page.items.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
+        for item in page.entries.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
             show(out, item, page.token)?;
             left -= 1;
             shown += 1;

@@ -3,27 +3,30 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use quorate_command_line::duration;
 use serde_json::{Map, Value as Json, json};
 
 use super::arguments::Format;
-use super::lines::{escaped, insert_bytes};
+use super::lines::{Attributes, escaped, insert_bytes};
 use super::safety::{count, nodes, safety};
-use crate::{Change, Expected, KeyValue, Lookup, NodeId, Receipt, SessionToken, WriteResult, Written};
+use crate::{Entry, Event, LockGuard, Lookup, NodeId, Receipt, SessionToken, Ttl, WriteResult, Written};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Set,
     Delete,
-    CompareAndSet(Expected),
+    /// Changes only the deadline.
+    Retime,
 }
 
-/// Prints the result of a write. If the condition of a `cas` was not met, text output is empty, because an
+/// Prints the result of a write. If its condition was not met, text output is empty, because an
 /// error message follows.
 pub(super) fn written(out: &mut impl Write, format: Format, kind: Kind, written: &Written) -> io::Result<()> {
     match format {
         Format::Text => {
             let absent = match (kind, written.result) {
-                (_, Some(WriteResult::ConditionFailed { .. })) => return Ok(()),
+                (_, Some(WriteResult::ConditionFailed { .. }))
+                | (Kind::Retime, Some(WriteResult::Applied { existed: 0 })) => return Ok(()),
                 (Kind::Delete, Some(WriteResult::Applied { existed: 0 })) => "the key was absent; ",
                 _ => "",
             };
@@ -143,67 +146,172 @@ pub(super) fn lookup(
     }
 }
 
-/// Prints a key and its value, for `scan` and `export`. `seen` is the log position at which the key was read.
-/// If it is given, JSON output also contains this position and the revision of the key.
-pub(super) fn item(
+/// Prints a key for `scan`. `seen` is the log position at which the key was read.
+pub(super) fn scanned(
     out: &mut impl Write,
     format: Format,
-    item: &KeyValue,
-    seen: Option<SessionToken>,
+    entry: &Entry,
+    with_value: bool,
+    seen: SessionToken,
 ) -> io::Result<()> {
     match format {
-        Format::Text => writeln!(out, "{}\t{}", escaped(&item.key), escaped(&item.value)),
+        Format::Text if with_value => writeln!(out, "{}\t{}", escaped(&entry.key), escaped(&entry.value)),
+        Format::Text => writeln!(out, "{}", escaped(&entry.key)),
         Format::Json => {
-            let mut json = Map::new();
-            insert_bytes(&mut json, "key", Some(&item.key));
-            insert_bytes(&mut json, "value", Some(&item.value));
-            if let Some(token) = seen {
-                json.insert("revision".into(), item.revision.into());
-                json.insert("token".into(), token.to_string().into());
-            }
-            writeln!(out, "{}", Json::Object(json))
+            let mut json = entry_json(entry, with_value);
+            json["revision"] = entry.revision.into();
+            json["token"] = seen.to_string().into();
+            writeln!(out, "{json}")
         }
     }
 }
 
-/// Prints a change for `watch`. JSON output also contains a token, which stands for a log position. Another
-/// watch can use this token to continue after this change.
-pub(super) fn change(
+/// Prints all that `import` needs to write a key again.
+pub(super) fn exported(out: &mut impl Write, format: Format, entry: &Entry) -> io::Result<()> {
+    match format {
+        Format::Text => {
+            write!(out, "{}\t{}", escaped(&entry.key), escaped(&entry.value))?;
+            Attributes::of(entry).fields().try_for_each(|(name, number)| write!(out, "\t{name}={number}"))?;
+            writeln!(out)
+        }
+        Format::Json => writeln!(out, "{}", entry_json(entry, true)),
+    }
+}
+
+fn entry_json(entry: &Entry, with_value: bool) -> Json {
+    let mut json: Map<_, _> =
+        Attributes::of(entry).fields().map(|(name, it)| (name.into(), it.into())).collect();
+    insert_bytes(&mut json, "key", Some(&entry.key));
+    if with_value {
+        insert_bytes(&mut json, "value", Some(&entry.value));
+    }
+    json.into()
+}
+
+/// Adds a key to a JSON object.
+fn with_key(key: &[u8], mut json: Json) -> Json {
+    json.as_object_mut().into_iter().for_each(|json| insert_bytes(json, "key", Some(key)));
+    json
+}
+
+/// Prints an event for `watch`. JSON output also contains a token, which stands for a log position. Another
+/// watch can use this token to continue after this event.
+///
+/// An expiry is printed as a deletion with a remark, so that a script that knows only deletions misses none.
+pub(super) fn event(
     out: &mut impl Write,
     format: Format,
-    change: &Change,
+    event: &Event,
     token: Option<SessionToken>,
 ) -> io::Result<()> {
-    let Change { index, key, value } = change;
-    match (format, value) {
-        (Format::Text, Some(value)) => {
-            writeln!(out, "set\t{index}\t{}\t{}", escaped(key), escaped(value))
+    if format == Format::Text {
+        return match event {
+            Event::Set(Entry { key, revision, value, .. }) => {
+                writeln!(out, "set\t{revision}\t{}\t{}", escaped(key), escaped(value))
+            }
+            Event::Deleted { key, index } => writeln!(out, "delete\t{index}\t{}", escaped(key)),
+            Event::Expired { key, index } => writeln!(out, "delete\t{index}\t{}\texpired", escaped(key)),
+            Event::Current => writeln!(out, "current"),
+        };
+    }
+    let (change, mut json) = match event {
+        Event::Set(entry) => {
+            let mut json = entry_json(entry, true);
+            json["index"] = entry.revision.into();
+            ("set", json)
         }
-        (Format::Text, None) => writeln!(out, "delete\t{index}\t{}", escaped(key)),
-        (Format::Json, value) => {
-            let mut json = Map::new();
-            json.insert("change".into(), if value.is_some() { "set" } else { "delete" }.into());
-            json.insert("index".into(), (*index).into());
-            insert_bytes(&mut json, "key", Some(key));
-            insert_bytes(&mut json, "value", value.as_deref());
-            json.insert("token".into(), token.map(|token| token.to_string()).into());
-            writeln!(out, "{}", Json::Object(json))
+        Event::Deleted { key, index } => ("delete", with_key(key, json!({ "index": index, "value": null }))),
+        Event::Expired { key, index } => {
+            ("delete", with_key(key, json!({ "index": index, "value": null, "expired": true })))
+        }
+        Event::Current => ("current", json!({})),
+    };
+    json["change"] = change.into();
+    json["token"] = token.map(|token| token.to_string()).into();
+    writeln!(out, "{json}")
+}
+
+/// Prints how long a key has left. Text is rounded up to whole seconds.
+pub(super) fn ttl(
+    out: &mut impl Write,
+    format: Format,
+    key: &[u8],
+    ttl: Ttl,
+    token: SessionToken,
+) -> io::Result<()> {
+    let ms = if let Ttl::Left(left) = ttl { Some(left.as_millis() as u64) } else { None };
+    match (format, ms) {
+        (Format::Text, _) if ttl == Ttl::Absent => Ok(()),
+        (Format::Text, None) => writeln!(out, "none"),
+        (Format::Text, Some(ms)) => {
+            writeln!(out, "{}", duration::text(Duration::from_secs(ms.div_ceil(1000))))
+        }
+        (Format::Json, _) => {
+            let json = json!({ "exists": ttl != Ttl::Absent, "ttl_ms": ms, "token": token.to_string() });
+            writeln!(out, "{}", with_key(key, json))
         }
     }
 }
 
-/// Prints how many lines an import has written and skipped.
+/// Prints the result of `increment`.
+pub(super) fn sum(
+    out: &mut impl Write,
+    format: Format,
+    key: &[u8],
+    sum: i64,
+    token: SessionToken,
+) -> io::Result<()> {
+    match format {
+        Format::Text => writeln!(out, "{sum}"),
+        Format::Json => {
+            writeln!(out, "{}", with_key(key, json!({ "number": sum, "token": token.to_string() })))
+        }
+    }
+}
+
+/// Prints how many keys `delete --prefix` has removed.
+pub(super) fn deleted(
+    out: &mut impl Write,
+    format: Format,
+    keys: u64,
+    token: SessionToken,
+) -> io::Result<()> {
+    match format {
+        Format::Text => writeln!(out, "{} deleted", count(keys, "key")),
+        Format::Json => writeln!(out, "{}", json!({ "deleted": keys, "token": token.to_string() })),
+    }
+}
+
+/// Prints that a lock is held. There is no text for this, so that all output is that of the command.
+pub(super) fn locked(
+    out: &mut impl Write,
+    format: Format,
+    guard: &LockGuard,
+    token: SessionToken,
+) -> io::Result<()> {
+    let json = json!({ "fencing_token": guard.token(), "token": token.to_string() });
+    if format == Format::Json { writeln!(out, "{}", with_key(guard.name(), json)) } else { Ok(()) }
+}
+
+/// Prints how many lines an import has written and skipped, and how many of the latter had expired.
 pub(super) fn imported(
     out: &mut impl Write,
     format: Format,
     written: u64,
     skipped: u64,
+    expired: u64,
     token: SessionToken,
 ) -> io::Result<()> {
     match format {
-        Format::Text => writeln!(out, "{} written, {skipped} skipped", count(written, "line")),
+        Format::Text => {
+            let why = if expired > 0 { format!(" ({expired} had expired)") } else { String::new() };
+            writeln!(out, "{} written, {skipped} skipped{why}", count(written, "line"))
+        }
         Format::Json => {
-            let json = json!({ "written": written, "skipped": skipped, "token": token.to_string() });
+            let mut json = json!({ "written": written, "skipped": skipped, "token": token.to_string() });
+            if expired > 0 {
+                json["expired"] = expired.into();
+            }
             writeln!(out, "{json}")
         }
     }
@@ -216,9 +324,9 @@ mod tests {
     #[test]
     fn json_keeps_bytes_that_are_no_text() {
         let mut out = Vec::new();
-        let value = KeyValue { key: b"k".into(), revision: 3, value: b"\xff\x01".into() };
+        let value = Entry::new(b"k", quorate_protocol::extension::Record::plain(3, b"\xff\x01"));
         let seen = "q1-2-4".parse().unwrap();
-        item(&mut out, Format::Json, &value, Some(seen)).unwrap();
+        scanned(&mut out, Format::Json, &value, true, seen).unwrap();
         let json: Json = serde_json::from_slice(&out).unwrap();
         let expected =
             json!({"key": "k", "value": null, "value_hex": "ff01", "revision": 3, "token": "q1-2-4"});

@@ -44,11 +44,16 @@ impl StopSignals {
     }
 }
 
-fn catch() -> io::Result<Signals> {
+/// Returns the signals that ask a command to stop. Call this before any of them is caught.
+pub(super) fn stop_signals() -> impl Iterator<Item = Signal> {
     // Do not catch SIGHUP if `nohup` has started the command. The command then continues without its
     // terminal.
     let hangup = (!hangup::is_ignored()).then_some(Signal::Hup);
-    Signals::new([Signal::Int, Signal::Term].into_iter().chain(hangup))
+    [Signal::Int, Signal::Term].into_iter().chain(hangup)
+}
+
+fn catch() -> io::Result<Signals> {
+    Signals::new(stop_signals())
 }
 
 async fn next(signals: &mut Signals) -> i32 {

@@ -20,7 +20,7 @@ use super::arguments::{Format, WatchArguments};
 use super::exit::{Exit, Failure, say};
 use super::output;
 use super::signals::StopSignals;
-use crate::{Client, Error, Refusal, SessionToken, Watch, prefix};
+use crate::{Client, Error, Event, Events, Refusal, SessionToken, prefix};
 
 /// Prints changes until there were `--count` of them, a signal arrives, or the process that reads standard
 /// output closes the pipe.
@@ -35,31 +35,37 @@ pub(super) async fn run(
     }
     let mut watch = begin(client, arguments);
     let mut printed = arguments.after;
-    let show = show(&mut watch, arguments.count, format, out, &mut printed);
+    let mut is_counted = false;
+    let show = async {
+        show(&mut watch, arguments.count, format, out, &mut printed).await.inspect(|()| is_counted = true)
+    };
     let ended = told_to_stop().or(reader_gone()).or(show).await;
     match ended {
+        // There is no token among the current keys. That is no fault if only some of them were asked for.
+        Ok(()) if is_counted && watch.token().is_none() => Ok(()),
         Ok(()) => said(watch.token(), ended),
         Err(Failure { exit: Exit::ReaderGone, .. }) => said(printed, ended),
         Err(failure) => Err(failure),
     }
 }
 
-fn begin(client: &Client, arguments: &WatchArguments) -> Watch {
+fn begin(client: &Client, arguments: &WatchArguments) -> Events {
     use std::os::unix::ffi::OsStrExt;
     let watch = match &arguments.key {
         Some(key) => client.watch_key(key.as_bytes()),
         None => client.watch(prefix(arguments.prefix.as_bytes())),
     };
     match arguments.after {
-        Some(token) => watch.after(token),
-        None => watch,
+        Some(token) => watch.after(token).events(),
+        None if arguments.with_current => watch.with_current(),
+        None => watch.events(),
     }
 }
 
 /// Prints changes. Sets `printed` to the log position of the last change that was certainly written to
 /// standard output.
 async fn show(
-    watch: &mut Watch,
+    watch: &mut Events,
     count: Option<u64>,
     format: Format,
     out: &mut impl Write,
@@ -76,10 +82,10 @@ async fn show(
                 watch.next().await
             }
         };
-        let Some(change) = next else { break };
-        let change = change.map_err(|error| failure(error, watch.token()))?;
-        output::change(out, format, &change, watch.token())?;
-        left -= 1;
+        let Some(event) = next else { break };
+        let event = event.map_err(|error| failure(error, watch.token()))?;
+        output::event(out, format, &event, watch.token())?;
+        left -= u64::from(event != Event::Current);
     }
     Ok(out.flush()?)
 }

@@ -6,16 +6,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Instant;
 
 use super::arguments::{Acknowledged, Format};
-use super::exit::{Exit, Failure, printed};
+use super::exit::{Exit, Failure, absent, printed};
 use super::output::{self, Kind};
 use super::signals::unless_interrupted;
 use crate::api::checked::FoundRevision;
 use crate::cluster::shared::PROBE_KEY;
 use crate::limits::VALUE_BYTES_MAX;
-use crate::{Acks, Client, Error, Expected, Progress, Receipt, WriteCall, WriteResult, Written};
+use crate::{Acks, Client, Condition, Error, Progress, Receipt, WriteCall, WriteResult, Written};
 
 /// Advice for the user if the outcome of a write is unknown.
-const LOOK: &str = "read the key before you write again";
+pub(super) const LOOK: &str = "read the key before you write again";
 
 /// Returns the value that an argument stands for. For `-`, that is all of standard input.
 pub(super) fn input(value: &OsStr) -> Result<Vec<u8>, Failure> {
@@ -32,20 +32,32 @@ pub(super) fn input(value: &OsStr) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-/// Makes the write, and prints its result.
+/// Makes the write if the condition holds for its key, and prints its result.
 pub(super) async fn run(
     client: &Client,
     kind: Kind,
     call: WriteCall<'_>,
+    condition: Option<Condition<'_>>,
     acknowledged: Acknowledged,
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let call = async { Ok(call.acks(acknowledged.acks).await?) };
+    let call = call.acks(acknowledged.acks);
+    let call = async {
+        Ok(match condition.clone() {
+            Some(condition) => call.if_all(condition).await?.unwrap_or_else(|unmet| unmet.written),
+            None => call.await?,
+        })
+    };
     let written = unless_interrupted(call, LOOK).await?;
     let printed = printed(output::written(out, format, kind, &written), out);
-    if let Kind::CompareAndSet(expected) = kind {
-        condition(&written, expected)?;
+    if let (Some(WriteResult::ConditionFailed { revision, .. }), Some(condition)) =
+        (written.result, condition)
+    {
+        return Err(unmet(kind, &condition, revision));
+    }
+    if kind == Kind::Retime && written.existed() == Some(0) {
+        return Err(absent());
     }
     match missing(client, acknowledged.acks, &written).await {
         Some(asked) => Err(fewer_copies(&written, asked)),
@@ -74,15 +86,16 @@ fn fewer_copies(written: &Written, asked: usize) -> Failure {
     Failure::new(Exit::FewerCopies, message)
 }
 
-fn condition(written: &Written, expected: Expected) -> Result<(), Failure> {
-    let Some(WriteResult::ConditionFailed { revision, .. }) = written.result else { return Ok(()) };
-    let present = FoundRevision(revision);
-    let expected = match expected {
-        Expected::Absent => "not absent".into(),
-        Expected::Revision(revision) => format!("not revision {revision}"),
+fn unmet(kind: Kind, condition: &Condition<'_>, revision: Option<u64>) -> Failure {
+    let verb = if kind == Kind::Delete { "deleted" } else { "set" };
+    let expected = match (condition, revision) {
+        (Condition::Absent, _) => ", not absent".into(),
+        (Condition::Revision(revision), _) => format!(", not revision {revision}"),
+        (Condition::Value(_), Some(_)) => ", and another value".into(),
+        _ => String::new(),
     };
-    let message = format!("not set: {present}, {expected}; read the key and decide again");
-    Err(Failure::new(Exit::Refused, message))
+    let message = format!("not {verb}: {}{expected}; read the key and decide again", FoundRevision(revision));
+    Failure::new(Exit::Refused, message)
 }
 
 /// Makes the write. Prints a line each time another node has stored it, and the result at the end.

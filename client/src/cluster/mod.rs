@@ -4,9 +4,9 @@
 //! numbers the writes, and a [`link`] owns a connection. [`shared`] holds them together, and the [`driver`] runs
 //! their tasks.
 
-mod backoff;
+pub(crate) mod backoff;
 pub(crate) mod call;
-mod changes;
+pub(crate) mod changes;
 pub(crate) mod deadline;
 pub(crate) mod driver;
 pub(crate) mod in_flight;
@@ -16,3 +16,4 @@ pub mod retry;
 mod route;
 pub(crate) mod session;
 pub(crate) mod shared;
+mod trace;

@@ -19,6 +19,7 @@ use crate::cluster::link::{self, Link, Outgoing};
 use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
+use crate::cluster::trace;
 use crate::model::error::{Error, OUT_OF_REACH};
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
@@ -50,6 +51,8 @@ struct Servers {
     /// Whether the [`Driver`] that runs the client's connections was dropped. A new link could
     /// then never connect.
     is_abandoned: bool,
+    /// The position of the last leader that was traced.
+    traced_leader: Option<usize>,
 }
 
 /// All clones of a client share this handle. It is dropped with the last clone. Dropping it closes the
@@ -90,7 +93,12 @@ impl Shared {
         let (route, tasks) = (Route::new(&settings.servers, settings.discovers), Arc::default());
         let shared = Arc::new(Self {
             settings: Arc::new(settings),
-            servers: Mutex::new(Servers { route, links: Vec::new(), is_abandoned: false }),
+            servers: Mutex::new(Servers {
+                route,
+                links: Vec::new(),
+                is_abandoned: false,
+                traced_leader: None,
+            }),
             sessions: Sessions::default(),
             calls: InFlight::new(),
             leader_position: LeaderPosition::default(),
@@ -125,7 +133,7 @@ impl Shared {
             return None;
         }
         let result = look(&mut servers.route);
-        let Servers { route, links, is_abandoned } = &mut *servers;
+        let Servers { route, links, is_abandoned, traced_leader } = &mut *servers;
         for (at, address) in route.addresses().enumerate() {
             if links.get(at).is_some_and(|link| Arc::ptr_eq(&link.address, address)) {
                 continue;
@@ -138,7 +146,10 @@ impl Shared {
             }
         }
         let is_abandoned = *is_abandoned;
+        let is_new = |at: &usize| cfg!(feature = "tracing") && traced_leader.replace(*at) != Some(*at);
+        let new_leader = route.leader().filter(is_new).map(|at| links[at].address.clone());
         drop(servers);
+        new_leader.inspect(|leader| trace::leader_is_now(leader));
         left.iter().for_each(|link| link.leave());
         new.into_iter().for_each(|link| if is_abandoned { link.abandon() } else { self.run(link) });
         Some(result)

@@ -16,7 +16,7 @@ pub(crate) const OUT_OF_REACH: &str = "advertises an address that cannot be reac
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Error {
     /// The client was given no servers.
-    #[error("no server is named: give at least one HOST:PORT")]
+    #[error("no server is named: give at least one HOST:PORT, for `from_env` in QUORATE_SERVERS")]
     NoServers,
     /// The address can never be that of a server. A host name that merely cannot be resolved is
     /// [`Unreachable`](Self::Unreachable) instead.
@@ -31,8 +31,7 @@ pub enum Error {
     /// The whole request is larger than [`limits::REQUEST_BYTES_MAX`]. It was not sent.
     #[error("a request of {0} bytes is over the limit of {max}: split it", max = limits::REQUEST_BYTES_MAX)]
     RequestTooLong(usize),
-    /// The server refused the request and did nothing. The client retries temporary refusals until the
-    /// deadline.
+    /// The request was refused, and nothing was done. The client retries temporary refusals until the deadline.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// Every server refused the connection.
@@ -54,15 +53,16 @@ pub enum Error {
          `Builder::in_flight_max`"
     )]
     InFlight,
-    /// Every replica that may serve the watch already has [`limits::WATCHES_MAX`] watches of this client.
-    /// Nothing was sent.
+    /// Every replica that may serve the watch already has [`limits::WATCHES_MAX`] watches of this client, or
+    /// the 64 that releases before 0.1.2 accept.
     #[error(
-        "a replica serves at most {max} watches of one client: drop a watch, or create another client",
+        "a replica serves at most {max} watches of one client (64 before release 0.1.2): drop a watch, or create \
+         another client",
         max = limits::WATCHES_MAX
     )]
     TooManyWatches,
     /// The deadline passed, and the call has certainly changed nothing.
-    #[error("no answer came within the deadline, and nothing was changed")]
+    #[error("the call did not succeed within its deadline, and nothing was changed")]
     Deadline,
     /// The write may have happened, may still happen, or may never happen. Read before you write again.
     #[error("the outcome is unknown, so the change may have been made: {0}")]
@@ -152,6 +152,11 @@ impl Error {
     /// write's last known position in a leader's log.
     pub(crate) fn bad_answer_to_write(appended: Option<Appended>) -> Self {
         Self::OutcomeUnknown(Unknown { why: Why::BadAnswer, appended })
+    }
+
+    /// Returns the error for a request that can never succeed, and for which no other variant stands.
+    pub(crate) fn bad_request(reason: impl Display) -> Self {
+        Self::Refused(Refusal::BadRequest(reason.to_string()))
     }
 
     /// Returns what the caller can do about this error.

@@ -2,6 +2,7 @@
 
 pub(crate) mod credentials;
 pub(crate) mod error;
+pub(crate) mod event;
 pub(crate) mod reply;
 pub(crate) mod settings;
 pub(crate) mod token;

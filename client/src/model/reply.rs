@@ -1,14 +1,18 @@
 //! The results of calls: the protocol's answers as owned data, and what else can end the wait of a call.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quorate_protocol::extension::{Record, Timestamp, ValueKind};
+use quorate_protocol::health::Health;
 use quorate_protocol::request::Token;
 use quorate_protocol::response::{
     self, Item, Outcome, Receipt, Refusal, Response, Status, Versioned, WriteResult,
 };
-use quorate_protocol::{Index, Members, Term, extension};
+use quorate_protocol::{Index, Members, Term, extension, limits};
 
 use crate::model::error::Appended;
+use crate::model::event::Report;
 use crate::model::token::SessionToken;
 
 /// The result of a write.
@@ -41,6 +45,15 @@ impl Written {
     #[must_use]
     pub fn applied(&self) -> bool {
         !matches!(self.result, Some(WriteResult::ConditionFailed { .. }))
+    }
+
+    /// How many of the keys that the write has set, removed or renewed existed before. None if a condition did
+    /// not hold, or if the write is not committed yet.
+    pub fn existed(&self) -> Option<u32> {
+        match self.result? {
+            WriteResult::Applied { existed } => Some(existed),
+            WriteResult::ConditionFailed { .. } => None,
+        }
     }
 }
 
@@ -79,9 +92,57 @@ pub struct KeyValue {
 pub struct Page {
     /// The last log entry that the read has seen.
     pub token: SessionToken,
-    /// The items in the order of their keys.
+    /// The items in the order of the scan.
     pub items: Vec<KeyValue>,
     /// Whether the range has more keys after the last item.
+    pub more: bool,
+}
+
+/// A key, and all that the store holds for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The key.
+    pub key: Vec<u8>,
+    /// Index of the log entry that last wrote the key.
+    pub revision: Index,
+    /// The value.
+    pub value: Vec<u8>,
+    /// How the value is to be read.
+    pub kind: ValueKind,
+    /// When the key expires, by the clock of the leader; none if it does not.
+    pub expires_at: Option<SystemTime>,
+}
+
+impl Entry {
+    pub(crate) fn new(key: &[u8], Record { revision, kind, deadline, value }: Record<'_>) -> Self {
+        Self { key: key.to_vec(), revision, value: value.to_vec(), kind, expires_at: deadline.map(time_of) }
+    }
+}
+
+fn time_of(timestamp: Timestamp) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(timestamp.min(limits::DEADLINE_MAX))
+}
+
+/// The result of reading several keys.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Lookups {
+    /// The last log entry that the read has seen.
+    pub token: SessionToken,
+    /// One for each key, in the order in which they were asked for; none if the key is absent.
+    pub entries: Vec<Option<Entry>>,
+}
+
+/// One page of [`Entries`](crate::Entries).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct EntryPage {
+    /// The last log entry that the read has seen.
+    pub token: SessionToken,
+    /// The entries in the order of the scan.
+    pub entries: Vec<Entry>,
+    /// Whether the range has more keys after the last entry.
     pub more: bool,
 }
 
@@ -118,16 +179,81 @@ impl NodeStatus {
 #[derive(Debug)]
 pub(crate) enum Reply {
     Written(Written),
+    /// A write whose condition has failed, and the value on which it has failed.
+    Found(Box<(Written, Vec<u8>)>),
+    /// An increment, and what it did.
+    Added(Receipt, extension::WriteResult),
     Lookup(Lookup),
-    Page(Page),
+    Records(Box<Records>),
+    Page(EntryPage),
     Status(NodeStatus),
     Pong,
     HandedOver(Term),
     Progress(Receipt),
-    Changes { through: Token, changes: Vec<Change> },
+    Changes {
+        through: Token,
+        changes: Vec<Report>,
+    },
     Members(Box<Members>),
     Warnings(String),
-    Extension(Box<extension::Outcome>),
+    Health(Box<Health>),
+}
+
+/// The answer to a read of several keys. It does not repeat them, so the entries have empty keys.
+#[derive(Debug)]
+pub(crate) struct Records {
+    pub(crate) token: SessionToken,
+    /// The time of the node that has answered.
+    pub(crate) now: SystemTime,
+    pub(crate) found: Vec<Option<Entry>>,
+}
+
+impl Reply {
+    /// Converts an answer of the server into owned data; none if this client never asks for such an answer.
+    pub(crate) fn of_extension(outcome: extension::Outcome<'_>) -> Option<Self> {
+        Some(match outcome {
+            extension::Outcome::Health(health) => Self::Health(health.into()),
+            extension::Outcome::Written { receipt, result, found } => match (result.released(), found) {
+                (None, _) => Self::Added(receipt, result),
+                (result, None) => Self::Written(Written { receipt, result }),
+                (result, Some(value)) => Self::Found((Written { receipt, result }, value.to_vec()).into()),
+            },
+            extension::Outcome::Records { token, now, records } => {
+                let found = records.into_iter().map(|record| Some(Entry::new(&[], record?))).collect();
+                Self::Records(Records { token: SessionToken(token), now: time_of(now), found }.into())
+            }
+            extension::Outcome::Page { token, items, more, .. } => {
+                let entries = items.into_iter().map(|item| Entry::new(item.key, item.record)).collect();
+                Self::Page(EntryPage { token: SessionToken(token), entries, more })
+            }
+            extension::Outcome::Changes { through, changes } => Self::Changes {
+                through,
+                changes: changes.into_iter().map(Report::of).collect::<Option<_>>()?,
+            },
+            _ => return None,
+        })
+    }
+
+    /// The receipt of a write that has ended, and whether the write is committed. None for other replies.
+    #[inline]
+    pub(crate) fn receipt(&self) -> Option<(&Receipt, bool)> {
+        match self {
+            Self::Written(written) => Some((&written.receipt, written.result.is_some())),
+            Self::Found(found) => Some((&found.0.receipt, true)),
+            Self::Added(receipt, _) => Some((receipt, true)),
+            _ => None,
+        }
+    }
+
+    /// The result of any write but an increment. None for other replies.
+    #[inline]
+    pub(crate) fn into_written(self) -> Option<Written> {
+        match self {
+            Self::Written(written) => Some(written),
+            Self::Found(found) => Some(found.0),
+            _ => None,
+        }
+    }
 }
 
 /// What a call that has a slot needs before it can be sent.
@@ -178,11 +304,14 @@ impl Answer {
                 Reply::Lookup(Lookup { token: SessionToken(token), value: value.map(Value::from) })
             }
             Outcome::Page { token, items, more } => {
-                let items = items.into_iter().map(KeyValue::from).collect();
-                Reply::Page(Page { token: SessionToken(token), items, more })
+                let plain = |Item { key, versioned }| {
+                    Entry::new(key, Record::plain(versioned.revision, versioned.value))
+                };
+                let entries = items.into_iter().map(plain).collect();
+                Reply::Page(EntryPage { token: SessionToken(token), entries, more })
             }
             Outcome::Changes { through, changes } => {
-                Reply::Changes { through, changes: changes.into_iter().map(Change::from).collect() }
+                Reply::Changes { through, changes: changes.into_iter().map(Report::from).collect() }
             }
             Outcome::Status(_) => Reply::Status(NodeStatus { body: body.into() }),
             Outcome::Pong => Reply::Pong,
@@ -205,6 +334,12 @@ impl From<response::Change<'_>> for Change {
     fn from(change: response::Change<'_>) -> Self {
         let value = change.value.map(|value| value.0.to_vec());
         Self { index: change.index, key: change.key.to_vec(), value }
+    }
+}
+
+impl From<Entry> for KeyValue {
+    fn from(Entry { key, revision, value, .. }: Entry) -> Self {
+        Self { key, revision, value }
     }
 }
 

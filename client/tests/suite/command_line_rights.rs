@@ -25,6 +25,17 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("reader", "delete a/1", "--write a/"),
     ("reader", "cas a/1 y --revision absent", "--write a/"),
     ("writer", "cas a/1 y --revision absent", "--read a/"),
+    ("writer", "set a/1 y --if-present", "--read a/"),
+    ("writer", "delete a/1 --if-value x", "--read a/"),
+    ("reader", "delete --prefix a/", "--write PREFIX"),
+    ("writer", "delete --prefix a/", "--read a/"),
+    ("writer", "ttl a/1", "--read a/"),
+    ("reader", "ttl a/1 1ms", "--write a/"),
+    ("reader", "increment a/2", "--write PREFIX"),
+    ("writer", "increment a/2", "--read a/"),
+    ("reader", "lock a/2 -- echo a/1", "--write PREFIX"),
+    ("app", "lock b/2 -- echo a/1", "--write b/"),
+    ("writer", "watch a/ --with-current", "--read a/"),
     ("writer", "get a/1", "--read a/"),
     ("writer", "get a/1 --read local", "--read a/"),
     ("writer", "scan a/", "--read a/"),
@@ -189,6 +200,7 @@ fn an_import_names_the_line_whose_key_the_user_may_not_write(servers: &str, root
 /// All keys from `a/5` up to those that begin with `b`.
 const BEYOND: Range<'static> = Range { start: b"a/5", end: RangeEnd::Before(b"b") };
 
+#[allow(deprecated)]
 fn a_call_of_the_library_without_its_right_fails_and_names_the_right(cluster: &TestCluster, app: &str) {
     let builder = || Client::builder().servers(cluster.addresses()).deadline(PATIENCE).token(app);
     let client = builder().connect().unwrap();

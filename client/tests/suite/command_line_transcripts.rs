@@ -52,6 +52,14 @@ fn changes_of_members_print_and_make_what_their_transcript_says() {
 }
 
 #[test]
+fn deadlines_conditions_counters_and_locks_print_what_their_transcripts_say() {
+    for transcript in ["deadlines", "conditions", "counters", "ranges", "lock"] {
+        let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
+        check(transcript, &servers(&cluster), &|_| String::new());
+    }
+}
+
+#[test]
 fn changes_of_users_print_what_their_transcript_says() {
     let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
     check("users", &servers(&cluster), &|_| String::new());

@@ -1,13 +1,15 @@
 //! Runs the examples as users do, with a cluster whose nodes are killed.
 
-use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Lines};
-use std::process::{Child, ChildStdout};
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::process::{Child, ChildStdout, Stdio};
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::{Duration, SystemTime};
 
 use crate::alone::alone;
-use crate::programs::{Program, cluster, example, servers, wait_for};
+use crate::programs::{PATIENCE, Program, cluster, example, servers, wait_for};
 use futures_lite::future::block_on;
-use quorate_client::{Acks, Client};
+use quorate_client::{Acks, Client, starting_with};
 use quorate_protocol::NodeId;
 use quorate_server::testing::TestCluster;
 
@@ -35,23 +37,118 @@ fn hello_has_twenty_lines_and_survives_a_leader_kill() {
     assert!(hello.wait().unwrap().success());
 }
 
+/// An example that finds its cluster in the environment. It is killed when it is dropped.
+struct Running {
+    child: Child,
+    printed: Receiver<String>,
+}
+
+impl Running {
+    fn start(cluster: &TestCluster, name: &str, arguments: &[&str]) -> Self {
+        let mut command = example(name, arguments);
+        command.env("QUORATE_SERVERS", servers(cluster)).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let (lines, (sender, printed)) = (lines(&mut child), mpsc::channel());
+        thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Self { child, printed }
+    }
+
+    fn line(&self) -> String {
+        self.printed.recv_timeout(PATIENCE).unwrap()
+    }
+
+    /// Ends the input, waits until the example has succeeded, and returns its further lines.
+    fn rest(mut self) -> Vec<String> {
+        assert!(self.child.wait().unwrap().success());
+        self.printed.iter().collect()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn connect(cluster: &TestCluster) -> Client {
+    Client::connect(cluster.addresses()).unwrap().with_deadline(PATIENCE)
+}
+
 #[test]
-fn counters_in_several_processes_lose_and_double_no_step_when_the_leader_is_killed() {
-    const STEPS: u64 = 150;
+fn turns_under_a_lock_lose_and_double_no_number_when_the_leader_is_killed() {
     let mut cluster = cluster();
-    let arguments = [&servers(&cluster), &STEPS.to_string()];
-    let mut first = example("counter", &arguments.map(String::as_str)).start();
-    let second = example("counter", &arguments.map(String::as_str)).start();
-    let mut printed = lines(&mut first);
-    assert_eq!(printed.by_ref().take(10).count(), 10);
-    let killed = cluster.kill_leader().unwrap();
-    let rest = printed.count();
-    assert_eq!(rest as u64, STEPS - 10, "it was killed in the midst of counting");
-    assert!(first.wait().unwrap().success() && second.wait_with_output().unwrap().status.success());
-    assert_ne!(cluster.leader().unwrap(), killed);
-    let client = Client::connect(cluster.addresses()).unwrap();
-    let counted = block_on(client.get("counter")).unwrap().value.unwrap().value;
-    assert_eq!(String::from_utf8(counted).unwrap(), (2 * STEPS).to_string());
+    let processes = [(); 2].map(|()| Running::start(&cluster, "lock", &["60"]));
+    let mut printed: Vec<_> = processes.iter().map(Running::line).collect();
+    cluster.kill_leader().unwrap();
+    printed.extend(processes.into_iter().flat_map(Running::rest));
+    let numbers = |line: &String| line.split(' ').filter_map(|word| word.parse().ok()).collect();
+    let mut turns: Vec<Vec<u64>> = printed.iter().map(numbers).collect();
+    turns.sort();
+    assert!(turns.iter().map(|turn| turn[0]).eq(1..=120), "{turns:?}");
+    assert!(turns.is_sorted_by(|earlier, later| earlier[1] < later[1]), "the tokens rise: {turns:?}");
+}
+
+#[test]
+fn rate_limiters_together_allow_exactly_the_limit_when_the_leader_is_killed() {
+    let mut cluster = cluster();
+    let mut limiters = [(); 2].map(|()| Running::start(&cluster, "rate_limiter", &[]));
+    let request = |limiter: &mut Running, user: &str, times| {
+        limiter
+            .child
+            .stdin
+            .as_mut()
+            .unwrap()
+            .write_all(format!("{user}\n").repeat(times).as_bytes())
+            .unwrap();
+    };
+    limiters.iter_mut().for_each(|limiter| request(limiter, "guest", 40));
+    let mut answers: Vec<_> = limiters.iter().map(Running::line).collect();
+    cluster.kill_leader().unwrap();
+    limiters.iter_mut().for_each(|limiter| request(limiter, "guest", 40));
+    answers.extend(limiters.iter().flat_map(|limiter| (1..80).map(|_| limiter.line())));
+    assert_eq!(answers.iter().filter(|answer| *answer == "allowed").count(), 100);
+
+    // The window ends early, so that the test need not wait for a minute.
+    let client = connect(&cluster);
+    let counter = block_on(client.get_many(["requests/guest"])).unwrap().entries.remove(0).unwrap();
+    assert!(counter.value == b"160" && counter.expires_at.is_some());
+    block_on(client.expire_at("requests/guest", SystemTime::now() - Duration::from_secs(1))).unwrap();
+    let [mut limiter, _] = limiters;
+    request(&mut limiter, "guest", 1);
+    assert_eq!(limiter.rest(), ["allowed"]);
+}
+
+#[test]
+fn a_registry_lists_the_instances_that_are_alive_when_the_leader_is_killed() {
+    let mut cluster = cluster();
+    let follower = Running::start(&cluster, "service_registry", &["follow"]);
+    assert_eq!(follower.line(), "alive: ");
+    let first = Running::start(&cluster, "service_registry", &["join", "a:1"]);
+    assert_eq!(follower.line(), "alive: a:1");
+    cluster.kill_leader().unwrap();
+    let _second = Running::start(&cluster, "service_registry", &["join", "b:2"]);
+    // After a slow election, an instance may have to join again.
+    while follower.line() != "alive: a:1 b:2" {}
+    drop(first);
+    while follower.line() != "alive: b:2" {}
+    assert_eq!(Running::start(&cluster, "service_registry", &["follow"]).line(), "alive: b:2");
+}
+
+#[test]
+fn a_configuration_is_loaded_again_after_each_change_when_the_leader_is_killed() {
+    let mut cluster = cluster();
+    let client = connect(&cluster);
+    let set = |json| block_on(client.set("config/shop", json)).unwrap().revision();
+    set(r#"{"workers": 2}"#);
+    let shop = Running::start(&cluster, "configuration", &[]);
+    assert_eq!([shop.line(), shop.line()], ["0 workers, writable", "2 workers, writable"]);
+    cluster.kill_leader().unwrap();
+    let wrong = set(r#"{"wokrers": 4}"#);
+    set(r#"{"workers": 8, "read_only": true}"#);
+    block_on(client.delete("config/shop")).unwrap();
+    assert!(shop.line().starts_with(&format!("revision {wrong} is ignored")));
+    assert_eq!([shop.line(), shop.line()], ["8 workers, read only", "0 workers, writable"]);
 }
 
 #[test]
@@ -67,49 +164,38 @@ fn a_session_goes_on_in_another_process_at_every_replica() {
 }
 
 #[test]
-fn a_queue_has_each_job_done_by_one_worker_who_goes_on_where_he_was() {
-    let Some(()) = alone() else { return };
+fn the_job_queue_has_seventy_lines_and_no_token() {
+    let source = include_str!("../../examples/job_queue.rs");
+    assert!(source.lines().count() <= 70 && !source.to_lowercase().contains("token"));
+}
+
+#[test]
+fn each_job_is_finished_once_when_a_worker_and_the_leader_are_killed() {
     let mut cluster = cluster();
-    let servers = servers(&cluster);
-    let add = |jobs: &[&str]| example("queue", &[&[&servers, "add"], jobs].concat()).printed();
-    let work = |name| example("queue", &[&servers, "work", name]).start();
-    add(&["a", "b", "c"]);
-    let (mut done, mut doing) = (Vec::new(), work("anna"));
-    done.extend(lines(&mut doing).take(3).map(Result::unwrap));
-    wait_until_done(&cluster, &["a", "b", "c"]);
-    doing.kill().unwrap();
-    assert!(said(doing).contains("anna begins"));
-
-    let killed = cluster.kill_leader().unwrap();
-    add(&["d", "e", "f", "g"]);
-    let (mut anna, mut ben) = (work("anna"), work("ben"));
-    wait_until_done(&cluster, &["d", "e", "f", "g"]);
-    cluster.restart(killed).unwrap();
-    add(&["h", "i"]);
-    wait_until_done(&cluster, &["h", "i"]);
-    let streams = [lines(&mut anna), lines(&mut ben)];
-    anna.kill().unwrap();
-    ben.kill().unwrap();
-    done.extend(streams.into_iter().flatten().map(Result::unwrap));
-    assert!(said(anna).contains("anna goes on after q1-") && said(ben).contains("ben begins"));
-
-    let jobs: BTreeSet<_> = done.iter().map(|line| line.rsplit(' ').next().unwrap()).collect();
-    assert_eq!(jobs.into_iter().collect::<String>(), "abcdefghi");
-    assert_eq!(done.len(), 9, "each by one: {done:?}");
-}
-
-/// Waits until all of these jobs are gone.
-fn wait_until_done(cluster: &TestCluster, jobs: &[&str]) {
-    let client = Client::connect(cluster.addresses()).unwrap().with_deadline(crate::programs::PATIENCE);
-    wait_for("the jobs are done", || {
-        let is_done = |job: &&str| block_on(client.get(format!("jobs/{job}"))).unwrap().value.is_none();
-        jobs.iter().all(is_done).then_some(())
+    let add = |cluster: &TestCluster, jobs: &[&str]| {
+        Running::start(cluster, "job_queue", &[&["add"], jobs].concat()).rest()
+    };
+    add(&cluster, &["2000"]);
+    let dying = Running::start(&cluster, "job_queue", &["work"]);
+    assert_eq!(dying.line(), "began 1");
+    drop(dying);
+    add(&cluster, &["20"; 10]);
+    let workers = [(); 2].map(|()| Running::start(&cluster, "job_queue", &["work"]));
+    let printed = || workers.iter().flat_map(|worker| worker.printed.try_iter());
+    wait_for("a job is begun", || workers.iter().find_map(|worker| worker.printed.try_recv().ok()));
+    cluster.kill_leader().unwrap();
+    add(&cluster, &["20"; 10]);
+    let mut finished = Vec::<u32>::new();
+    wait_for("all jobs are finished", || {
+        finished.extend(printed().filter_map(|line| line.strip_prefix("finished ")?.parse::<u32>().ok()));
+        (finished.len() >= 21).then_some(())
     });
-}
-
-/// Waits until a process has ended, and returns what the process has written to standard error.
-fn said(child: Child) -> String {
-    String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap()
+    finished.sort();
+    assert_eq!(finished, Vec::from_iter(1..=21));
+    assert!(
+        block_on(connect(&cluster).scan(starting_with("queue")).next()).is_none(),
+        "no job or claim is left"
+    );
 }
 
 #[test]
@@ -166,15 +252,18 @@ fn write_alone(cluster: &mut TestCluster) -> Option<(NodeId, String)> {
 }
 
 #[test]
-fn typed_keys_and_values_come_back_as_what_they_were() {
-    let cluster = cluster();
-    let printed = example("typed", &[&servers(&cluster)]).printed();
+fn a_table_has_the_orders_of_a_customer_by_number_when_the_leader_is_killed() {
+    let mut cluster = cluster();
+    // The leader is paused first, so that the example cannot end before the kill.
+    let leader = cluster.leader().unwrap();
+    cluster.pause(leader).unwrap();
+    let tables = Running::start(&cluster, "tables", &[]);
+    cluster.kill(leader).unwrap();
     let expected = [
-        "7 is Some(\"seven\")",
-        "seven is Some(7)",
-        "paid: true",
-        "account 1: Account { owner: \"Ada\", cents: 750 }",
-        "-1 is None",
+        "order 129 of customer 7: bread, paid: true",
+        "order 256 of customer 7: tea, paid: false",
+        "the last key: Some((8, 1))",
+        "3 orders removed",
     ];
-    assert_eq!(printed.lines().collect::<Vec<_>>(), expected);
+    assert_eq!(tables.rest(), expected);
 }

@@ -281,6 +281,31 @@ fn what_can_never_be_a_server_is_an_error_before_any_call() {
 }
 
 #[test]
+fn servers_come_from_one_string_or_from_the_environment() {
+    // A process cannot change its own environment safely, so the test runs itself with another one.
+    if let Ok(expected) = std::env::var("TEST_EXPECTS") {
+        let pinged = Client::from_env()
+            .and_then(|client| block_on(client.with_deadline(Duration::from_secs(20)).ping()));
+        return assert!(format!("{pinged:?}").contains(&expected), "{pinged:?}");
+    }
+    let list = format!("{}, {}", nobody(), crate::fake::store());
+    assert_eq!(block_on(client([&list]).ping()), Ok(()));
+    let name = std::thread::current().name().unwrap().to_owned();
+    for (servers, token, expected) in [
+        (&*list, "", "Ok"),
+        ("", "", "NoServers"),
+        ("a:1,b", "", "InvalidServer(\"b\")"),
+        (&list, "x", "Refused"),
+    ] {
+        let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+        test.args(["--exact", &name]).env_remove("QUORATE_TLS");
+        test.envs([("QUORATE_SERVERS", servers), ("QUORATE_TOKEN", token), ("TEST_EXPECTS", expected)]);
+        let told = String::from_utf8(test.output().unwrap().stdout).unwrap();
+        assert!(told.contains("1 passed"), "{told}");
+    }
+}
+
+#[test]
 fn a_name_that_nobody_knows_is_tried_until_the_deadline() {
     // No name has an empty label, so the lookup fails without a question to a name server.
     let error = block_on(brief(&client(["no..name:7401"])).set("a", "1")).unwrap_err();

@@ -7,9 +7,10 @@ use quorate_protocol::entry::{self, Entry, Payload};
 
 fuzz_target!(|bytes: &[u8]| {
     for entry in entry::iterate(bytes).flatten() {
-        let _ = entry.payload();
+        let _ = (entry.payload(), entry.extension(), entry.any_write());
     }
     round_trip!(Payload<'_>, bytes);
+    round_trip!(quorate_protocol::extension::Payload<'_>, bytes);
     if let Ok(payload) = quorate_protocol::parse::<Payload<'_>>(bytes) {
         let mut encoded = Vec::new();
         entry::encode(7, 300, &payload, &mut encoded);

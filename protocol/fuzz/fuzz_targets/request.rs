@@ -4,7 +4,7 @@
 use libfuzzer_sys::fuzz_target;
 use quorate_fuzz::round_trip;
 use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::{frame, limits, parse};
+use quorate_protocol::{extension, frame, limits, parse};
 
 fuzz_target!(|bytes: &[u8]| {
     let mut rest = bytes;
@@ -14,6 +14,11 @@ fuzz_target!(|bytes: &[u8]| {
     }
     round_trip!(Request<'_>, bytes);
     if let Ok(Request { operation: Operation::Write { write, .. }, .. }) = parse(bytes) {
+        let _ = write.check();
+    }
+    round_trip!(extension::Request<'_>, bytes);
+    if let Ok(extension::Request { operation: extension::Operation::Write { write, .. }, .. }) = parse(bytes)
+    {
         let _ = write.check();
     }
 });

@@ -7,6 +7,7 @@ use quorate_protocol::response::{Outcome, Response};
 
 fuzz_target!(|bytes: &[u8]| {
     round_trip!(Response<'_>, bytes);
+    round_trip!(quorate_protocol::extension::Response<'_>, bytes);
     if let Ok(Response { outcome: Outcome::Refused(refusal), .. }) = quorate_protocol::parse(bytes) {
         let _ = refusal.to_string();
     }

@@ -1,8 +1,8 @@
 //! Blocks and items of a checkpoint. A store is written to a checkpoint in blocks, and read back as items.
 
-use quorate_protocol::{SessionId, limits};
+use quorate_protocol::{SessionId, extension, limits};
 
-use super::format::{BLOCK_BYTES, Record, encode_record, encode_session};
+use super::format::{BLOCK_BYTES, encode_record, encode_session};
 use crate::mutant::{Mutant, is_on};
 use crate::store::{Session, Store};
 
@@ -33,21 +33,24 @@ impl Block {
 /// An item of a checkpoint. The number of keys comes first, then all client sessions, then all keys.
 #[derive(Debug)]
 pub enum Item<'a> {
+    /// The store [is extended](Store::is_extended). If so, this comes before all other items.
+    Extended,
     /// The number of keys in the checkpoint.
     Keys(u64),
     /// A client session.
     Session(SessionId, Session),
-    /// A key with its revision and value.
-    Record(Record<'a>),
+    /// A key with all that the store holds for it.
+    Record(extension::Item<'a>),
 }
 
 impl Item<'_> {
     /// Adds this item of a checkpoint to a store.
     pub(crate) fn restore(self, store: &mut Store) {
         match self {
+            Self::Extended => store.restore_extended(),
             Self::Keys(count) => store.make_room(count),
             Self::Session(id, session) => store.restore_session(id, session),
-            Self::Record(Record { key, revision, value }) => store.restore(key, revision, value),
+            Self::Record(item) => store.restore(item),
         }
     }
 }
@@ -72,8 +75,9 @@ pub(crate) fn next_block(store: &mut Store) -> (Block, bool) {
     }
     let mut records = std::mem::take(store.unfinished());
     records.reserve(BLOCK_BYTES + limits::KEY_BYTES_MAX - records.len());
-    let more = store.read_snapshot(|key, revision, value| {
-        encode_record(key, revision, value, &mut records);
+    let more = store.read_snapshot(|mut item| {
+        item.record.deadline.take_if(|_| is_on(Mutant::DeadlinesNotInCheckpoint));
+        encode_record(item, &mut records);
         records.len() < BLOCK_BYTES
     });
     if more && records.len() < BLOCK_BYTES {

@@ -6,11 +6,12 @@
 
 mod contents;
 
-use quorate_protocol::response::WriteResult;
+use quorate_protocol::extension::{Item, WriteResult};
 use quorate_protocol::{ClusterId, Configuration, Index, Member, SessionId, Term, limits};
 use thiserror::Error;
 
 use super::CheckpointHeader;
+use crate::store::stored::{ATTRIBUTES_BYTES, attributes, unpack};
 use crate::store::{Done, Session};
 
 pub(super) use contents::Contents;
@@ -19,12 +20,15 @@ pub(super) use contents::Contents;
 /// size. Only the last block of sessions and the last block of records may be smaller.
 pub const BLOCK_BYTES: usize = 64 << 10;
 
-/// The format version of a checkpoint that contains a configuration: all members, their addresses and the
-/// quorum.
-pub(super) const VERSION: u32 = 4;
+/// The format version of a checkpoint that may have deadlines, kinds and the results of increments. Each
+/// checkpoint has the lowest version that can hold it, so that older releases can read it for as long as possible.
+pub(super) const VERSION: u32 = 5;
 
-/// The format version of a checkpoint without a configuration. Older releases know no configurations, and can
-/// read only this version.
+/// The format version of any other checkpoint that contains a configuration: all members, their addresses and
+/// the quorum.
+const VERSION_WITH_CONFIGURATION: u32 = 4;
+
+/// The format version of all other checkpoints.
 pub(super) const VERSION_WITHOUT_CONFIGURATION: u32 = 3;
 
 pub(super) const HEADER_BYTES: usize = 48;
@@ -35,12 +39,17 @@ pub(super) const FOOTER_HASHED_BYTES: usize = 32;
 
 /// The maximum size of a block's payload in bytes. A payload reaches this size if it was one byte short of
 /// [`BLOCK_BYTES`], and the largest possible record was then added.
-pub(super) const PAYLOAD_BYTES_MAX: usize =
-    BLOCK_BYTES - 1 + RECORD_HEADER_BYTES + limits::KEY_BYTES_MAX + limits::VALUE_BYTES_MAX;
+pub(super) const PAYLOAD_BYTES_MAX: usize = BLOCK_BYTES - 1
+    + RECORD_HEADER_BYTES
+    + limits::KEY_BYTES_MAX
+    + limits::VALUE_BYTES_MAX
+    + ATTRIBUTES_BYTES;
 
 const MAGIC: [u8; 8] = *b"QRMCKPT\n";
 const END_MAGIC: [u8; 8] = *b"QRMCKEND";
 const RECORD_HEADER_BYTES: usize = 14;
+/// The bit beside the length of a record's value that says that attributes follow the value.
+const HAS_ATTRIBUTES: u32 = 1 << 31;
 const SESSION_HEADER_BYTES: usize = 28;
 const RESULT_BYTES: usize = 33;
 const TERM_BYTES: usize = 16;
@@ -77,7 +86,7 @@ pub enum BlockProblem {
     /// The block is damaged.
     #[error("a block's checksum is wrong")]
     Checksum,
-    /// A record has an impossible length or revision.
+    /// A record has an impossible length, revision or deadline.
     #[error("a record is malformed")]
     Record,
     /// A key is not greater than the previous key.
@@ -136,14 +145,22 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 /// The format version of a checkpoint.
-fn version(has_configuration: bool) -> u32 {
-    if has_configuration { VERSION } else { VERSION_WITHOUT_CONFIGURATION }
+fn version(is_extended: bool, has_configuration: bool) -> u32 {
+    match (is_extended, has_configuration) {
+        (true, _) => VERSION,
+        (false, true) => VERSION_WITH_CONFIGURATION,
+        (false, false) => VERSION_WITHOUT_CONFIGURATION,
+    }
 }
 
 impl Header {
     pub(super) fn of(header: &CheckpointHeader) -> Self {
-        let version = version(header.configuration.is_some());
+        let version = version(header.is_extended, header.configuration.is_some());
         Self { version, index: header.index, term: header.term, cluster: header.cluster }
+    }
+
+    pub(super) fn is_extended(&self) -> bool {
+        self.version == VERSION
     }
 
     pub(super) fn encode(&self) -> [u8; HEADER_BYTES] {
@@ -263,48 +280,52 @@ pub(super) fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
 /// # Panics
 ///
 /// Panics if the key or the value exceeds the protocol's limits. The store never contains such a record.
-pub fn encode_record(key: &[u8], revision: Index, value: &[u8], block: &mut Vec<u8>) {
-    assert!((1..=limits::KEY_BYTES_MAX).contains(&key.len()) && value.len() <= limits::VALUE_BYTES_MAX);
+pub fn encode_record(Item { key, record }: Item<'_>, block: &mut Vec<u8>) {
+    assert!(
+        (1..=limits::KEY_BYTES_MAX).contains(&key.len()) && record.value.len() <= limits::VALUE_BYTES_MAX
+    );
+    let attributes = attributes(&record);
+    let flag = if attributes.is_some() { HAS_ATTRIBUTES } else { 0 };
     block.extend_from_slice(&(key.len() as u16).to_le_bytes());
-    block.extend_from_slice(&(value.len() as u32).to_le_bytes());
-    block.extend_from_slice(&revision.to_le_bytes());
+    block.extend_from_slice(&(record.value.len() as u32 | flag).to_le_bytes());
+    block.extend_from_slice(&record.revision.to_le_bytes());
     block.extend_from_slice(key);
-    block.extend_from_slice(value);
+    block.extend_from_slice(record.value);
+    attributes.iter().for_each(|attributes| block.extend_from_slice(attributes));
 }
 
-/// A key with its revision and value.
-#[derive(Clone, Copy, Debug)]
-pub struct Record<'a> {
-    /// The key.
-    pub key: &'a [u8],
-    /// The index of the log entry that last wrote the key.
-    pub revision: Index,
-    /// The value.
-    pub value: &'a [u8],
+/// The size of an encoded record in bytes.
+fn record_bytes(Item { key, record }: &Item<'_>) -> usize {
+    RECORD_HEADER_BYTES
+        + key.len()
+        + record.value.len()
+        + if record.is_plain() { 0 } else { ATTRIBUTES_BYTES }
 }
 
-impl<'a> Record<'a> {
-    /// Decodes the record at the start of `bytes`. Returns the record and the remaining bytes.
-    fn parse(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (header, rest) = bytes.split_first_chunk::<RECORD_HEADER_BYTES>()?;
-        let key_bytes = usize::from(u16::from_le_bytes([header[0], header[1]]));
-        let value_bytes = u32_at(header, 2) as usize;
-        if !(1..=limits::KEY_BYTES_MAX).contains(&key_bytes) || value_bytes > limits::VALUE_BYTES_MAX {
-            return None;
-        }
-        let (key, rest) = rest.split_at_checked(key_bytes)?;
-        let (value, rest) = rest.split_at_checked(value_bytes)?;
-        Some((Self { key, revision: u64_at(header, 6), value }, rest))
+/// Decodes the record at the start of `bytes`. Returns the record and the remaining bytes.
+fn parse_record(bytes: &[u8]) -> Option<(Item<'_>, &[u8])> {
+    let (header, rest) = bytes.split_first_chunk::<RECORD_HEADER_BYTES>()?;
+    let key_bytes = usize::from(u16::from_le_bytes([header[0], header[1]]));
+    let value_bytes = (u32_at(header, 2) & !HAS_ATTRIBUTES) as usize;
+    let has_attributes = u32_at(header, 2) & HAS_ATTRIBUTES != 0;
+    if !(1..=limits::KEY_BYTES_MAX).contains(&key_bytes) || value_bytes > limits::VALUE_BYTES_MAX {
+        return None;
     }
+    let (key, rest) = rest.split_at_checked(key_bytes)?;
+    let (value, rest) =
+        rest.split_at_checked(value_bytes + if has_attributes { ATTRIBUTES_BYTES } else { 0 })?;
+    let record = unpack(u64_at(header, 6), value, has_attributes);
+    let is_possible = record.is_plain() != has_attributes && record.deadline <= Some(limits::DEADLINE_MAX);
+    is_possible.then_some((Item { key, record }, rest))
 }
 
 /// Decodes the records of a block. Iteration ends at the first malformed record.
-pub(super) fn records(mut payload: &[u8]) -> impl Iterator<Item = Result<Record<'_>, BlockProblem>> {
+pub(super) fn records(mut payload: &[u8]) -> impl Iterator<Item = Result<Item<'_>, BlockProblem>> {
     std::iter::from_fn(move || {
         if payload.is_empty() {
             return None;
         }
-        let Some((record, rest)) = Record::parse(payload) else {
+        let Some((record, rest)) = parse_record(payload) else {
             payload = &[];
             return Some(Err(BlockProblem::Record));
         };
@@ -315,6 +336,7 @@ pub(super) fn records(mut payload: &[u8]) -> impl Iterator<Item = Result<Record<
 
 /// Appends one session to `block`. Once the block has [`BLOCK_BYTES`] or more, the caller must begin another
 /// block.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub fn encode_session(id: SessionId, session: &Session, block: &mut Vec<u8>) {
     block.extend_from_slice(&id.to_le_bytes());
     block.extend_from_slice(&session.last_used.to_le_bytes());
@@ -323,8 +345,14 @@ pub fn encode_session(id: SessionId, session: &Session, block: &mut Vec<u8>) {
     for Done { sequence, index, checksum, result } in session.results() {
         let (what, number, revision) = match *result {
             WriteResult::Applied { existed } => (0, existed, 0),
-            WriteResult::ConditionFailed { mutation, revision: None } => (1, mutation, 0),
-            WriteResult::ConditionFailed { mutation, revision: Some(revision) } => (2, mutation, revision),
+            WriteResult::ConditionFailed { step, revision } => {
+                revision.map_or((1, step, 0), |its| (2, step, its))
+            }
+            WriteResult::Counted(sum) => (3, 0, sum.cast_unsigned()),
+            WriteResult::NotANumber => (4, 0, 0),
+            WriteResult::Overflow => (5, 0, 0),
+            WriteResult::WrongKind => (6, 0, 0),
+            _ => unreachable!("the store has no other results"),
         };
         block.extend_from_slice(&sequence.to_le_bytes());
         block.extend_from_slice(&index.to_le_bytes());
@@ -364,10 +392,14 @@ fn parse_result(bytes: &[u8]) -> Option<Done> {
     let is_place = (number as usize) < limits::BATCH_MUTATIONS_MAX;
     let result = match bytes[20] {
         0 if is_count && revision == 0 => WriteResult::Applied { existed: number },
-        1 if is_place && revision == 0 => WriteResult::ConditionFailed { mutation: number, revision: None },
+        1 if is_place && revision == 0 => WriteResult::ConditionFailed { step: number, revision: None },
         2 if is_place && (1..index).contains(&revision) => {
-            WriteResult::ConditionFailed { mutation: number, revision: Some(revision) }
+            WriteResult::ConditionFailed { step: number, revision: Some(revision) }
         }
+        3 if number == 0 => WriteResult::Counted(revision.cast_signed()),
+        4 if number == 0 && revision == 0 => WriteResult::NotANumber,
+        5 if number == 0 && revision == 0 => WriteResult::Overflow,
+        6 if number == 0 && revision == 0 => WriteResult::WrongKind,
         _ => return None,
     };
     Some(Done { sequence: u64_at(bytes, 0), index, checksum: u32_at(bytes, 16), result })

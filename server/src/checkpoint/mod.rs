@@ -6,7 +6,7 @@
 //! ```text
 //! header                                          the same layout in every version
 //!   0   8   magic          "QRMCKPT\n"
-//!   8   4   version        u32 LE   4 if there is a configuration, otherwise 3
+//!   8   4   version        u32 LE   5 once an entry has had a time; else 4 with a configuration; else 3
 //!  12   8   index          u64 LE   of the last entry that the state contains
 //!  20   8   term           u64 LE   of the same entry
 //!  28  16   cluster id     all zeros if the checkpoint was restored from a backup
@@ -44,16 +44,21 @@
 //!           0   8   sequence   u64 LE   the write's sequence number in its session
 //!           8   8   index      u64 LE   of the write's log entry; session id < index ≤ last used
 //!          16   4   CRC-32C    u32 LE   of the write
-//!          20   1   result     u8       0 done · a condition failed: 1 no such key, 2 other revision
-//!          21   4   count      u32 LE   if the result is 0: how many of the keys existed; otherwise:
-//!                                       the position of the failed change in the write, from 0
-//!          25   8   revision   u64 LE   if the result is 2: the key's actual revision; otherwise 0
+//!          20   1   result     u8       0 done · a condition failed: 1 no such key, 2 other revision ·
+//!                                       from version 5 on, an increment: 3 done, 4 no number, 5 overflow,
+//!                                       6 another kind
+//!          21   4   count      u32 LE   if the result is 0: how many of the keys existed; if 1 or 2:
+//!                                       the position of the failed step in the write, from 0; otherwise 0
+//!          25   8   revision   u64 LE   if the result is 2: the key's actual revision; if 3: the sum, as
+//!                                       i64; otherwise 0
 //!
 //! payload of a block of records, with ascending keys. These blocks come last
 //!   0   2   key length      u16 LE
-//!   2   4   value length    u32 LE
+//!   2   4   value length    u32 LE   from version 5 on, bit 31 says that kind and deadline follow the value
 //!   6   8   revision        u64 LE   the index of the entry that last wrote the key; at most the header's
 //!  14   …   key, value
+//!       1   kind            u8       these two are left out if both are 0
+//!       8   deadline        u64 LE   milliseconds since 1970; 0 if the key does not expire
 //!
 //! footer, the last 76 bytes
 //!   0   8   index           u64 LE   as in the header
@@ -104,7 +109,7 @@ use crate::disk::{self, Disk, is_shortage};
 
 pub(crate) use block::next_block;
 pub use block::{Block, Item};
-pub use format::{BLOCK_BYTES, BlockProblem, Record, encode_record, encode_session};
+pub use format::{BLOCK_BYTES, BlockProblem, encode_record, encode_session};
 pub use outgoing::Outgoing;
 pub(crate) use reader::read_intact;
 pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
@@ -179,6 +184,8 @@ pub struct CheckpointHeader {
     pub members: Vec<Member>,
     /// The configuration at `index`; `None` until a log entry has set one. Its voting members are `members`.
     pub configuration: Option<Configuration>,
+    /// Whether the store [is extended](crate::store::Store::is_extended).
+    pub is_extended: bool,
 }
 
 /// The last entry, size and hash of a checkpoint that is intact and durable.

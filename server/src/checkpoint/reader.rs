@@ -63,7 +63,7 @@ pub enum Damage {
     Header,
     /// The file is intact, but another version of this program wrote it.
     #[error(
-        "the file has version {0} of the checkpoint format, not {VERSION_WITHOUT_CONFIGURATION} or \
+        "the file has version {0} of the checkpoint format, not {VERSION_WITHOUT_CONFIGURATION} to \
          {VERSION}: use the program that wrote the file"
     )]
     Version(u32),
@@ -198,6 +198,9 @@ pub(super) fn hand_out(
     mut on: impl FnMut(Result<Item<'_>, Damage>) -> Result<(), Damage>,
 ) -> Result<(), Damage> {
     let mut reader = Reader::open(file, index)?;
+    if reader.header.is_extended() {
+        on(Ok(Item::Extended))?;
+    }
     if let Ok(footer) = reader.footer() {
         on(Ok(Item::Keys(footer.keys)))?;
     }
@@ -259,7 +262,7 @@ impl<'a> Reader<'a> {
     pub(super) fn check(mut self) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
         let Header { index, term, cluster, .. } = self.header;
         let footer = self.footer()?;
-        let mut contents = Contents::new(index, term);
+        let mut contents = Contents::new(&self.header);
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.header_bytes);
         while let Some(offset) = self.next()? {
@@ -288,6 +291,7 @@ impl<'a> Reader<'a> {
                 terms: contents.terms,
                 members: contents.members,
                 configuration: contents.configuration,
+                is_extended: self.header.is_extended(),
             },
             CheckpointInfo {
                 index,

@@ -8,8 +8,9 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Mutex, MutexGuard};
 use std::thread::{self, Scope};
 
+use quorate_protocol::extension;
+
 use super::block::Item;
-use super::format::Record;
 use crate::store::{RestoredKey, Store};
 
 /// A second thread is used from this number of keys on. A smaller checkpoint takes only a few milliseconds.
@@ -64,8 +65,8 @@ impl Inserter {
         Some(Self { sender, batch: Vec::with_capacity(BATCH_KEYS) })
     }
 
-    fn push(&mut self, Record { key, revision, value }: Record<'_>) {
-        self.batch.push(RestoredKey::new(key, revision, value));
+    fn push(&mut self, item: extension::Item<'_>) {
+        self.batch.push(RestoredKey::new(item));
         if self.batch.len() == BATCH_KEYS {
             self.send();
         }
@@ -94,7 +95,7 @@ mod tests {
         thread::scope(|scope| {
             let mut inserter = Inserter::start(scope, &shared).unwrap();
             let _held = lock(&shared);
-            inserter.push(Record { key: b"key", revision: 1, value: b"value" });
+            inserter.push(extension::Item::plain(b"key", 1, b"value"));
             inserter.send();
         });
         store.restored(1);
@@ -105,7 +106,7 @@ mod tests {
     fn an_error_in_the_middle_of_a_checkpoint_is_returned_and_the_second_thread_ends() {
         let read = restore_all(&mut Store::default(), |on_item| {
             on_item(Item::Keys(TWO_THREADS_KEYS_MIN));
-            on_item(Item::Record(Record { key: b"key", revision: 1, value: b"value" }));
+            on_item(Item::Record(extension::Item::plain(b"key", 1, b"value")));
             Err::<(), _>("the disk has failed")
         });
         assert_eq!(read, Err("the disk has failed"));
@@ -120,14 +121,14 @@ mod tests {
                 on_item(Item::Keys(keys));
                 for revision in 1..=keys {
                     let (key, value) = (&revision.to_be_bytes(), &revision.to_le_bytes());
-                    on_item(Item::Record(Record { key, revision, value }));
+                    on_item(Item::Record(extension::Item::plain(key, revision, value)));
                 }
             });
             store.restored(keys);
             let found = store.scan(&Range { start: b"", end: RangeEnd::Open }).map(|item| {
-                let revision = item.versioned.revision;
+                let revision = item.record.revision;
                 assert_eq!(item.key, revision.to_be_bytes());
-                assert_eq!(item.versioned.value, revision.to_le_bytes());
+                assert_eq!(item.record.value, revision.to_le_bytes());
                 revision
             });
             assert!(found.eq(1..=keys), "{keys} keys");

@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use quorate_protocol::response::WriteResult;
-use quorate_protocol::{ConfiguredMember, Incarnation, MemberRole, NodeId, SessionId};
+use quorate_protocol::extension;
+use quorate_protocol::extension::WriteResult;
+use quorate_protocol::{ConfiguredMember, Incarnation, MemberRole, NodeId, SessionId, limits};
 
 use super::*;
 use crate::directory::trace_disk::TraceDisk;
@@ -34,6 +35,7 @@ fn header(index: Index) -> CheckpointHeader {
         terms: vec![(1, 1), (5, 3)],
         members: members(),
         configuration: None,
+        is_extended: false,
     }
 }
 
@@ -55,8 +57,8 @@ fn sessions() -> BTreeMap<SessionId, Session> {
     let done = |sequence, index, result| Done { sequence, index, checksum: 0x0102_0304, result };
     let results = [
         done(5, 2, WriteResult::Applied { existed: 1 }),
-        done(6, 3, WriteResult::ConditionFailed { mutation: 0, revision: None }),
-        done(9, 4, WriteResult::ConditionFailed { mutation: 2, revision: Some(3) }),
+        done(6, 3, WriteResult::ConditionFailed { step: 0, revision: None }),
+        done(9, 4, WriteResult::ConditionFailed { step: 2, revision: Some(3) }),
     ];
     [(1, Session::new(5, 5, results)), (6, Session::new(6, 0, []))].into()
 }
@@ -73,7 +75,7 @@ fn blocks(state: &State) -> Vec<Block> {
         if blocks.last().unwrap().len() >= BLOCK_BYTES {
             blocks.push(Vec::new());
         }
-        encode_record(key, *revision, value, blocks.last_mut().unwrap());
+        encode_record(extension::Item::plain(key, *revision, value), blocks.last_mut().unwrap());
     }
     blocks.retain(|block| !block.is_empty());
     let records = blocks.into_iter().map(Block::Records);
@@ -89,10 +91,10 @@ fn write(directory: &Path, index: Index, state: &State) -> CheckpointInfo {
 fn load(directory: &Path) -> Result<Option<(Loaded, State)>, CheckpointError> {
     let (mut state, mut found) = (State::new(), BTreeMap::new());
     let loaded = load_newest(&RealDisk, directory, of(Some(CLUSTER)), |item| match item {
-        Item::Keys(_) => {}
+        Item::Extended | Item::Keys(_) => {}
         Item::Session(id, session) => drop(found.insert(id, session)),
-        Item::Record(Record { key, revision, value }) => {
-            state.insert(key.into(), (revision, value.into()));
+        Item::Record(extension::Item { key, record }) => {
+            state.insert(key.into(), (record.revision, record.value.into()));
         }
     })?;
     match &loaded {
@@ -161,6 +163,7 @@ fn more_terms_than_one_block_holds_are_kept() {
         terms,
         members: members(),
         configuration: None,
+        is_extended: false,
     };
     CheckpointWriter::create(Arc::new(RealDisk), directory.path(), &header).unwrap().finish().unwrap();
     let loaded = load_newest(&RealDisk, directory.path(), of(Some(CLUSTER)), |_| {}).unwrap();
@@ -382,7 +385,7 @@ fn with_header(directory: &Path, change: impl FnOnce(&mut [u8])) {
 
 #[test]
 fn another_version_is_refused_and_not_passed_over() {
-    for version in [2, 5] {
+    for version in [2, 6] {
         let directory = TempDir::new().unwrap();
         write(directory.path(), 10, &small_state(9));
         write(directory.path(), 20, &small_state(19));
@@ -473,7 +476,7 @@ fn records_that_break_the_format_are_refused() {
     let block = |records: &[(&[u8], Index, usize)]| {
         let mut block = Vec::new();
         for (key, revision, bytes) in records {
-            encode_record(key, *revision, &vec![0; *bytes], &mut block);
+            encode_record(extension::Item::plain(key, *revision, &vec![0; *bytes]), &mut block);
         }
         block
     };
@@ -503,7 +506,7 @@ fn sessions_that_break_the_format_are_refused() {
     let done = |sequence, index, result| Done { sequence, index, checksum: 0, result };
     let with = |results: &[Done]| refusal(2, Session::new(7, 5, results.iter().copied()));
     let applied = WriteResult::Applied { existed: 0 };
-    let failed = |mutation, revision| WriteResult::ConditionFailed { mutation, revision };
+    let failed = |mutation, revision| WriteResult::ConditionFailed { step: mutation, revision };
     let malformed = [
         refusal(0, Session::new(7, 0, [])),
         refusal(8, Session::new(7, 0, [])),
@@ -590,7 +593,7 @@ fn a_session_with_as_many_results_as_there_may_be_fits_behind_a_block_that_is_a_
 fn only_the_last_block_may_be_short() {
     let short = |key: &[u8]| {
         let mut block = Vec::new();
-        encode_record(key, 1, b"", &mut block);
+        encode_record(extension::Item::plain(key, 1, b""), &mut block);
         Block::Records(block)
     };
     assert_eq!(refusal_behind(&[short(b"a")], short(b"b")), BlockProblem::Boundary);
@@ -628,4 +631,42 @@ fn the_file_is_synced_before_its_name_and_the_name_before_it_counts() {
             format!("sync directory {directory}")
         ]
     );
+}
+
+#[test]
+fn kinds_deadlines_and_sums_are_stored_in_version_5_and_refused_in_the_others() {
+    use WriteResult::{Counted, NotANumber, Overflow, WrongKind};
+    let (key, value) = ([b'k'; limits::KEY_BYTES_MAX], vec![1; limits::VALUE_BYTES_MAX]);
+    let record = extension::Record {
+        revision: 2,
+        kind: extension::ValueKind(9),
+        deadline: Some(limits::DEADLINE_MAX),
+        value: &value,
+    };
+    let mut records = Vec::new();
+    encode_record(extension::Item { key: &key, record }, &mut records);
+    let results = (2..).zip([Counted(i64::MIN), NotANumber, Overflow, WrongKind]);
+    let session = Session::new(
+        5,
+        1,
+        results.map(|(index, result)| Done { sequence: index, index, checksum: 0, result }),
+    );
+    let blocks = [session_block(&[(1, session.clone())].into()), Block::Records(records)];
+    let directory = TempDir::new().unwrap();
+    let create = |is_extended| {
+        let header = CheckpointHeader { is_extended, ..header(10) };
+        CheckpointWriter::create(Arc::new(RealDisk), directory.path(), &header).unwrap()
+    };
+    blocks.iter().for_each(|block| assert!(create(false).block(block).is_err()));
+
+    let mut writer = create(true);
+    blocks.iter().for_each(|block| writer.block(block).unwrap());
+    writer.finish().unwrap();
+    assert_eq!(fs::read(path(directory.path(), 10)).unwrap()[8..12], [5, 0, 0, 0]);
+    let mut store = crate::store::Store::default();
+    let loaded = load_newest(&RealDisk, directory.path(), of(Some(CLUSTER)), |item| item.restore(&mut store));
+    store.restored(10);
+    assert!(loaded.unwrap().unwrap().header.is_extended && store.is_extended());
+    assert!(store.get(&key) == Some(record));
+    assert_eq!((store.expiring_keys(), store.all_sessions()[&1]), (1, &session));
 }

@@ -48,7 +48,7 @@ impl CheckpointWriter {
             temporary,
             file,
             header: Header::of(header),
-            contents: Contents::new(header.index, header.term),
+            contents: Contents::new(&Header::of(header)),
             hasher: blake3::Hasher::new(),
             bytes: 0,
             frame: Vec::new(),

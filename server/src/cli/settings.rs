@@ -189,8 +189,8 @@ struct DiskSettings {
 
 #[derive(Args, Clone, Debug)]
 struct MachineSettings {
-    /// MiB of memory for the store. When it is full, only deletes are accepted [default: three quarters of
-    /// what the machine or its control group has]
+    /// MiB of memory for the store. When it is full, writes that may add to it are refused [default: three
+    /// quarters of what the machine or its control group has]
     #[arg(long, value_name = "MIB", env = "QUORATE_MEMORY_MIB")]
     memory_mib: Option<Number>,
     /// MiB of memory, beside the store, for the latest changes, from which watches are served; 0: no watches

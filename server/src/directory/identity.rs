@@ -20,6 +20,7 @@
 //!
 //! The version is 3 if the node is not among `members`, because it [joined](super::create_joined) the cluster
 //! later. Older releases, which know no such nodes, refuse this version. All other identities have version 2.
+//! The version becomes 4, with the same payload, once the store [is extended](store_extended).
 //! Files of version 1 are refused, because they lack the field `origin`.
 
 use std::path::Path;
@@ -38,8 +39,11 @@ use super::error::{DirectoryError, failed};
 use super::small_file::SmallFile;
 use super::{IDENTITY, IDENTITY_TEMPORARY, load_members, refuse_if_not_ours};
 
+/// The version of the format for a node whose log or checkpoints have entries with the leader's time.
+const VERSION: u32 = 4;
+
 /// The version of the format for a node that joined a cluster after it had formed.
-const VERSION: u32 = 3;
+const VERSION_OF_JOINERS: u32 = 3;
 
 /// The version of the format for the nodes that formed the cluster.
 const VERSION_OF_FOUNDERS: u32 = 2;
@@ -140,6 +144,15 @@ pub fn open_or_create(
     let identity = Identity::new(settings.clone(), fresh, None);
     identity.store(disk, directory)?;
     Ok(identity)
+}
+
+/// Makes releases before 0.1.2 refuse a directory by its version. They would take log entries that have the
+/// leader's time for damage, and set the whole log aside.
+pub(crate) fn store_extended(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
+    match FILE.load_since(VERSION_OF_FOUNDERS, disk, directory)? {
+        (VERSION, _) => Ok(()),
+        (_, payload) => FILE.store(disk, directory, &payload),
+    }
 }
 
 impl Identity {
@@ -256,7 +269,7 @@ impl Identity {
         assert!(self.is_consistent(), "an identity that contradicts itself: {self:?}");
         let payload = postcard::to_stdvec(self).expect("an identity serialises, and a Vec takes every byte");
         let has_joined = self.formed && self.members.iter().all(|(node, _)| *node != self.node);
-        let version = if has_joined { VERSION } else { VERSION_OF_FOUNDERS };
+        let version = if has_joined { VERSION_OF_JOINERS } else { VERSION_OF_FOUNDERS };
         SmallFile { version, ..FILE }.store(disk, directory, &payload)
     }
 

@@ -316,7 +316,7 @@ fn an_identity_of_another_version_is_refused_with_both_versions() {
     open(directory.path()).unwrap();
     let path = directory.path().join("identity");
     for (version, words) in
-        [(4, "only up to version 3: use the program"), (1, "only version 2 and later: use the program")]
+        [(5, "only up to version 4: use the program"), (1, "only version 2 and later: use the program")]
     {
         let mut bytes = fs::read(&path).unwrap();
         bytes[8] = version;
@@ -428,4 +428,16 @@ fn a_lock_is_lost_when_its_directory_is_deleted_or_another_has_taken_its_place()
     assert!(!place.is_lost(&RealDisk), "it is back");
     fs::remove_file(path.join("LOCK")).unwrap();
     assert!(place.is_lost(&RealDisk), "what was in it is deleted");
+}
+
+#[test]
+fn an_extended_directory_has_the_same_identity_in_a_version_that_older_releases_refuse() {
+    let directory = TempDir::new().unwrap();
+    let formed = Identity { formed: true, ..met(directory.path()) };
+    formed.store(&RealDisk, directory.path()).unwrap();
+    for _ in 0..2 {
+        store_extended(&RealDisk, directory.path()).unwrap();
+        assert!(fs::read(directory.path().join(IDENTITY)).unwrap().starts_with(b"QRMIDENT\x04\0\0\0"));
+        assert_eq!(Identity::load(&RealDisk, directory.path()).unwrap(), formed);
+    }
 }

@@ -7,7 +7,7 @@ use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::request::Request;
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{MessageError, frame, limits, parse};
+use quorate_protocol::{MessageError, frame, limits, parse, parse_prefix};
 use quorate_tls::TlsError;
 
 use super::EventLoop;
@@ -196,7 +196,19 @@ fn request(
             link.in_flight.received(&request);
             event_loop.handle(now, Event::Request { client, request });
         }
-        Err(MessageError::Unknown) => super::extension::answer(event_loop, now, client, link, body),
+        Err(MessageError::Unknown) => match parse(body) {
+            Ok(request) => {
+                link.in_flight.received_extension(&request);
+                event_loop.handle(now, Event::Extension { client, request });
+            }
+            Err(_) => {
+                let why = "it does not know this operation, or a value in the request is out of range";
+                let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
+                let outcome = Outcome::Refused(Refusal::Unsupported(why.into()));
+                link.stream.push(|out| frame::encode(&Response { id, outcome }, out));
+                link.stream.flush(now);
+            }
+        },
         Err(error) => return Err(error.to_string()),
     }
     Ok(())

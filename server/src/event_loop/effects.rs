@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
+use std::time::SystemTime;
 
 use event_listener::Event as Signal;
+use quorate_protocol::extension::{self, Timestamp};
 use quorate_protocol::peer::{Append, POSTSCRIPT_VERSION, PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term, frame};
@@ -103,6 +105,21 @@ impl IoEffects {
     }
 }
 
+impl IoEffects {
+    /// Queues an answer for a client. `ended` is the request, if this is its last answer.
+    #[inline]
+    fn answer(&mut self, to: ClientId, ended: Option<u64>, encode: impl FnOnce(&mut Vec<u8>)) {
+        let Some(link) = self.clients.get(&to) else { return };
+        link.stream.push(encode);
+        if let Some(request) = ended {
+            link.in_flight.answered(request);
+        }
+        if !link.is_touched.replace(true) {
+            self.touched.push(link.clone());
+        }
+    }
+}
+
 impl Effects for IoEffects {
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
         let Some((stream, version)) = self.peers.get(&to) else { return };
@@ -119,12 +136,19 @@ impl Effects for IoEffects {
     }
 
     fn respond(&mut self, to: ClientId, response: &Response<'_>) {
-        let Some(link) = self.clients.get(&to) else { return };
-        link.stream.push(|out| frame::encode(response, out));
-        link.in_flight.answered(response);
-        if !link.is_touched.replace(true) {
-            self.touched.push(link.clone());
-        }
+        self.answer(to, response.outcome.is_last().then_some(response.id), |out| {
+            frame::encode(response, out)
+        });
+    }
+
+    fn respond_extension(&mut self, to: ClientId, response: &extension::Response<'_>) {
+        self.answer(to, response.outcome.is_last().then_some(response.id), |out| {
+            frame::encode(response, out)
+        });
+    }
+
+    fn wall_clock(&self) -> Timestamp {
+        SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as Timestamp)
     }
 
     fn calls(&mut self) -> Option<&mut Calls> {
@@ -199,6 +223,11 @@ impl Effects for IoEffects {
         let (disk, directory) = (self.writer.disk.clone(), self.writer.directory.clone());
         self.writer
             .store("record the difference in", move || directory::store_diverged(&*disk, &directory))?
+    }
+
+    fn store_extended(&mut self) -> Result<(), DirectoryError> {
+        let (disk, directory) = (self.writer.disk.clone(), self.writer.directory.clone());
+        self.writer.store("store an identity in", move || directory::store_extended(&*disk, &directory))?
     }
 
     fn store_checksum(&mut self, marks: &BTreeMap<Index, u32>) {

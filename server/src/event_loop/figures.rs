@@ -18,6 +18,8 @@ pub(crate) struct Figures {
     pub(crate) needed_links: NodeSet,
     pub(crate) calls: CallFigures,
     pub(crate) clients: ClientFigures,
+    /// The number of keys that have a deadline, and of those that have expired.
+    pub(crate) expiry: (u64, u64),
     /// How far the node is behind its leader; `None` if it has not caught up since it started.
     pub(crate) behind: Option<Duration>,
     /// Whether the node refuses requests because it is about to stop.
@@ -43,8 +45,8 @@ impl Figures {
         frame::encode(status, &mut encoded);
         let calls = crate::node::Calls::new(Duration::ZERO).figures().clone();
         let health = Health::new(quorate_protocol::Incarnation(1), Vec::new(), Vec::new());
-        let (needed_links, clients) = Default::default();
-        Self { status: encoded, health, needed_links, calls, clients, behind, is_stopping: false }
+        let (needed_links, clients, expiry) = Default::default();
+        Self { status: encoded, health, needed_links, calls, clients, expiry, behind, is_stopping: false }
     }
 
     pub(crate) fn status(&self) -> Status<'_> {
@@ -68,6 +70,7 @@ impl EventLoop {
             needed_links: node.needed_links(now),
             calls: effects.calls.figures().clone(),
             clients: ClientFigures { connections, connections_max, certificate_expiry },
+            expiry: node.expiry_figures(),
             behind: node.behind(now),
             is_stopping: node.is_stopping(),
         }

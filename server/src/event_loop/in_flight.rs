@@ -3,16 +3,17 @@
 //! A request is in flight until its last answer. A watch is never in flight, because it may never end.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use event_listener::Event as Signal;
+use quorate_protocol::extension;
 use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::response::Response;
 
 #[derive(Default)]
 pub(super) struct InFlight {
     count: Cell<u32>,
-    /// The ids of the requests that have begun a watch.
-    watches: RefCell<Vec<u64>>,
+    /// The ids of the requests that have begun a watch, and how many have each id. The node refuses a second one.
+    watches: RefCell<BTreeMap<u64, u32>>,
     fallen: Signal,
 }
 
@@ -20,7 +21,7 @@ impl InFlight {
     /// Call this before the node gets the request, because the node may answer at once.
     pub(super) fn received(&self, request: &Request<'_>) {
         match request.operation {
-            Operation::Watch { .. } => return self.watches.borrow_mut().push(request.id),
+            Operation::Watch { .. } => return self.begin_watch(request.id),
             // A cancelled watch gets no last answer.
             Operation::Cancel { request: watch } => drop(self.end_watch(watch)),
             _ => {}
@@ -28,8 +29,17 @@ impl InFlight {
         self.count.set(self.count.get() + 1);
     }
 
-    pub(super) fn answered(&self, response: &Response<'_>) {
-        if response.outcome.is_last() && !self.end_watch(response.id) {
+    /// Like [`received`](Self::received).
+    pub(super) fn received_extension(&self, request: &extension::Request<'_>) {
+        match request.operation {
+            extension::Operation::Watch { .. } => self.begin_watch(request.id),
+            _ => self.count.set(self.count.get() + 1),
+        }
+    }
+
+    /// Call this at the last answer to a request.
+    pub(super) fn answered(&self, request: u64) {
+        if !self.end_watch(request) {
             self.count.set(self.count.get().saturating_sub(1));
             self.fallen.notify(usize::MAX);
         }
@@ -46,10 +56,17 @@ impl InFlight {
         }
     }
 
+    fn begin_watch(&self, request: u64) {
+        *self.watches.borrow_mut().entry(request).or_default() += 1;
+    }
+
     /// Returns whether `request` had begun a watch.
     fn end_watch(&self, request: u64) -> bool {
         let mut watches = self.watches.borrow_mut();
-        let at = watches.iter().position(|watch| *watch == request);
-        at.map(|at| watches.swap_remove(at)).is_some()
+        let Some(count) = watches.remove(&request) else { return false };
+        if count > 1 {
+            watches.insert(request, count - 1);
+        }
+        true
     }
 }

@@ -6,9 +6,8 @@
 //! connection that a removed member has opened. When that member connects again, it is refused, and so learns
 //! that it was removed.
 //!
-//! An older release does not know the log entries that change the members. So while a replica of an older
-//! release is connected, the node refuses changes of the members. Once the log has such an entry, the node
-//! refuses replicas of older releases.
+//! An older release does not know all kinds of log entries. So while a replica of such a release is connected,
+//! the node appends none of these. Once the log has one, the node refuses replicas of that release.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -112,36 +111,37 @@ impl EventLoop {
     /// Records the protocol version that a replica speaks. Call this before the node learns that the replica
     /// is connected: while a replica of an older release is connected, the node must not change the members.
     pub(super) fn note_version(&self, node: NodeId, version: u16) {
-        let mut older = self.older.get();
-        match version < CONFIGURATION_VERSION {
-            true => older.insert(node),
-            false => older.remove(node),
-        }
-        self.older.set(older);
         self.node.borrow_mut().note_version(node, version);
     }
 
     /// Refuses a replica with an old protocol version if this node's log has entries that the replica's
     /// release does not know.
     pub(super) fn check_version(&self, node: NodeId, version: u16) -> Result<(), HelloRefusal> {
-        match version < CONFIGURATION_VERSION && self.node.borrow().refuses_older_replicas() {
-            true => Err(HelloRefusal::OtherSettings(too_old(node))),
+        match version < self.node.borrow().replica_version_min() {
+            true => Err(HelloRefusal::OtherSettings(self.too_old(node))),
             false => Ok(()),
         }
     }
 
     /// Closes the connections with replicas that no longer pass [`check_version`](Self::check_version).
-    /// Usually there are none. Only a change of the members adds log entries that an older release does not
-    /// know, and the leader begins no change while a connected replica is too old.
-    fn close_links_to_older_replicas(&self) {
-        if !self.node.borrow().refuses_older_replicas() {
-            return;
-        }
-        for node in self.older.take().iter() {
-            tracing::warn!("closed the connections with a replica: {}", too_old(node));
+    /// Usually there are none, because the leader appends no entry that a connected replica does not know.
+    pub(super) fn close_links_to_older_replicas(&self) {
+        let older = self.node.borrow().too_old_replicas();
+        for node in older.iter() {
+            tracing::warn!("closed the connections with a replica: {}", self.too_old(node));
             self.close_accepted(node);
             self.remove_peer(node);
         }
+    }
+
+    fn too_old(&self, node: NodeId) -> String {
+        let entries = match self.node.borrow().replica_version_min() {
+            CONFIGURATION_VERSION => "that change the members and the quorum",
+            _ => "for deadlines, increments and the newer conditions",
+        };
+        format!(
+            "node {node} runs an older release, which does not know the log entries {entries}: upgrade node {node}"
+        )
     }
 
     /// Closes the connection that another replica has opened to this one.
@@ -149,13 +149,6 @@ impl EventLoop {
         let accepted = self.effects.borrow().accepted.get(&node).cloned();
         accepted.iter().for_each(|stream| stream.close());
     }
-}
-
-fn too_old(node: NodeId) -> String {
-    format!(
-        "node {node} runs an older release, which does not know the log entries that change the members and the \
-         quorum: upgrade node {node}"
-    )
 }
 
 #[cfg(test)]

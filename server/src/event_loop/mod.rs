@@ -13,7 +13,6 @@
 //!   connection. It only receives on the connections that it has accepted.
 //! - `dial`: connects to another replica, and logs the reason if that fails.
 //! - `links`: keeps this node connected to the members, which may change.
-//! - `extension`: answers the operations that were added after release 0.1.1.
 //! - `effects`: carries out what the node asks for.
 //! - `certificate_warnings`: logs which clients have a certificate that expires soon.
 //! - `pulse`, `figures`: show other threads that the loop runs, and the state of the node.
@@ -21,8 +20,7 @@
 //! # Invariants
 //!
 //! - No task awaits while it borrows the node or [`IoEffects`].
-//! - Answers to clients are sent at the end of a turn, in one send per connection. Only those of
-//!   `extension` are sent at once.
+//! - Answers to clients are sent at the end of a turn, in one send per connection.
 //! - Messages to replicas are sent at once, unless they only carry a commit index.
 
 mod certificate_warnings;
@@ -30,7 +28,6 @@ pub(crate) mod clients;
 pub(crate) mod dial;
 mod directory_writer;
 mod effects;
-mod extension;
 pub(crate) mod figures;
 mod in_flight;
 mod inbox;
@@ -40,7 +37,7 @@ mod pulse;
 mod stop_request;
 pub(crate) mod strangers;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -94,9 +91,6 @@ pub(crate) struct EventLoop {
     effects: RefCell<IoEffects>,
     inbox: Arc<Inbox>,
     members: Rc<MemberAddresses>,
-    /// The replicas that last connected with an earlier protocol version than
-    /// [`CONFIGURATION_VERSION`](quorate_protocol::CONFIGURATION_VERSION).
-    older: Cell<NodeSet>,
     /// Notified whenever another replica has connected to this one.
     replica_connected: event_listener::Event,
     certificate_warnings: RefCell<CertificateWarnings>,
@@ -125,7 +119,6 @@ impl EventLoop {
             effects: RefCell::new(IoEffects::new(writer, inbox.clone(), members.clone(), calls, tls)),
             inbox,
             members,
-            older: Cell::default(),
             replica_connected: event_listener::Event::new(),
             certificate_warnings: RefCell::default(),
             clock: Clock::start(),
@@ -195,6 +188,7 @@ impl EventLoop {
             self.inbox.wake();
             if ticks.is_multiple_of(SWEEP_TICKS) {
                 self.guard.sweep(self.now());
+                self.close_links_to_older_replicas();
                 let misled = self.node.borrow().misled_links();
                 misled.into_iter().for_each(|node| self.remove_peer(node));
             }

@@ -27,7 +27,7 @@ pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> Str
     messages(&mut text, status);
     requests(&mut text, calls);
     log(&mut text, status);
-    store(&mut text, status);
+    store(&mut text, status, figures.expiry);
     followers(&mut text, status);
     text.into_text()
 }
@@ -205,9 +205,10 @@ fn log(text: &mut Exposition, status: &Status<'_>) {
     }
 }
 
-fn store(text: &mut Exposition, status: &Status<'_>) {
+fn store(text: &mut Exposition, status: &Status<'_>, (expiring, expired): (u64, u64)) {
     for (name, help, value) in [
         ("quorate_keys", "The number of keys.", status.keys),
+        ("quorate_expiring_keys", "The number of keys that have a deadline.", expiring),
         ("quorate_store_bytes", "The size of all keys and values.", status.store_bytes),
         ("quorate_memory_bytes", "The memory that the store takes, as estimated.", status.memory_bytes),
         ("quorate_memory_limit_bytes", "Above this, writes are refused.", status.memory_bytes_max),
@@ -218,6 +219,8 @@ fn store(text: &mut Exposition, status: &Status<'_>) {
     ] {
         text.gauge(name, help).value(value);
     }
+    text.counter("quorate_expired_keys_total", "Keys that were removed because of their deadline.")
+        .value(expired);
 }
 
 /// What the leader knows of its followers. Other nodes have no values here.

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::entry::{Entry, EntryError, Payload};
+use quorate_protocol::entry::{Entry, EntryError};
 use quorate_protocol::{Index, Term};
 
 use super::format::{BATCH_HEADER_BYTES, BatchKind, SegmentHeader, entry_claim};
@@ -20,8 +20,8 @@ pub(crate) enum LogItem<'a> {
     Segment { file: &'a Path, first: Index, bytes: u64 },
     /// A valid batch. If it has entries, they are the next items.
     Batch(LogBatch<'a>),
-    /// An entry of the batch that was reported last.
-    Entry { entry: Entry<'a>, payload: Payload<'a> },
+    /// An entry of the batch that was reported last. Its content can be decoded.
+    Entry(Entry<'a>),
     /// Damage, or another problem. The next item is the next intact part of the log.
     Problem(LogError),
     /// Damage in an old segment that the node no longer needs, because checkpoints contain all its entries.
@@ -259,7 +259,7 @@ pub(super) fn check_entries(
     let mut at = 0;
     while let Some((length, index)) = entry_claim(&payload[at..]) {
         match check_entry(&payload[at..], terms) {
-            Ok((entry, payload)) => on(LogItem::Entry { entry, payload }),
+            Ok(entry) => on(LogItem::Entry(entry)),
             Err(why) => {
                 on(LogItem::Problem(damaged(file, start + at as u64, format!("entry {index}: {why}"))));
             }
@@ -279,18 +279,16 @@ pub(crate) fn check_order(entry: &Entry<'_>, index: Index, last_term: Term) -> R
     Ok(())
 }
 
-fn check_entry<'a>(
-    bytes: &'a [u8],
-    terms: &mut Vec<(Index, Term)>,
-) -> Result<(Entry<'a>, Payload<'a>), String> {
+fn check_entry<'a>(bytes: &'a [u8], terms: &mut Vec<(Index, Term)>) -> Result<Entry<'a>, String> {
     let entry = Entry::parse(bytes).map_err(|error: EntryError| error.to_string())?;
     let last_term = terms.last().map_or(0, |(_, term)| *term);
     check_order(&entry, entry.index, last_term)?;
     if entry.term > last_term {
         terms.push((entry.index, entry.term));
     }
-    let payload = entry.payload().map_err(|error| format!("its content cannot be decoded: {error}"))?;
-    Ok((entry, payload))
+    let decoded = entry.extension().map_or_else(|| entry.payload().map(drop), |payload| payload.map(drop));
+    decoded.map_err(|error| format!("its content cannot be decoded: {error}"))?;
+    Ok(entry)
 }
 
 /// A log that is opened for reading only.
@@ -325,7 +323,7 @@ mod tests {
     #[test]
     fn an_entry_out_of_order_is_refused_with_its_index_or_its_term_as_the_reason() {
         let mut bytes = Vec::new();
-        quorate_protocol::entry::encode(3, 7, &Payload::Noop, &mut bytes);
+        quorate_protocol::entry::encode(3, 7, &quorate_protocol::entry::Payload::Noop, &mut bytes);
         let entry = Entry::parse(&bytes).unwrap();
         assert_eq!(check_order(&entry, 7, 3), Ok(()));
         assert_eq!(check_order(&entry, 8, 3).unwrap_err(), "its header has the index 7 instead");

@@ -3,7 +3,6 @@
 use quorate_protocol::entry::Payload;
 use quorate_protocol::handshake::ReplicaIdentity;
 use quorate_protocol::peer::PeerMessage;
-use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{Index, Member, NodeId, NodeSet};
 
@@ -12,6 +11,7 @@ use super::effects::{ClientId, Effects};
 use super::events::{Event, NodeError};
 use super::members::Members;
 use super::metrics::Metrics;
+use super::operation::Operation;
 use super::requester::Requester;
 use super::settings::NodeSettings;
 use super::storage::Storage;
@@ -139,6 +139,29 @@ impl Base {
         if self.is_stopping || self.has_failed { Err(Refusal::Stopping) } else { Ok(()) }
     }
 
+    /// Refuses a request if the disk of this leader cannot take entries. The refusal is temporary if another
+    /// replica is about to take over the leadership.
+    #[inline]
+    pub(super) fn check_disk(&self, now: Time, replica: &Replica) -> Result<(), Refusal> {
+        let Some(obstacle) = self.storage.disk.obstacle().filter(|_| replica.is_leader()) else {
+            return Ok(());
+        };
+        Err(match replica.can_be_done_without(now) {
+            true => Refusal::NotReady(format!("{obstacle}; another node is about to lead, so try again")),
+            false => obstacle.into(),
+        })
+    }
+
+    /// The refusal of a request whose entry the replica has not taken.
+    pub(super) fn refusal(&self, replica: &Replica, error: ProposeError) -> Refusal {
+        match error {
+            ProposeError::NotLeader => self.members.not_leader(replica),
+            ProposeError::NoQuorum { have, need } => Refusal::NoQuorum { have, need },
+            ProposeError::Overloaded => Refusal::Overloaded(error.to_string()),
+            ProposeError::HandingOver | ProposeError::JustElected => Refusal::NotReady(error.to_string()),
+        }
+    }
+
     /// Returns the value, or keeps the error, with which this turn of the event loop then ends.
     pub(super) fn or_fail<T>(&mut self, result: Result<T, impl Into<NodeError>>) -> Option<T> {
         result.map_err(|error| _ = self.error.get_or_insert(error.into())).ok()
@@ -161,12 +184,7 @@ impl Turn<'_> {
     /// Appends an entry to the log of this leader.
     #[inline]
     pub(super) fn propose(&mut self, payload: &Payload<'_>) -> Result<Index, Refusal> {
-        self.replica.propose(self.now, payload).map_err(|error| match error {
-            ProposeError::NotLeader => self.not_leader(),
-            ProposeError::NoQuorum { have, need } => Refusal::NoQuorum { have, need },
-            ProposeError::Overloaded => Refusal::Overloaded(error.to_string()),
-            ProposeError::HandingOver | ProposeError::JustElected => Refusal::NotReady(error.to_string()),
-        })
+        self.replica.propose(self.now, payload).map_err(|error| self.base.refusal(self.replica, error))
     }
 
     pub(super) fn not_leader(&self) -> Refusal {

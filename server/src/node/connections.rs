@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
-use quorate_protocol::{Member, NodeId, NodeSet};
+use quorate_protocol::{CONFIGURATION_VERSION, Member, NodeId, NodeSet, STEPS_VERSION, VERSION};
 
 use super::{ClientId, Credentials, Effects, LinkState, Node, Phase};
 use crate::mutant::{Mutant, is_on};
@@ -99,10 +99,25 @@ impl Node {
         &self.base.members.addresses
     }
 
-    /// Whether the log has entries that replicas with an earlier protocol version than
-    /// [`CONFIGURATION_VERSION`](quorate_protocol::CONFIGURATION_VERSION) do not know. Such replicas must be refused.
-    pub fn refuses_older_replicas(&self) -> bool {
-        self.replica().is_some_and(|replica| replica.members().is_configured())
+    /// The earliest protocol version whose replicas know all entries of the log. Older replicas must be refused.
+    pub fn replica_version_min(&self) -> u16 {
+        match self.phase.running() {
+            Some(running) if running.is_extended(&self.base) => STEPS_VERSION,
+            Some(running) if running.replica.members().is_configured() => CONFIGURATION_VERSION,
+            _ => VERSION,
+        }
+    }
+
+    /// The connected replicas that are too old for the log.
+    pub(crate) fn too_old_replicas(&self) -> NodeSet {
+        let (links, min) = (&self.base.members.links, self.replica_version_min());
+        let is_linked = |node| links.connected.contains_key(node) || links.accepted.contains_key(node);
+        links
+            .versions
+            .iter()
+            .filter(|(node, its)| **its < min && is_linked(*node))
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Whether this node may lack log entries that have changed the address of a member. A leader lacks none,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::entry::Entry;
+use quorate_protocol::extension::{self, Timestamp};
 use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term};
@@ -31,6 +32,12 @@ pub trait Effects {
 
     /// Answers a client, if it is still connected.
     fn respond(&mut self, to: ClientId, response: &Response<'_>);
+
+    /// Like [`respond`](Self::respond), with the result of an extension.
+    fn respond_extension(&mut self, to: ClientId, response: &extension::Response<'_>);
+
+    /// The time of this machine's wall clock, by which keys expire while this node leads. It may jump.
+    fn wall_clock(&self) -> Timestamp;
 
     /// The counters of answers to clients; `None` if answers are not counted, as in tests.
     fn calls(&mut self) -> Option<&mut Calls> {
@@ -83,6 +90,11 @@ pub trait Effects {
 
     /// Stores that this node differs from a majority. Returns when this is durable (R31).
     fn store_diverged(&mut self) -> Result<(), DirectoryError> {
+        Ok(())
+    }
+
+    /// Stores that releases before 0.1.2 cannot read this node's data. Returns when this is durable.
+    fn store_extended(&mut self) -> Result<(), DirectoryError> {
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::request::Request;
-use quorate_protocol::{Member, MessageError, NodeId};
+use quorate_protocol::{Member, MessageError, NodeId, extension};
 use thiserror::Error;
 
 use super::effects::ClientId;
@@ -25,6 +25,13 @@ pub enum Event<'a> {
         client: ClientId,
         /// The request.
         request: Request<'a>,
+    },
+    /// A client has sent a request that was added after release 0.1.1.
+    Extension {
+        /// The client's connection.
+        client: ClientId,
+        /// The request.
+        request: extension::Request<'a>,
     },
     /// This node has connected to another replica, and can now send to it. The value is the member that the
     /// replica claims to be.

@@ -1,34 +1,32 @@
 //! A node whose cluster has not formed. It has no replica, so it only says how it is, and refuses the rest.
 
-use quorate_protocol::request::Operation;
+use quorate_protocol::extension;
 use quorate_protocol::response::{Outcome, Refusal};
 
 use super::base::Base;
 use super::effects::{ClientId, Effects};
 use super::events::Event;
+use super::operation::{Operation, Request};
 use super::requester::Requester;
-use super::{reads, status, writes};
+use super::{health, reads, status, writes};
 use crate::replica::Time;
 
 /// Handles an event that [`Base::observe`] has seen.
 pub(super) fn handle(base: &mut Base, now: Time, event: Event<'_>, effects: &mut impl Effects) {
     match event {
         Event::Tick if base.is_sweep_due(now) => base.sweep(now, base.members.formation.nodes(), false),
-        Event::Request { client, request } => {
-            let requester = Requester::new(now, client, &request);
-            if let Err(refusal) = answer(base, requester, &request.operation, effects) {
-                requester.refuse(refusal, effects);
-            }
-        }
+        Event::Request { client, request } => take(base, now, client, &request.into(), effects),
+        Event::Extension { client, request } => take(base, now, client, &request.into(), effects),
         Event::Log(event) => _ = base.log_event(event),
         _ => {}
     }
 }
 
-/// Refuses a request if this node no longer serves clients, or if the client lacks the right.
-pub(super) fn accept(base: &mut Base, client: ClientId, operation: &Operation<'_>) -> Result<(), Refusal> {
-    base.check_serving()?;
-    base.access.check_while_forming(client, operation)
+fn take(base: &mut Base, now: Time, client: ClientId, request: &Request<'_>, effects: &mut impl Effects) {
+    let requester = Requester::new(now, client, request);
+    if let Err(refusal) = answer(base, requester, &request.operation, effects) {
+        requester.refuse(refusal, effects);
+    }
 }
 
 fn answer(
@@ -37,7 +35,8 @@ fn answer(
     operation: &Operation<'_>,
     effects: &mut impl Effects,
 ) -> Result<(), Refusal> {
-    accept(base, requester.client, operation)?;
+    base.check_serving()?;
+    base.access.check_while_forming(requester.client, operation)?;
     match operation {
         Operation::Status { histograms } => {
             status::of_forming(base, *histograms, |status| {
@@ -45,11 +44,15 @@ fn answer(
             });
         }
         Operation::Warnings => base.tell_warnings(requester, effects),
+        Operation::Health => {
+            requester.tell_result(extension::Outcome::Health(health::of_forming(base)), effects)
+        }
         Operation::Ping | Operation::Cancel { .. } => requester.tell(Outcome::Pong, effects),
         Operation::Write { options, write } => {
             return writes::check(options, write).and(Err(base.members.not_formed()));
         }
-        _ => return reads::check(operation).and(Err(base.members.not_formed())),
+        Operation::Read { query, .. } => return reads::check(query).and(Err(base.members.not_formed())),
+        _ => return Err(base.members.not_formed()),
     }
     Ok(())
 }

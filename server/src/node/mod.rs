@@ -22,10 +22,12 @@ mod base;
 mod connections;
 mod effects;
 mod events;
+mod expiry;
 mod forming;
 mod health;
 mod members;
 mod metrics;
+mod operation;
 mod reads;
 mod requester;
 mod running;
@@ -40,8 +42,7 @@ mod writes;
 use std::sync::Arc;
 
 use quorate_protocol::health::Health;
-use quorate_protocol::request::Operation;
-use quorate_protocol::response::{Refusal, Status};
+use quorate_protocol::response::Status;
 
 use crate::log::LogCounters;
 use crate::replica::{Recovered, Replica, Time};
@@ -172,21 +173,16 @@ impl Node {
         }
     }
 
-    /// Answers a client that asks for this node's health. It needs the same right as for the status.
-    pub(crate) fn health_for(&mut self, now: Time, client: ClientId) -> Result<Health, Refusal> {
-        let status = Operation::Status { histograms: false };
-        match &self.phase {
-            Phase::Forming(_) => forming::accept(&mut self.base, client, &status)?,
-            Phase::Running(running) => running.accept(&mut self.base, now, client, &status)?,
-        }
-        Ok(self.health())
-    }
-
     /// How long ago this node last had applied everything that its leader had committed; `None` if it has not
     /// caught up since it started.
     pub(crate) fn behind(&self, now: Time) -> Option<Time> {
         let running = self.phase.running()?;
         running.reads.freshness.behind(now, &running.replica, self.base.settings.heartbeat)
+    }
+
+    /// The number of keys that have a deadline, and of those that have expired since the store was loaded.
+    pub(crate) fn expiry_figures(&self) -> (u64, u64) {
+        (self.base.storage.store.expiring_keys(), self.base.storage.store.expired_keys())
     }
 
     /// Requests that take at least this time are logged as slow; zero if none are logged.

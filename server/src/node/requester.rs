@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use quorate_protocol::Index;
-use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::response::{Outcome, Refusal, Response};
+use quorate_protocol::extension::{self, WriteResult};
+use quorate_protocol::response::{Outcome, Receipt, Refusal, Response, SessionError};
 
 use super::effects::{ClientId, Effects};
 use super::metrics::Call;
+use super::operation::{Operation, Request};
 use crate::replica::Time;
 
 /// A request that waits for its answer, and the client that sent it.
@@ -19,22 +20,23 @@ pub(super) struct Requester {
     /// Whether the client can safely send the request again, to any leader. This is true for a write in a
     /// session, and for a request that opens a session.
     pub(super) is_repeatable: bool,
+    is_extension: bool,
     pub(super) call: Call,
 }
 
 impl Requester {
     /// The client that has sent `request`, which arrives now.
     pub(super) fn new(now: Time, client: ClientId, request: &Request<'_>) -> Self {
-        let Request { id, deadline_ms, operation } = request;
+        let Request { id, deadline_ms, is_extension, operation } = request;
         Self {
             client,
             request: *id,
-            // 0 stands for no deadline.
             deadline: (*deadline_ms > 0).then(|| now + Duration::from_millis((*deadline_ms).into())),
             is_repeatable: match operation {
                 Operation::Write { options, .. } => options.session.is_some(),
                 operation => matches!(operation, Operation::OpenSession),
             },
+            is_extension: *is_extension,
             call: Call::new(operation, now),
         }
     }
@@ -44,6 +46,49 @@ impl Requester {
             calls.answered(&self.call, &outcome);
         }
         effects.respond(self.client, &Response { id: self.request, outcome });
+    }
+
+    /// Sends a result in the form in which the request came.
+    pub(super) fn tell_result(&self, outcome: extension::Outcome<'_>, effects: &mut impl Effects) {
+        use extension::Outcome::{Changes, Page};
+        match outcome {
+            Page { token, items, more, .. } if !self.is_extension => {
+                self.tell(
+                    Outcome::Page { token, items: items.into_iter().map(Into::into).collect(), more },
+                    effects,
+                );
+            }
+            Changes { through, changes } if !self.is_extension => {
+                self.tell(
+                    Outcome::Changes { through, changes: changes.into_iter().map(Into::into).collect() },
+                    effects,
+                );
+            }
+            outcome => {
+                if let Some(calls) = effects.calls() {
+                    calls.answered_extension(&self.call, &outcome);
+                }
+                effects.respond_extension(self.client, &extension::Response::new(self.request, outcome));
+            }
+        }
+    }
+
+    /// Tells the client that its write is committed. `found` is the value on which a condition has failed.
+    #[inline]
+    pub(super) fn tell_written(
+        &self,
+        (receipt, result): (Receipt, WriteResult),
+        found: Option<&[u8]>,
+        effects: &mut impl Effects,
+    ) {
+        match result.released() {
+            _ if self.is_extension => {
+                self.tell_result(extension::Outcome::Written { receipt, result, found }, effects)
+            }
+            Some(result) => self.tell(Outcome::Written { receipt, result }, effects),
+            // This is the result of another write with the same number, and by chance the same checksum.
+            None => self.refuse(SessionError::SequenceReused.into(), effects),
+        }
     }
 
     pub(super) fn refuse(&self, refusal: Refusal, effects: &mut impl Effects) {

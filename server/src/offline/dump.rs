@@ -8,18 +8,15 @@ use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use quorate_protocol::entry::{Entry, Payload};
-use quorate_protocol::request::{SessionSequence, Write as Change};
-use quorate_protocol::response::WriteResult;
-use quorate_protocol::{ConfiguredMember, Index, SessionId};
+use quorate_protocol::entry::Entry;
+use quorate_protocol::{Index, SessionId};
 
-use super::text::quoted;
-use super::{OfflineError, checkpoints_of, hex, list_existing, log_of, relative, wrong_use};
-use crate::checkpoint::{self, Item, Record};
+use super::{OfflineError, checkpoints_of, describe, hex, list_existing, log_of, relative, wrong_use};
+use crate::checkpoint::{self, Item};
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, LOG};
 use crate::disk::Disk;
 use crate::log::inspect::{LogBatch, LogBatchKind, LogItem, inspect};
-use crate::store::{Done, Session, mutation};
+use crate::store::{Done, Session};
 
 /// Selects what is printed.
 #[derive(Clone, Debug)]
@@ -138,7 +135,7 @@ impl Printer<'_> {
             }
             LogItem::Segment { .. } => Ok(()),
             LogItem::Batch(batch) => self.batch(&batch),
-            LogItem::Entry { entry, payload } => self.entry(&entry, &payload),
+            LogItem::Entry(entry) => self.entry(&entry),
             LogItem::Problem(error) | LogItem::ObsoleteProblem(error) => {
                 self.damaged += 1;
                 writeln!(self.out, "!! {error}")
@@ -177,7 +174,7 @@ impl Printer<'_> {
         )
     }
 
-    fn entry(&mut self, entry: &Entry<'_>, payload: &Payload<'_>) -> std::io::Result<()> {
+    fn entry(&mut self, entry: &Entry<'_>) -> std::io::Result<()> {
         if !self.settings.entries.contains(&entry.index) {
             return Ok(());
         }
@@ -186,46 +183,8 @@ impl Printer<'_> {
             return Ok(());
         }
         let note = if taken_back { "  (removed by a later truncation)" } else { "" };
-        let what = describe(payload, self.settings.full);
+        let what = describe::entry(entry, self.settings.full);
         writeln!(self.out, "{:>10}  term {}  {what}{note}", entry.index, entry.term)
-    }
-}
-
-fn describe(payload: &Payload<'_>, full: bool) -> String {
-    let (session, write) = match payload {
-        Payload::Noop => return "no-op".into(),
-        Payload::Admit(member) => return format!("admits {} of node {}", member.incarnation, member.node),
-        Payload::Configure(configuration) => {
-            let quorums = configuration.quorums();
-            let member = |member: &ConfiguredMember| {
-                let role = if member.is_voter() { "" } else { " (learner)" };
-                format!("{} at {}{role}", member.node, member.address)
-            };
-            let members: Vec<_> = configuration.members().iter().map(member).collect();
-            let (m, n) = (quorums.replicas(), quorums.quorum());
-            return format!("sets the quorum to {n} of {m}, and the members to {}", members.join(", "));
-        }
-        Payload::Settle => return "records that the configuration is committed".into(),
-        Payload::OpenSession => return "opens a session".into(),
-        Payload::EndSessions(ended) => {
-            let all: Vec<String> = ended.iter().map(|ended| ended.session.to_string()).collect();
-            return format!("ends the sessions {}", all.join(", "));
-        }
-        Payload::Write { session, write } => (session, write),
-    };
-    let describe = |one| mutation::describe(one, |bytes| quoted(bytes, full));
-    let write = match &write {
-        Change::One(one) => describe(one),
-        Change::Batch(mutations) => {
-            let all: Vec<String> = mutations.iter().map(describe).collect();
-            format!("batch of {}: {}", all.len(), all.join("; "))
-        }
-    };
-    match session {
-        None => write,
-        Some(SessionSequence { session, sequence, .. }) => {
-            format!("session {session}, write {sequence}: {write}")
-        }
     }
 }
 
@@ -277,10 +236,10 @@ fn dump_checkpoint(
             return;
         }
         printed = match item {
-            Ok(Item::Keys(_)) => Ok(()),
+            Ok(Item::Extended | Item::Keys(_)) => Ok(()),
             Ok(Item::Session(id, session)) => write_session(out, id, &session, full),
-            Ok(Item::Record(Record { key, revision, value })) => {
-                writeln!(out, "{revision:>10}  {} = {}", quoted(key, full), quoted(value, full))
+            Ok(Item::Record(item)) => {
+                writeln!(out, "{:>10}  {}", item.record.revision, describe::item(&item, full))
             }
             Err(damage) => {
                 damaged += 1;
@@ -302,16 +261,7 @@ fn write_session(out: &mut dyn Write, id: SessionId, session: &Session, full: bo
         session.results().len()
     )?;
     for Done { sequence, index, result, .. } in session.results().filter(|_| full) {
-        let what = match result {
-            WriteResult::Applied { existed } => format!("done, {existed} of its keys existed"),
-            WriteResult::ConditionFailed { mutation, revision: None } => {
-                format!("condition {mutation} failed, as there was no such key")
-            }
-            WriteResult::ConditionFailed { mutation, revision: Some(revision) } => {
-                format!("condition {mutation} failed, as the key was at revision {revision}")
-            }
-        };
-        writeln!(out, "       write {sequence}, entry {index}: {what}")?;
+        writeln!(out, "       write {sequence}, entry {index}: {}", describe::result(*result))?;
     }
     Ok(())
 }

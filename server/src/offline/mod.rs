@@ -39,6 +39,7 @@
 mod backup;
 mod backups;
 mod check;
+mod describe;
 mod doubt;
 mod dump;
 mod manifest;

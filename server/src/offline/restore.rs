@@ -211,6 +211,7 @@ impl Replayed {
             terms: self.terms.starts(self.last).to_vec(),
             members: Vec::new(), // The restored cluster has other members, and its own quorum.
             configuration: None,
+            is_extended: self.store.is_extended(),
         };
         let mut writer = CheckpointWriter::create(disk.clone(), directory, &header)?;
         self.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.

@@ -309,7 +309,9 @@ fn what_a_truncation_took_back_is_neither_printed_nor_restored() {
     let path = crate::checkpoint::path(&checkpoints_of(&directory.path().join("first")), 6);
     let mut records = Vec::new();
     crate::checkpoint::read_intact(&RealDisk, &path, 6, |item| {
-        if let crate::checkpoint::Item::Record(record) = item.unwrap() {
+        if let crate::checkpoint::Item::Record(quorate_protocol::extension::Item { record, .. }) =
+            item.unwrap()
+        {
             records.push((String::from_utf8_lossy(record.value).into_owned(), record.revision));
         }
     });
@@ -392,6 +394,7 @@ fn sessions_are_printed_in_a_checkpoint_and_end_with_their_cluster() {
         terms: vec![(1, 1)],
         members: Vec::new(),
         configuration: None,
+        is_extended: false,
     };
     let checkpoints = checkpoints_of(&directory.path().join("data"));
     let mut writer = crate::checkpoint::CheckpointWriter::create(real, &checkpoints, &header).unwrap();

@@ -60,6 +60,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::entry;
 use quorate_protocol::entry::{MembershipChange, Payload};
+use quorate_protocol::extension;
 use quorate_protocol::peer::{PeerMessage, Reject, RejectReason};
 use quorate_protocol::response::{ElectionStatus, Obstacle};
 use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Term, limits};
@@ -296,6 +297,25 @@ impl Replica {
     /// Appends a write to the leader's log. When this turn of the event loop ends, the write is sent to the
     /// followers and written to the disk.
     pub fn propose(&mut self, now: Time, payload: &Payload<'_>) -> Result<Index, ProposeError> {
+        self.check_proposal(now)?;
+        Ok(self.append(payload))
+    }
+
+    /// Like [`propose`](Self::propose), for the other kind of payload. It never changes the members.
+    pub fn propose_extension(
+        &mut self,
+        now: Time,
+        payload: &extension::Payload<'_>,
+    ) -> Result<Index, ProposeError> {
+        self.check_proposal(now)?;
+        self.last += 1;
+        entry::encode_extension(self.promise.term, self.last, payload, &mut self.batch);
+        self.terms.push(self.last, self.promise.term);
+        Ok(self.last)
+    }
+
+    #[inline]
+    fn check_proposal(&self, now: Time) -> Result<(), ProposeError> {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
         }
@@ -312,7 +332,7 @@ impl Replica {
         if self.pending_bytes + self.batch.len() >= self.settings.uncommitted_bytes_max {
             return Err(ProposeError::Overloaded);
         }
-        Ok(self.append(payload))
+        Ok(())
     }
 
     /// Ends a turn of the event loop, and moves all actions that the caller must take into `outputs`, in the

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use quorate_protocol::entry::Entry;
+use quorate_protocol::extension::{self, Timestamp};
 use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, NodeSet, Term};
@@ -94,6 +95,8 @@ pub(crate) struct Recorder {
     /// How often the node has asked whether a client has room.
     pub(crate) looks_for_room: Cell<usize>,
     pub(crate) snapshots_discarded: usize,
+    /// What the wall clock shows. It stands still unless the test sets it.
+    pub(crate) wall_clock: Timestamp,
 }
 
 impl Recorder {
@@ -109,6 +112,7 @@ impl Recorder {
             torn_after: None,
             looks_for_room: Cell::new(0),
             snapshots_discarded: 0,
+            wall_clock: 1_000_000_000_000,
         }
     }
 
@@ -146,6 +150,14 @@ impl Effects for Recorder {
 
     fn respond(&mut self, client: ClientId, response: &Response<'_>) {
         self.recorded.push(Effect::Respond { client, message: encoded(response) });
+    }
+
+    fn respond_extension(&mut self, client: ClientId, response: &extension::Response<'_>) {
+        self.recorded.push(Effect::Respond { client, message: encoded(response) });
+    }
+
+    fn wall_clock(&self) -> Timestamp {
+        self.wall_clock
     }
 
     fn has_room(&self, client: ClientId) -> bool {

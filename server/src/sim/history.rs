@@ -285,7 +285,7 @@ impl Model {
             Payload::Write { session: Some(at), write } => {
                 let bytes = postcard::to_stdvec(&write).unwrap();
                 if self.sessions.judge(entry.index, at, &bytes) == Verdict::Do {
-                    let result = self.write(entry.index, &write);
+                    let result = self.write(entry.index, &write).into();
                     self.sessions.done(at, First { index: entry.index, write: bytes, result });
                 }
             }
@@ -327,7 +327,7 @@ impl Model {
 /// A checksum of the whole content of a store.
 pub(super) fn digest_of(store: &Store) -> u32 {
     let everything = Range { start: b"", end: RangeEnd::Open };
-    let keys = store.scan(&everything).map(|item| (item.key, item.versioned.revision, item.versioned.value));
+    let keys = store.scan(&everything).map(|item| (item.key, item.record.revision, item.record.value));
     digest(sessions::digest_of(store), keys)
 }
 

@@ -101,6 +101,7 @@ fn checkpoint_of(log: &[Bytes], node: &SimNode) -> Checkpoint {
         terms,
         members: Vec::new(),
         configuration: None,
+        is_extended: false,
     };
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::default());
     let directory = Path::new("/other");

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::entry::EndedSession;
+use quorate_protocol::extension::WriteResult;
 use quorate_protocol::request::SessionSequence;
-use quorate_protocol::response::{SessionError, WriteResult};
+use quorate_protocol::response::SessionError;
 use quorate_protocol::{Index, SequenceNumber, SessionId, limits};
 
 use crate::store::Store;
@@ -145,10 +146,15 @@ fn digest_session(
     let numbers =
         [id, last_used, lowest].into_iter().chain(results.flat_map(|(sequence, index, checksum, result)| {
             let (what, number, revision) = match result {
-                WriteResult::Applied { existed } => (0, existed, None),
-                WriteResult::ConditionFailed { mutation, revision } => (1, mutation, revision),
+                WriteResult::Applied { existed } => (0, existed.into(), None),
+                WriteResult::ConditionFailed { step, revision } => (1, step.into(), revision),
+                WriteResult::Counted(sum) => (2, sum.cast_unsigned(), None),
+                WriteResult::NotANumber => (3, 0, None),
+                WriteResult::Overflow => (4, 0, None),
+                WriteResult::WrongKind => (5, 0, None),
+                _ => panic!("the model does not know {result:?}"),
             };
-            [sequence, index, checksum.into(), what, number.into(), revision.unwrap_or(Index::MAX)]
+            [sequence, index, checksum.into(), what, number, revision.unwrap_or(Index::MAX)]
         }));
     numbers.fold(0, |checksum, number| crc32c::crc32c_append(checksum, &number.to_le_bytes()))
 }

@@ -10,6 +10,8 @@
 
 use std::mem::size_of;
 
+use quorate_protocol::extension::Timestamp;
+
 use super::{KEY_BYTES_INLINE, Key, Stored};
 
 /// The assumed number of keys in a B-tree, divided by its number of leaves. A leaf holds 6 keys if they were
@@ -46,9 +48,14 @@ pub(super) fn value_bytes(value: &[u8]) -> u64 {
     allocation(value.len())
 }
 
+/// The memory that a key uses in the tree of deadlines.
+pub(super) fn deadline_bytes(key: &[u8]) -> u64 {
+    tree_bytes(size_of::<(Timestamp, Key)>()) + key_bytes(key)
+}
+
 /// The memory that a snapshot uses to save the old state of a key.
 pub(super) fn aside_bytes(key: &[u8], old: Option<&Stored>) -> u64 {
-    ASIDE_KEY_BYTES + key_bytes(key) + old.map_or(0, |stored| value_bytes(&stored.value))
+    ASIDE_KEY_BYTES + key_bytes(key) + old.map_or(0, |stored| value_bytes(&stored.bytes))
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! The latest changes to keys, kept for clients that watch keys.
 //!
-//! The history records effects, not entries: a key received a value, or was deleted. A failed compare-and-set
+//! The history records effects, not entries: a key received a value, was deleted, or has expired. A failed compare-and-set
 //! and the deletion of an absent key have no effect, so they are left out. The records are stored in chunks,
 //! one after the other:
 //!
 //! ```text
 //!  0   8   entry          u64 LE
 //!  8   4   key length     u32 LE
-//! 12   4   value length   u32 LE; 0xFFFF_FFFF if the key is gone
+//! 12   4   value length   u32 LE; with bit 31 if it includes attributes; or `DELETED` or `EXPIRED`
 //! 16   …   key, value
 //! ```
 //!
@@ -25,9 +25,10 @@
 
 use std::collections::VecDeque;
 
-use quorate_protocol::Index;
-use quorate_protocol::response::{Change, NewValue};
+use quorate_protocol::extension::{Change, Event, Record};
+use quorate_protocol::{Index, limits};
 
+use super::stored::{attributes, unpack};
 use super::table::touch;
 
 /// The history is stored in chunks of this size in bytes, or of a quarter of the history's limit if that is
@@ -36,8 +37,11 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 const HEADER_BYTES: usize = 16;
 
-/// The value length that marks a deleted key.
-const GONE: u32 = u32::MAX;
+/// The value lengths that say why a key is gone.
+const DELETED: u32 = u32::MAX;
+const EXPIRED: u32 = u32::MAX - 1;
+
+const HAS_ATTRIBUTES: u32 = 1 << 31;
 
 /// The latest changes, oldest first.
 #[derive(Debug, Default)]
@@ -61,6 +65,14 @@ struct Chunk {
     last: Index,
 }
 
+impl Chunk {
+    #[inline]
+    fn push(&mut self, part: &[u8]) {
+        self.bytes[self.used..][..part.len()].copy_from_slice(part);
+        self.used += part.len();
+    }
+}
+
 /// The position up to which a watch has read the history. It is valid only for the history that returned it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cursor {
@@ -69,6 +81,11 @@ pub struct Cursor {
 }
 
 impl History {
+    /// The most bytes of changes that one entry may have, because a watch gets them in one message. Only a write
+    /// that meets megabytes of due keys can have more, or one that renews values which have grown since the leader
+    /// took it. It ends the history.
+    pub const ENTRY_BYTES_MAX: usize = limits::READ_BYTES_MAX;
+
     /// Creates a history for the changes after entry `applied`, of up to `bytes_max` bytes; 0 disables it.
     pub(super) fn new(applied: Index, bytes_max: usize) -> Self {
         Self { bytes_max, oldest: applied, ..Self::default() }
@@ -108,12 +125,13 @@ impl History {
     }
 
     /// Adds a chunk with room for `needed` bytes of entry `index`, and removes the oldest chunks to make
-    /// space. If the entry alone exceeds the limit, the history drops everything up to and including that
+    /// space. If the entry alone exceeds a limit, the history drops everything up to and including that
     /// entry.
     fn add_chunk(&mut self, index: Index, needed: usize) {
         let capacity = CHUNK_BYTES.min(self.bytes_max / 4).max(needed);
         let mut freed = None;
-        while self.bytes + capacity > self.bytes_max
+        let bytes_max = if needed <= Self::ENTRY_BYTES_MAX { self.bytes_max } else { 0 };
+        while self.bytes + capacity > bytes_max
             && let Some(chunk) = self.chunks.pop_front()
         {
             self.first_number += 1;
@@ -121,7 +139,7 @@ impl History {
             self.oldest = chunk.last;
             freed = Some(chunk.bytes);
         }
-        if self.bytes + capacity > self.bytes_max {
+        if self.bytes + capacity > bytes_max {
             self.oldest = index;
             self.first_number += 1; // A reader that waits at the first chunk notices the gap.
             return;
@@ -133,22 +151,30 @@ impl History {
         self.chunks.push_back(Chunk { bytes, used: 0, last });
     }
 
-    /// Records that an entry set or deleted a key. [`make_room`](Self::make_room) must have been called for
+    /// Records what an entry did to a key. [`make_room`](Self::make_room) must have been called for
     /// that entry.
-    pub(super) fn record(&mut self, index: Index, key: &[u8], value: Option<&[u8]>) {
+    #[inline]
+    pub(super) fn record(&mut self, index: Index, key: &[u8], event: Event<'_>) {
         if index <= self.oldest || !self.is_kept() {
             return; // The history is disabled, or this entry is too large for it.
         }
         let Some(chunk) = self.chunks.back_mut() else { return };
-        let value_bytes = value.map_or(GONE, |value| value.len() as u32);
+        let (value, attributes, value_bytes): (&[u8], _, _) = match event {
+            Event::Set { kind, deadline, value } => {
+                match attributes(&Record { revision: index, kind, deadline, value }) {
+                    None => (value, None, value.len() as u32),
+                    Some(its) => (value, Some(its), (value.len() + its.len()) as u32 | HAS_ATTRIBUTES),
+                }
+            }
+            Event::Expired => (&[], None, EXPIRED),
+            _ => (&[], None, DELETED),
+        };
         let mut header = [0; HEADER_BYTES];
         header[..8].copy_from_slice(&index.to_le_bytes());
         header[8..12].copy_from_slice(&(key.len() as u32).to_le_bytes());
         header[12..].copy_from_slice(&value_bytes.to_le_bytes());
-        for part in [&header, key, value.unwrap_or_default()] {
-            chunk.bytes[chunk.used..][..part.len()].copy_from_slice(part);
-            chunk.used += part.len();
-        }
+        [&header, key, value].into_iter().for_each(|part| chunk.push(part));
+        attributes.iter().for_each(|attributes| chunk.push(attributes));
         chunk.last = index;
     }
 
@@ -208,13 +234,23 @@ fn decode(records: &[u8]) -> Option<(Change<'_>, usize)> {
     let (key_bytes, value_bytes) =
         (u32::from_le_bytes(*key_bytes), u32::from_le_bytes(value_bytes.try_into().ok()?));
     let (key, rest) = rest.split_at(key_bytes as usize);
-    let value = (value_bytes != GONE).then(|| NewValue(&rest[..value_bytes as usize]));
-    let bytes = History::record_bytes(key, value.map_or(0, |NewValue(value)| value.len()));
-    Some((Change { index: Index::from_le_bytes(*index), key, value }, bytes))
+    let index = Index::from_le_bytes(*index);
+    let (event, value_bytes) = match value_bytes {
+        DELETED => (Event::Deleted, 0),
+        EXPIRED => (Event::Expired, 0),
+        _ => {
+            let bytes = &rest[..(value_bytes & !HAS_ATTRIBUTES) as usize];
+            let Record { kind, deadline, value, .. } =
+                unpack(index, bytes, value_bytes & HAS_ATTRIBUTES != 0);
+            (Event::Set { kind, deadline, value }, bytes.len())
+        }
+    };
+    Some((Change { index, key, event }, History::record_bytes(key, value_bytes)))
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_protocol::extension::Item;
     use quorate_protocol::request::{Expected, Mutation, Write};
 
     use super::super::Store;
@@ -242,7 +278,11 @@ mod tests {
         let mut found = Vec::new();
         while let Some((change, next)) = history.read(cursor) {
             let key = String::from_utf8_lossy(change.key).into_owned();
-            found.push((change.index, key, change.value.map(|value| value.0.len())));
+            found.push((
+                change.index,
+                key,
+                quorate_protocol::response::Change::from(change).value.map(|value| value.0.len()),
+            ));
             cursor = next;
         }
         (found, cursor)
@@ -353,7 +393,7 @@ mod tests {
     #[test]
     fn a_history_begins_behind_what_was_restored_and_is_not_kept_unless_asked_for() {
         let mut store = Store::default();
-        store.restore(b"a", 3, b"1");
+        store.restore(Item::plain(b"a", 3, b"1"));
         store.restored(5);
         store.apply(6, &Write::One(set("a", b"2")));
         assert!(!store.history().is_kept() && store.history().bytes() == 0);

@@ -18,9 +18,10 @@
 
 use std::mem::size_of;
 
-use super::allocation::{key_bytes, tree_bytes, value_bytes};
+use super::allocation::{allocation, deadline_bytes, key_bytes, tree_bytes, value_bytes};
 use super::sessions::{Done, RESULT_BYTES_MAX, SESSION_BYTES};
 use super::snapshot::Snapshot;
+use super::stored::ATTRIBUTES_BYTES;
 use super::{Key, Store, Stored};
 
 /// The size of a slot in the hash table, including its control byte.
@@ -57,6 +58,12 @@ impl Growth {
     /// The growth that a new key with its value causes.
     pub fn of(key: &[u8], value: &[u8]) -> Self {
         Self { keys: 1, bytes: 2 * key_bytes(key) + value_bytes(value), ..Self::default() }
+    }
+
+    /// The growth that a new key causes if it has a deadline, and a value of this size.
+    pub fn of_expiring(key: &[u8], value_bytes: usize) -> Self {
+        let bytes = 2 * key_bytes(key) + allocation(value_bytes + ATTRIBUTES_BYTES) + deadline_bytes(key);
+        Self { keys: 1, bytes, ..Self::default() }
     }
 
     /// The growth that a new session causes.
@@ -118,7 +125,12 @@ impl Store {
     fn key_memory_bytes_with(&self, growth: Growth, room: u64) -> u64 {
         let keys = self.keys() + growth.keys;
         let aside = self.snapshot.as_ref().map_or(0, Snapshot::memory_bytes);
-        self.allocated + growth.bytes + keys * TREE_KEY_BYTES + aside + table_bytes(keys.max(room))
+        self.allocated
+            + self.deadlines.allocated
+            + growth.bytes
+            + keys * TREE_KEY_BYTES
+            + aside
+            + table_bytes(keys.max(room))
     }
 }
 
@@ -140,7 +152,7 @@ mod tests {
 
     /// The estimate, computed from all keys.
     fn counted(store: &Store) -> u64 {
-        let each = store.map.iter().map(|(key, stored)| 2 * key_bytes(key) + value_bytes(&stored.value));
+        let each = store.map.iter().map(|(key, stored)| 2 * key_bytes(key) + value_bytes(&stored.bytes));
         let table = table_bytes(store.keys().max(store.room as u64));
         each.sum::<u64>() + store.keys() * TREE_KEY_BYTES + table
     }
@@ -167,7 +179,7 @@ mod tests {
             if step % 3000 == 1000 {
                 store.begin_snapshot();
             } else if step % 3000 == 2000 {
-                while store.read_snapshot(|_, _, _| true) {}
+                while store.read_snapshot(|_| true) {}
                 assert_eq!(store.snapshot.as_ref().unwrap().memory_bytes(), 0, "everything was read");
                 drop(store.end_snapshot());
             }
@@ -209,7 +221,7 @@ mod tests {
         let aside = aside_bytes(&[0; 20], None) + value_bytes(&[0; 1000]);
         assert_eq!(store.memory_bytes(), before + 100 * aside);
         let mut read = 0;
-        store.read_snapshot(|_, _, _| {
+        store.read_snapshot(|_| {
             read += 1;
             read < 40
         });

@@ -1,4 +1,4 @@
-//! The store in memory: every key with its value and revision, in order.
+//! The store in memory: every key with its value, revision and deadline, in order.
 //!
 //! Entries take effect only in [`Store::apply_entry`], in a running node as well as in recovery and in a
 //! restore. Applying is deterministic: the same entries give the same store and the same results on every
@@ -20,32 +20,39 @@
 //! - The hash table and the tree contain the same keys, except while a checkpoint is restored.
 //! - No entry is applied twice.
 //! - A key's revision is the index of the entry that last wrote it.
-//! - A batch changes everything or nothing. Its conditions refer to the state before the batch.
+//! - A batch changes everything or nothing. Its conditions refer to the state before the batch, without the keys
+//!   that are due.
 //! - An entry that executes a write of a session also records the result in that session. A checkpoint
 //!   contains both or neither (R24).
 
 mod allocation;
+mod deadlines;
 mod history;
 mod memory;
 pub(crate) mod mutation;
 mod restoring;
 mod sessions;
 mod snapshot;
+pub(crate) mod stored;
 mod table;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use quorate_protocol::entry::{EndedSession, Entry, Payload};
-use quorate_protocol::request::{Range, RangeEnd, SessionSequence, Write};
-use quorate_protocol::response::{Item, SessionError, Versioned, WriteResult};
+use quorate_protocol::extension::{self, Item, Keys, Record, Timestamp, Write, WriteResult};
+use quorate_protocol::request::{self, Range, RangeEnd, SessionSequence};
+use quorate_protocol::response::SessionError;
 use quorate_protocol::{Index, Member, MessageError, SessionId, parse, user};
 use smallvec::SmallVec;
 
+use crate::mutant::{Mutant, is_on};
 use allocation::{key_bytes, value_bytes};
+use deadlines::Deadlines;
 use restoring::Restoring;
 use sessions::Sessions;
 use snapshot::Snapshot;
+use stored::Stored;
 use table::Table;
 
 pub use history::{Cursor, History};
@@ -66,7 +73,7 @@ type Hashes = SmallVec<[u64; 2]>;
 /// The effect of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Applied {
-    /// The entry had no effect.
+    /// The entry has no result.
     Nothing,
     /// The entry admitted this voting member.
     Admitted(Member),
@@ -83,7 +90,17 @@ pub enum Applied {
 #[derive(Clone, Debug)]
 pub struct Decoded<'a> {
     index: Index,
+    is_extension: bool,
     effect: Effect<'a>,
+}
+
+impl Decoded<'_> {
+    /// Replaces the leader's time. Only a known bug does so.
+    pub(crate) fn set_time(&mut self, time: Timestamp) {
+        if let Effect::Write { now, .. } | Effect::Expire(now, _) = &mut self.effect {
+            *now = time;
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -93,9 +110,12 @@ enum Effect<'a> {
         /// The write's session and sequence number, and the CRC-32C of the write's bytes. By that checksum
         /// the session recognises a repeated write.
         session: Option<(SessionSequence, u32)>,
+        /// The leader's time; 0 if the entry has none, so that no key is due.
+        now: Timestamp,
         write: Write<'a>,
         hashes: Hashes,
     },
+    Expire(Timestamp, Keys<'a>),
     Admit(Member),
     OpenSession,
     EndSessions(Vec<EndedSession>),
@@ -106,6 +126,7 @@ enum Effect<'a> {
 pub struct Store {
     map: Table,
     order: BTreeSet<Key>,
+    deadlines: Deadlines,
     restoring: Restoring,
     sessions: Sessions,
     bytes: u64,
@@ -114,24 +135,13 @@ pub struct Store {
     /// The last entry that wrote a reserved key, in which Quorate stores its own data, such as users and
     /// their rights. 0 if there was no such entry since the store was created or loaded.
     reserved: Index,
+    is_extended: bool,
     /// The estimated memory of keys and values in bytes.
     allocated: u64,
     /// The largest number of keys that the table has held; the table never shrinks.
     room: usize,
     snapshot: Option<Snapshot>,
     history: History,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Stored {
-    revision: Index,
-    value: Box<[u8]>,
-}
-
-impl Stored {
-    fn versioned(&self) -> Versioned<'_> {
-        Versioned { revision: self.revision, value: &self.value }
-    }
 }
 
 impl Store {
@@ -147,14 +157,18 @@ impl Store {
     /// Decodes an entry to apply it. An error means that the entry is damaged.
     pub fn decode<'a>(&self, entry: &Entry<'a>) -> Result<Decoded<'a>, MessageError> {
         // Writes are handled separately, because a session needs their encoded bytes.
-        let effect = match entry.write() {
-            Some((session, bytes)) => {
+        let effect = match (entry.any_write(), entry.is_extension()) {
+            (Some((now, session, bytes)), _) => {
                 let session = session.map(|at| (at, crc32c::crc32c(bytes)));
                 let write = parse(bytes)?;
                 let hashes = self.hashes(&write);
-                Effect::Write { session, write, hashes }
+                Effect::Write { session, now, write, hashes }
             }
-            None => match entry.payload()? {
+            (None, true) => match entry.extension().transpose()? {
+                Some(extension::Payload::Expire { now, keys }) => Effect::Expire(now, keys),
+                _ => return Err(MessageError::Unknown),
+            },
+            (None, false) => match entry.payload()? {
                 Payload::Noop | Payload::Configure(_) | Payload::Settle => Effect::Nothing,
                 Payload::Admit(member) => Effect::Admit(member),
                 Payload::Write { .. } => unreachable!("writes are handled above"),
@@ -162,11 +176,11 @@ impl Store {
                 Payload::EndSessions(ended) => Effect::EndSessions(ended),
             },
         };
-        Ok(Decoded { index: entry.index, effect })
+        Ok(Decoded { index: entry.index, is_extension: entry.is_extension(), effect })
     }
 
     fn hashes(&self, write: &Write<'_>) -> Hashes {
-        write.mutations().iter().map(|mutation| self.map.hash(mutation.key())).collect()
+        write.steps().map(|step| self.map.hash(step.key)).collect()
     }
 
     /// Prefetches into the processor's caches the memory that these entries will change. Fetching it for a
@@ -188,23 +202,31 @@ impl Store {
     /// Panics if the entry was applied before, because a compare-and-set could then give another result.
     pub fn apply_decoded(&mut self, entry: &Decoded<'_>) -> Applied {
         let index = entry.index;
+        self.is_extended |= entry.is_extension;
         match &entry.effect {
-            Effect::Write { session: None, write, hashes } => {
+            Effect::Write { session: None, now, write, hashes } => {
                 self.advance(index);
-                Applied::Written(self.execute(index, write, hashes))
+                Applied::Written(self.execute(index, *now, write, hashes))
             }
-            Effect::Write { session: Some((at, checksum)), write, hashes } => {
+            Effect::Write { session: Some((at, checksum)), now, write, hashes } => {
                 self.advance(index);
                 match self.sessions.begin(index, at, *checksum) {
                     Some(Ok(done)) => Applied::Repeated(done),
                     Some(Err(error)) => Applied::Refused(error),
                     None => {
-                        let result = self.execute(index, write, hashes);
+                        let result = self.execute(index, *now, write, hashes);
                         let done = Done { sequence: at.sequence, index, checksum: *checksum, result };
-                        self.sessions.update_results(at.session, Some(done));
+                        let forgets = is_on(Mutant::IncrementNotRemembered)
+                            && matches!(result, WriteResult::Counted(_));
+                        self.sessions.update_results(at.session, (!forgets).then_some(done));
                         Applied::Written(result)
                     }
                 }
+            }
+            Effect::Expire(now, Keys(keys)) => {
+                self.advance(index);
+                self.remove_due(index, *now, keys.iter().copied(), 0);
+                Applied::Nothing
             }
             Effect::Nothing => Applied::Nothing,
             Effect::Admit(member) => Applied::Admitted(*member),
@@ -221,14 +243,32 @@ impl Store {
         }
     }
 
-    /// Applies the write of entry `index`.
+    /// The value on which a condition of an applied entry has failed, if the client is to be told it.
+    #[inline]
+    pub(crate) fn found_by(&self, entry: &Decoded<'_>, applied: Applied) -> Option<&[u8]> {
+        match (applied, &entry.effect) {
+            (Applied::Written(result @ WriteResult::ConditionFailed { .. }), Effect::Write { write, .. }) => {
+                self.found(write, result)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether an entry with the leader's time was ever applied. Releases before 0.1.2 can then read neither the
+    /// log nor the checkpoints.
+    pub fn is_extended(&self) -> bool {
+        self.is_extended
+    }
+
+    /// Applies the write of entry `index`, which has no time.
     ///
     /// # Panics
     ///
     /// Panics if the entry was applied before, because a compare-and-set could then give another result.
-    pub fn apply(&mut self, index: Index, write: &Write<'_>) -> WriteResult {
+    pub fn apply(&mut self, index: Index, write: &request::Write<'_>) -> WriteResult {
         self.advance(index);
-        self.execute(index, write, &self.hashes(write))
+        let write = write.clone().into();
+        self.execute(index, 0, &write, &self.hashes(&write))
     }
 
     fn advance(&mut self, index: Index) {
@@ -297,9 +337,9 @@ impl Store {
         self.sessions.all()
     }
 
-    /// The value and revision of a key.
-    pub fn get(&self, key: &[u8]) -> Option<Versioned<'_>> {
-        self.map.get(self.map.hash(key), key).map(Stored::versioned)
+    /// What the store holds for a key, even if it is due.
+    pub fn get(&self, key: &[u8]) -> Option<Record<'_>> {
+        self.map.get(self.map.hash(key), key).map(Stored::record)
     }
 
     /// The keys of a range in order, with their values.
@@ -307,6 +347,17 @@ impl Store {
         let RangeEnd::Prefix(prefix) = range.end else { return self.scan_from(range.start, range.end) };
         // The keys with one prefix are adjacent, and none of them sorts before the prefix itself.
         self.scan_from(range.start.max(prefix), range.end)
+    }
+
+    /// Like [`scan`](Self::scan), from the last key to the first.
+    pub fn scan_reverse<'a>(&'a self, range: &Range<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
+        let (start, end) = match range.end {
+            RangeEnd::Open => (range.start, None),
+            RangeEnd::Before(end) => (range.start, Some(Key::from_slice(end))),
+            RangeEnd::Prefix(prefix) => (range.start.max(prefix), after_prefix(prefix)),
+        };
+        let keys = self.order.range((Bound::Unbounded, end.map_or(Bound::Unbounded, Bound::Excluded)));
+        keys.rev().take_while(move |key| key[..] >= *start).map(|key| self.item(key))
     }
 
     /// The last entry with a write to a [reserved](user::RESERVED) key; 0 if there was none since the store
@@ -327,45 +378,50 @@ impl Store {
 
     fn scan_from<'a>(&'a self, start: &[u8], end: RangeEnd<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
         let keys = self.order.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
-        keys.take_while(move |key| end.includes(key))
-            .map(|key| Item { key, versioned: self.map[key].versioned() })
+        keys.take_while(move |key| end.includes(key)).map(|key| self.item(key))
+    }
+
+    fn item<'a>(&'a self, key: &'a Key) -> Item<'a> {
+        Item { key, record: self.map[key].record() }
     }
 
     /// Sets a key. Returns whether it existed before.
-    fn put(&mut self, hash: u64, key: &[u8], revision: Index, value: &[u8]) -> bool {
+    #[inline]
+    fn put(&mut self, hash: u64, key: &[u8], record: Record<'_>) -> bool {
         let Some(stored) = self.map.get_mut(hash, key) else {
             self.order.insert(Key::from_slice(key));
-            self.insert(hash, Key::from_slice(key), Stored { revision, value: value.into() });
+            self.insert(hash, Key::from_slice(key), Stored::new(record));
             self.set_aside(key, None);
             return false;
         };
-        self.bytes += value.len() as u64;
-        self.bytes -= stored.value.len() as u64;
-        if self.snapshot.is_none() && stored.value.len() == value.len() {
-            stored.revision = revision;
-            stored.value.copy_from_slice(value); // This avoids an allocation.
+        if self.snapshot.is_none() && stored.overwrite(&record) {
             return true;
         }
-        self.allocated += value_bytes(value);
-        self.allocated -= value_bytes(&stored.value);
-        let old = std::mem::replace(stored, Stored { revision, value: value.into() });
+        let old = std::mem::replace(stored, Stored::new(record));
+        self.allocated = self.allocated + value_bytes(&stored.bytes) - value_bytes(&old.bytes);
+        self.bytes = self.bytes + record.value.len() as u64 - old.record().value.len() as u64;
+        self.deadlines.change(key, old.record().deadline, record.deadline);
         self.set_aside(key, Some(old));
         true
     }
 
     /// Inserts a key that the table does not have.
     fn insert(&mut self, hash: u64, key: Key, stored: Stored) {
-        self.bytes += (key.len() + stored.value.len()) as u64;
-        self.allocated += 2 * key_bytes(&key) + value_bytes(&stored.value);
+        let Record { value, deadline, .. } = stored.record();
+        self.bytes += (key.len() + value.len()) as u64;
+        self.allocated += 2 * key_bytes(&key) + value_bytes(&stored.bytes);
+        self.deadlines.change(&key, None, deadline);
         self.map.insert(hash, key, stored);
         self.room = self.room.max(self.map.len());
     }
 
     fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
         let Some(old) = self.map.remove(hash, key) else { return false };
+        let Record { value, deadline, .. } = old.record();
         self.order.remove(key);
-        self.bytes -= (key.len() + old.value.len()) as u64;
-        self.allocated -= 2 * key_bytes(key) + value_bytes(&old.value);
+        self.bytes -= (key.len() + value.len()) as u64;
+        self.allocated -= 2 * key_bytes(key) + value_bytes(&old.bytes);
+        self.deadlines.change(key, deadline, None);
         self.set_aside(key, Some(old));
         true
     }
@@ -377,9 +433,17 @@ impl Store {
     }
 }
 
+/// The lowest key above all that begin with `prefix`; none if there is no such key.
+fn after_prefix(prefix: &[u8]) -> Option<Key> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    let mut key = Key::from_slice(&prefix[..=last]);
+    key[last] += 1;
+    Some(key)
+}
+
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::request::{Expected, Mutation};
+    use quorate_protocol::request::{Expected, Mutation, Write};
 
     use super::*;
 
@@ -418,7 +482,7 @@ mod tests {
     fn a_compare_and_set_tells_the_revision_that_stood_in_its_way() {
         let mut store = Store::default();
         store.apply(1, &Write::One(set("a", "1")));
-        let failed = |revision| WriteResult::ConditionFailed { mutation: 0, revision };
+        let failed = |revision| WriteResult::ConditionFailed { step: 0, revision };
         assert_eq!(store.apply(2, &Write::One(cas("a", Expected::Absent))), failed(Some(1)));
         assert_eq!(store.apply(3, &Write::One(cas("a", Expected::Revision(2)))), failed(Some(1)));
         assert_eq!(store.apply(4, &Write::One(cas("b", Expected::Revision(1)))), failed(None));
@@ -432,7 +496,7 @@ mod tests {
         let mut store = Store::default();
         store.apply(1, &Write::One(set("a", "1")));
         let batch = Write::Batch(vec![set("a", "2"), set("b", "2"), cas("c", Expected::Revision(9))]);
-        let failed = WriteResult::ConditionFailed { mutation: 2, revision: None };
+        let failed = WriteResult::ConditionFailed { step: 2, revision: None };
         assert_eq!(store.apply(2, &batch), failed);
         assert_eq!((value(&store, "a"), value(&store, "b")), (Some((1, "1".into())), None));
     }

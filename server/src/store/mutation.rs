@@ -1,139 +1,297 @@
 //! What each kind of write reads, writes, costs and changes.
 //!
-//! No other module of the server names the variants of [`Mutation`]. Each question about a mutation is one
-//! `match` without a wildcard. So the compiler demands every answer for a new kind of write.
+//! The server sees every write as [`Step`]s, and no other module names the variants of [`Action`] and
+//! [`Condition`]. These enums can grow, so each `match` needs a wildcard. The lint below forbids that it covers a
+//! variant. So a new kind of write still has to get every answer.
 //!
-//! The free functions need no store. A leader asks them before it appends a write, when it does not know yet
-//! which state the write will find. The methods of [`Store`] run when the write is applied. They must give the
-//! same result on every replica, so they depend only on the entry and the store.
+//! The free functions are for a leader before it appends a write, when it does not know yet which state the
+//! write will find. The methods of [`Store`] run when the write is applied. They must give the same result on
+//! every replica, so they depend only on the entry and the store.
 
-use quorate_protocol::Index;
-use quorate_protocol::request::{Expected, Mutation, Write};
-use quorate_protocol::response::WriteResult;
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::extension::{
+    Action, Condition, Event, Expiry, Record, Step, Timestamp, ValueKind, Write, WriteResult,
+};
 use quorate_protocol::user::{self, User};
+use quorate_protocol::{Index, limits};
 
-use super::{AHEAD, Growth, Hashes, History, Store};
+use super::stored::ATTRIBUTES_BYTES;
+use super::{AHEAD, Growth, Hashes, History, Store, Stored};
+use crate::mutant::{Mutant, is_on};
+
+/// The longest number that [`Action::Add`] writes.
+const LONGEST_NUMBER: &[u8] = b"-9223372036854775808";
 
 /// The key about which the result tells more than whether it existed. It needs the right to read.
-pub(crate) fn read_key<'a>(mutation: &Mutation<'a>) -> Option<&'a [u8]> {
-    match mutation {
-        Mutation::Set { .. } | Mutation::Delete { .. } => None,
-        // If the condition does not hold, the result tells the revision of the key.
-        Mutation::CompareAndSet { key, .. } => Some(key),
+pub(crate) fn read_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
+    let reads = match step.action {
+        Action::Check | Action::Add { .. } => true,
+        // If the condition does not hold, the result tells what was found.
+        Action::Put { .. } | Action::Delete | Action::Retime(_) => step.condition.is_some(),
+        _ => unknown(),
+    };
+    reads.then_some(step.key)
+}
+
+/// The key that the step may change. It needs the right to write.
+#[inline]
+pub(crate) fn written_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
+    (!matches!(step.action, Action::Check)).then_some(step.key)
+}
+
+/// The most that the step can add to the store. If it adds no key, a leader accepts it at the memory limit.
+#[inline]
+pub(crate) fn growth(step: &Step<'_>, store: &Store) -> Growth {
+    match step.action {
+        Action::Put { value, kind: ValueKind::STRING, expiry: Expiry::Never } => Growth::of(step.key, value),
+        Action::Put { value, .. } => Growth::of_expiring(step.key, value.len()),
+        Action::Add { .. } => Growth::of_expiring(step.key, LONGEST_NUMBER.len()),
+        Action::Check | Action::Delete | Action::Retime(Expiry::Never | Expiry::Keep) => Growth::default(),
+        // Renewing a deadline takes no memory, so a lock is not lost at the limit.
+        Action::Retime(_) => match store.get(step.key) {
+            Some(Record { deadline: Some(_), .. }) => Growth::default(),
+            _ => Growth::of_expiring(step.key, 0),
+        },
+        _ => unknown(),
     }
 }
 
-/// The key that the mutation may change. It needs the right to write.
-pub(crate) fn written_key<'a>(mutation: &Mutation<'a>) -> Option<&'a [u8]> {
-    match mutation {
-        Mutation::Set { key, .. } | Mutation::Delete { key } | Mutation::CompareAndSet { key, .. } => {
-            Some(key)
-        }
-    }
-}
-
-/// The most that the mutation can add to the store. If it adds no key, a leader accepts it at the memory limit.
-pub(crate) fn growth(mutation: &Mutation<'_>) -> Growth {
-    match mutation {
-        Mutation::Set { key, value } | Mutation::CompareAndSet { key, value, .. } => Growth::of(key, value),
-        Mutation::Delete { .. } => Growth::default(),
-    }
-}
-
-/// The user that the mutation leaves if it writes a user's key; `None` if it removes the user. The error tells
-/// the client why the leader refuses the mutation.
-pub(crate) fn user_after(mutation: &Mutation<'_>) -> Result<Option<User>, String> {
-    match mutation {
-        Mutation::Set { value, .. } | Mutation::CompareAndSet { value, .. } => {
+/// The user that the step leaves if it writes a user's key; `None` if it removes the user. The error tells the
+/// client why the leader refuses the step.
+pub(crate) fn user_after(step: &Step<'_>) -> Result<Option<User>, String> {
+    match step.action {
+        Action::Put { value, kind: ValueKind::STRING, expiry: Expiry::Never | Expiry::Keep } => {
             User::from_value(value).map(Some).map_err(|error| error.to_string())
         }
-        Mutation::Delete { .. } => Ok(None),
+        Action::Delete => Ok(None),
+        Action::Put { .. } | Action::Retime(_) | Action::Add { .. } | Action::Check => {
+            Err("a user can only be set or deleted, and cannot expire".into())
+        }
+        _ => unknown(),
     }
 }
 
-/// The mutation in words. `quoted` formats a key or value.
+/// The step in words. `quoted` formats a key or value, and `time` a deadline.
 #[cfg(any(test, feature = "tools", not(feature = "replica-only")))]
-pub(crate) fn describe(mutation: &Mutation<'_>, quoted: impl Fn(&[u8]) -> String) -> String {
-    match mutation {
-        Mutation::Set { key, value } => format!("set {} = {}", quoted(key), quoted(value)),
-        Mutation::Delete { key } => format!("delete {}", quoted(key)),
-        Mutation::CompareAndSet { key, expected, value } => {
-            let condition = match expected {
-                Expected::Absent => "absent".into(),
-                Expected::Revision(revision) => format!("at revision {revision}"),
-            };
-            format!("set {} = {} if {condition}", quoted(key), quoted(value))
+pub(crate) fn describe(
+    step: &Step<'_>,
+    quoted: impl Fn(&[u8]) -> String,
+    time: impl Fn(Timestamp) -> String,
+) -> String {
+    let lifetime = |expiry| match expiry {
+        Expiry::Never => "without a deadline".into(),
+        Expiry::Keep => "with the deadline that it has".into(),
+        Expiry::After(ms) => format!("for {ms} ms"),
+        Expiry::At(deadline) => format!("until {}", time(deadline)),
+        _ => unknown(),
+    };
+    let if_any =
+        |expiry| if expiry == Expiry::Never { String::new() } else { format!(" {}", lifetime(expiry)) };
+    let key = quoted(step.key);
+    let action = match step.action {
+        Action::Check => format!("check {key}"),
+        Action::Put { value, kind: ValueKind::STRING, expiry } => {
+            format!("set {key} = {}{}", quoted(value), if_any(expiry))
         }
+        Action::Put { value, kind: ValueKind(kind), expiry } => {
+            format!("set {key} = {} of kind {kind}{}", quoted(value), if_any(expiry))
+        }
+        Action::Delete => format!("delete {key}"),
+        Action::Retime(expiry) => format!("keep {key} {}", lifetime(expiry)),
+        Action::Add { amount, expiry: Expiry::Never } => format!("add {amount} to {key}"),
+        Action::Add { amount, expiry } => format!("add {amount} to {key} (if new, {})", lifetime(expiry)),
+        _ => unknown(),
+    };
+    let Some(condition) = step.condition else { return action };
+    match condition {
+        Condition::Absent => format!("{action} if absent"),
+        Condition::Present => format!("{action} if present"),
+        Condition::Revision(revision) => format!("{action} if at revision {revision}"),
+        Condition::Value(value) => format!("{action} if it is {}", quoted(value)),
+        _ => unknown(),
     }
+}
+
+#[cold]
+fn unknown() -> ! {
+    unreachable!(
+        "the server is built with the same version of the protocol's crate, and knows all its variants"
+    )
 }
 
 impl Store {
-    /// Executes the write of entry `index`. `hashes` are the hashes of its keys.
-    pub(super) fn execute(&mut self, index: Index, write: &Write<'_>, hashes: &Hashes) -> WriteResult {
-        let mutations = || write.mutations().iter().zip(hashes);
-        for (at, (mutation, hash)) in mutations().enumerate() {
+    /// Executes the write of entry `index`. `now` is the entry's time, and `hashes` are those of its keys.
+    pub(super) fn execute(
+        &mut self,
+        index: Index,
+        now: Timestamp,
+        write: &Write<'_>,
+        hashes: &Hashes,
+    ) -> WriteResult {
+        // Due keys go even if a condition then fails, because that result tells the client that they are gone.
+        if self.has_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
+            self.remove_due(index, now, write.steps().map(|step| step.key), self.history_bytes(write));
+        }
+        for (at, (step, hash)) in write.steps().zip(hashes).enumerate() {
             // `look_ahead` has prefetched only the first keys of a batch.
             if hashes.len() > 1 && at.is_multiple_of(AHEAD) {
                 self.map.look_ahead(hashes[at..].iter().copied());
             }
-            if let Some(failure) = self.failure(at as u32, mutation, *hash) {
-                return failure;
+            if let Some(condition) = step.condition {
+                let found = self.record(*hash, step.key);
+                if !holds(condition, found) {
+                    let revision = found.map(|found| found.revision);
+                    return WriteResult::ConditionFailed { step: at as u32, revision };
+                }
             }
         }
         if self.history.is_kept() {
             self.history.make_room(index, self.history_bytes(write));
         }
         let mut existed = 0;
-        for (mutation, hash) in mutations() {
-            if written_key(mutation).is_some_and(user::is_reserved) {
+        for (Step { key, action, .. }, &hash) in write.steps().zip(hashes) {
+            if user::is_reserved(key) && action != Action::Check {
                 self.reserved = index;
             }
-            existed += self.change(index, mutation, *hash);
+            let target = Target { index, now, hash, key };
+            existed += u32::from(match action {
+                Action::Check => false,
+                Action::Put { value, kind, expiry } => self.set(target, value, kind, expiry),
+                Action::Delete => self.delete(target),
+                Action::Retime(expiry) => self.retime(target, expiry),
+                Action::Add { amount, expiry } => return self.add(target, amount, expiry), // It stands alone.
+                _ => unknown(),
+            });
         }
         WriteResult::Applied { existed }
     }
 
-    /// The result of the whole write if its mutation number `at` cannot be executed. Nothing has changed yet.
-    fn failure(&self, at: u32, mutation: &Mutation<'_>, hash: u64) -> Option<WriteResult> {
-        match mutation {
-            Mutation::Set { .. } | Mutation::Delete { .. } => None,
-            Mutation::CompareAndSet { key, expected, .. } => {
-                let revision = self.map.get(hash, key).map(|stored| stored.revision);
-                let holds = match expected {
-                    Expected::Absent => revision.is_none(),
-                    Expected::Revision(wanted) => revision == Some(*wanted),
-                };
-                (!holds).then_some(WriteResult::ConditionFailed { mutation: at, revision })
-            }
-        }
+    /// The value on which a condition of the write has failed, if it is small and the key still has it.
+    pub(crate) fn found(&self, write: &Write<'_>, result: WriteResult) -> Option<&[u8]> {
+        let WriteResult::ConditionFailed { step, revision } = result else { return None };
+        // A remembered result may be that of another write with the same checksum.
+        let found = self.get(read_key(&write.steps().nth(step as usize)?)?)?;
+        (Some(found.revision) == revision && found.value.len() <= limits::FOUND_BYTES_MAX)
+            .then_some(found.value)
     }
 
-    /// The most bytes that the changes of a write take in the history.
+    /// Whether a write renews more bytes than watches can be told at once. A renewal copies its value, so a short
+    /// request could otherwise hold up every replica for seconds.
+    #[inline]
+    pub(crate) fn renews_too_much(&self, write: &Write<'_>) -> bool {
+        renews(write) && self.history_bytes(write) > History::ENTRY_BYTES_MAX
+    }
+
+    /// The most bytes that the steps of a write take in the history.
+    #[inline]
     pub(super) fn history_bytes(&self, write: &Write<'_>) -> usize {
-        let bytes = write.mutations().iter().map(|mutation| match mutation {
-            Mutation::Set { key, value } | Mutation::CompareAndSet { key, value, .. } => {
-                History::record_bytes(key, value.len())
-            }
-            Mutation::Delete { key } => History::record_bytes(key, 0),
+        let mut put = renews(write).then(BTreeMap::new);
+        let bytes = write.steps().map(|Step { key, action, .. }| {
+            let value_bytes = match action {
+                Action::Check => return 0,
+                Action::Delete => 0,
+                Action::Put { value, kind, expiry } => {
+                    if let Some(put) = &mut put {
+                        put.insert(key, value);
+                    }
+                    let is_plain = kind == ValueKind::STRING && expiry == Expiry::Never;
+                    value.len() + if is_plain { 0 } else { ATTRIBUTES_BYTES }
+                }
+                // Watches are told the value again, which an earlier step may have set.
+                Action::Retime(_) => {
+                    let earlier = put.as_ref().and_then(|put| put.get(key).copied());
+                    let value = earlier.or_else(|| Some(self.get(key)?.value));
+                    value.map_or(0, <[u8]>::len) + ATTRIBUTES_BYTES
+                }
+                Action::Add { .. } => LONGEST_NUMBER.len() + ATTRIBUTES_BYTES,
+                _ => unknown(),
+            };
+            History::record_bytes(key, value_bytes)
         });
         bytes.sum()
     }
 
-    /// Changes the store and its history. Returns how many of the changed keys existed before.
-    fn change(&mut self, index: Index, mutation: &Mutation<'_>, hash: u64) -> u32 {
-        match mutation {
-            Mutation::Set { key, value } | Mutation::CompareAndSet { key, value, .. } => {
-                let existed = self.put(hash, key, index, value);
-                self.history.record(index, key, Some(value));
-                existed.into()
-            }
-            Mutation::Delete { key } => {
-                let existed = self.remove(hash, key);
-                if existed {
-                    self.history.record(index, key, None);
-                }
-                existed.into()
-            }
+    fn record(&self, hash: u64, key: &[u8]) -> Option<Record<'_>> {
+        self.map.get(hash, key).map(Stored::record)
+    }
+
+    /// Like the next two methods, this returns whether the key existed.
+    #[inline]
+    fn set(&mut self, target: Target<'_>, value: &[u8], kind: ValueKind, expiry: Expiry) -> bool {
+        let Target { index, now, hash, key } = target;
+        let old =
+            if expiry == Expiry::Keep { self.record(hash, key).and_then(|old| old.deadline) } else { None };
+        let deadline = expiry.deadline(now, old);
+        let record = Record { revision: index, kind, deadline, value };
+        // A write never leaves a due key. Otherwise writers could keep a read waiting for ever.
+        if record.is_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
+            return self.expire(index, hash, key);
         }
+        self.history.record(index, key, Event::Set { kind, deadline, value });
+        self.put(hash, key, record)
+    }
+
+    fn delete(&mut self, Target { index, hash, key, .. }: Target<'_>) -> bool {
+        let existed = self.remove(hash, key);
+        if existed {
+            self.history.record(index, key, Event::Deleted);
+        }
+        existed
+    }
+
+    fn retime(&mut self, target: Target<'_>, expiry: Expiry) -> bool {
+        let old = self.record(target.hash, target.key).map(|old| (old.value.to_vec(), old.kind));
+        old.is_some_and(|(value, kind)| self.set(target, &value, kind, expiry))
+    }
+
+    fn add(&mut self, target: Target<'_>, amount: i64, expiry_if_new: Expiry) -> WriteResult {
+        let (old, expiry) = match self.record(target.hash, target.key) {
+            None => (Some(0), expiry_if_new),
+            Some(Record { kind: ValueKind::STRING, value, .. }) => (number(value), Expiry::Keep),
+            Some(_) => return WriteResult::WrongKind,
+        };
+        let Some(old) = old else { return WriteResult::NotANumber };
+        let Some(sum) = old.checked_add(amount) else { return WriteResult::Overflow };
+        self.set(target, sum.to_string().as_bytes(), ValueKind::STRING, expiry);
+        WriteResult::Counted(sum)
     }
 }
+
+/// The key that a step changes, and the entry that has the step.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    index: Index,
+    now: Timestamp,
+    hash: u64,
+    key: &'a [u8],
+}
+
+#[inline]
+fn renews(write: &Write<'_>) -> bool {
+    matches!(write, Write::Steps(steps) if steps.iter().any(|step| matches!(step.action, Action::Retime(_))))
+}
+
+fn holds(condition: Condition<'_>, found: Option<Record<'_>>) -> bool {
+    match condition {
+        Condition::Absent => found.is_none(),
+        Condition::Present => found.is_some(),
+        Condition::Revision(revision) => found.is_some_and(|found| found.revision == revision),
+        Condition::Value(value) => found.is_some_and(|found| found.value == value),
+        _ => unknown(),
+    }
+}
+
+/// Reads a number as Redis does: without a plus sign, leading zeros or spaces.
+fn number(text: &[u8]) -> Option<i64> {
+    let is_canonical = matches!(text, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    if !is_canonical || text.len() > LONGEST_NUMBER.len() {
+        return None;
+    }
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests;

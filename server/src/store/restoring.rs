@@ -6,6 +6,7 @@
 
 use std::mem;
 
+use quorate_protocol::extension::Item;
 use quorate_protocol::{Index, SessionId};
 
 use super::{AHEAD, Key, Session, Store, Stored};
@@ -29,8 +30,8 @@ pub(crate) struct RestoredKey {
 }
 
 impl RestoredKey {
-    pub(crate) fn new(key: &[u8], revision: Index, value: &[u8]) -> Self {
-        let stored = Stored { revision, value: value.into() };
+    pub(crate) fn new(Item { key, record }: Item<'_>) -> Self {
+        let stored = Stored::new(record);
         Self { in_table: Key::from_slice(key), in_tree: Key::from_slice(key), stored }
     }
 }
@@ -42,14 +43,19 @@ impl Store {
         self.restoring.keys.reserve(keys as usize);
     }
 
+    /// Records that the checkpoint is of a store that [is extended](Self::is_extended).
+    pub fn restore_extended(&mut self) {
+        self.is_extended = true;
+    }
+
     /// Adds a session from a checkpoint.
     pub fn restore_session(&mut self, id: SessionId, session: Session) {
         self.sessions.put(id, session);
     }
 
     /// Adds a key from a checkpoint. The store may lack the key until [`Store::restored`] is called.
-    pub fn restore(&mut self, key: &[u8], revision: Index, value: &[u8]) {
-        self.restore_key(RestoredKey::new(key, revision, value));
+    pub fn restore(&mut self, item: Item<'_>) {
+        self.restore_key(RestoredKey::new(item));
     }
 
     /// Like [`restore`](Self::restore), but the caller has done the allocations, perhaps in another thread.
@@ -74,7 +80,7 @@ impl Store {
         self.map.look_ahead(batch.iter().map(|(hash, _)| *hash));
         for (hash, RestoredKey { in_table, in_tree, stored }) in batch.drain(..) {
             if self.map.get(hash, &in_table).is_some() {
-                self.put(hash, &in_table, stored.revision, &stored.value);
+                self.put(hash, &in_table, stored.record());
             } else {
                 self.insert(hash, in_table, stored);
                 self.restoring.keys.push(in_tree);
@@ -92,9 +98,7 @@ mod tests {
 
     fn everything(store: &Store) -> Vec<(Vec<u8>, Index, Vec<u8>)> {
         let items = store.scan(&Range { start: b"", end: RangeEnd::Open });
-        items
-            .map(|item| (item.key.to_vec(), item.versioned.revision, item.versioned.value.to_vec()))
-            .collect()
+        items.map(|item| (item.key.to_vec(), item.record.revision, item.record.value.to_vec())).collect()
     }
 
     #[test]
@@ -104,7 +108,7 @@ mod tests {
             restored.make_room(keys as u64);
             for index in 1..=keys as Index {
                 let key = index.to_be_bytes();
-                restored.restore(&key, index, b"value");
+                restored.restore(Item::plain(&key, index, b"value"));
                 written.apply(index, &Write::One(Mutation::Set { key: &key, value: b"value" }));
             }
             restored.restored(keys as Index);

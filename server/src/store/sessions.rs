@@ -39,8 +39,9 @@ use std::mem::size_of;
 use std::sync::Arc;
 
 use quorate_protocol::entry::EndedSession;
+use quorate_protocol::extension::WriteResult;
 use quorate_protocol::request::SessionSequence;
-use quorate_protocol::response::{SessionError, WriteResult};
+use quorate_protocol::response::SessionError;
 use quorate_protocol::{Index, SequenceNumber, SessionId, limits};
 
 use super::allocation::{allocation, tree_bytes};
@@ -70,7 +71,7 @@ pub struct Done {
     pub sequence: SequenceNumber,
     /// The entry that executed the write.
     pub index: Index,
-    /// The CRC-32C of [the write's bytes](quorate_protocol::entry::Entry::write), which distinguishes it from
+    /// The CRC-32C of [the write's bytes](quorate_protocol::entry::Entry::any_write), which distinguishes it from
     /// other writes.
     pub checksum: u32,
     /// The result.

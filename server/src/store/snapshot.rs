@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use quorate_protocol::{Index, SessionId};
+use quorate_protocol::SessionId;
+use quorate_protocol::extension::Item;
 
 use super::allocation::aside_bytes;
 use super::{Key, Session, Store, Stored, sessions};
@@ -104,7 +105,7 @@ impl Store {
     /// # Panics
     ///
     /// Panics if no snapshot is under way.
-    pub fn read_snapshot(&mut self, mut record: impl FnMut(&[u8], Index, &[u8]) -> bool) -> bool {
+    pub fn read_snapshot(&mut self, mut record: impl FnMut(Item<'_>) -> bool) -> bool {
         let snapshot = self.snapshot.as_mut().expect("a snapshot has begun");
         let passed_max = KEYS_PASSED_MAX + snapshot.came.take().unwrap_or(0);
         let start = match &snapshot.cursor {
@@ -133,7 +134,7 @@ impl Store {
             more = match stored {
                 Some(stored) => {
                     snapshot.keys_left -= 1;
-                    !record(key, stored.revision, &stored.value)
+                    !record(Item { key, record: stored.record() })
                 }
                 None => {
                     passed += 1;
@@ -153,12 +154,14 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use quorate_protocol::Index;
+    use quorate_protocol::extension::Record;
     use quorate_protocol::request::{Mutation, Write};
 
     use super::*;
 
     fn everything(store: &Store) -> Vec<(Vec<u8>, Index)> {
-        store.order.iter().map(|key| (key.to_vec(), store.map[key].revision)).collect()
+        store.order.iter().map(|key| (key.to_vec(), store.map[key].record().revision)).collect()
     }
 
     #[test]
@@ -171,7 +174,7 @@ mod tests {
             }
         }
         let mut revisions = Vec::new();
-        let more = store.read_snapshot(|_, revision, _| {
+        let more = store.read_snapshot(|Item { record: Record { revision, .. }, .. }| {
             revisions.push(revision);
             true
         });
@@ -198,11 +201,11 @@ mod tests {
             let mut found = Vec::new();
             for (is_set, key, read) in during {
                 for _ in 0..read {
-                    store.read_snapshot(|key, revision, _| { found.push((key.to_vec(), revision)); false });
+                    store.read_snapshot(|Item { key, record: Record { revision, .. } }| { found.push((key.to_vec(), revision)); false });
                 }
                 change(&mut store, is_set, key);
             }
-            while store.read_snapshot(|key, revision, _| { found.push((key.to_vec(), revision)); false }) {}
+            while store.read_snapshot(|Item { key, record: Record { revision, .. } }| { found.push((key.to_vec(), revision)); false }) {}
             prop_assert_eq!(found, expected);
         }
     }

@@ -213,7 +213,7 @@ impl Table {
         let mut values = [[].as_slice(); AHEAD];
         for (value, (key, stored)) in values.iter_mut().zip(found.iter().flatten()) {
             black_box(key.len());
-            *value = &stored.value;
+            *value = &stored.bytes;
         }
         for value in values {
             touch(value, LINES * LINE_BYTES);

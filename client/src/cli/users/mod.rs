@@ -28,7 +28,5 @@ pub(super) async fn run(
         return Ok(output::users(out, format, &changes::all(client).await?)?);
     };
     let changed = unless_interrupted(changes::make(client, change), LOOK).await?;
-    let shown = printed(output::changed(out, format, &changed), out);
-    client.close().await; // This ends the session that the change has opened.
-    shown
+    printed(output::changed(out, format, &changed), out)
 }

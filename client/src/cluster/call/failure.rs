@@ -100,6 +100,7 @@ impl Call<'_> {
         ) {
             self.try_max = self.try_max.saturating_mul(2);
         }
+        self.trace.failed(&failed);
         let next = self.attempts.failed(failed);
         // After a failed try, ask the leader next, instead of a replica that may be slow or hang. If the
         // leader has failed, too, a read may go to any replica again.

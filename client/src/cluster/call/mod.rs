@@ -13,7 +13,7 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_protocol::request::SessionSequence;
+use quorate_protocol::request::{SessionSequence, Token};
 
 use crate::cluster::backoff::Pauses;
 use crate::cluster::deadline::Deadline;
@@ -21,10 +21,12 @@ use crate::cluster::link::{Link, Outgoing};
 use crate::cluster::retry::{Attempts, RetryPolicy};
 use crate::cluster::session::{AckLevel, Opening, SessionSlot};
 use crate::cluster::shared::Shared;
+use crate::cluster::trace::CallTrace;
 use crate::model::error::Error;
-use crate::model::reply::{Answer, Reply, Written};
+use crate::model::reply::{Answer, Reply};
 
 pub(crate) use progress::ProgressCall;
+pub(crate) use watch::Detail;
 
 /// The longest time for the first try of a call that any replica may answer. A replica that is cut off from
 /// the leader may wait in vain for the log entry that a read needs. After this time, the client asks another
@@ -116,6 +118,7 @@ pub(crate) struct Call<'a> {
     /// Only for a call that opens a session: where the call reports its errors to the writes that wait for
     /// the session.
     opening: Option<&'a Opening>,
+    trace: CallTrace,
 }
 
 impl<'a> Call<'a> {
@@ -134,6 +137,7 @@ impl<'a> Call<'a> {
             waited_at: None,
             not_ready: None,
             opening: None,
+            trace: CallTrace::default(),
         }
     }
 
@@ -146,20 +150,22 @@ impl<'a> Call<'a> {
     pub(crate) async fn write<O: Outgoing>(
         &mut self,
         operation: &impl Fn(Option<SessionSequence>) -> O,
-    ) -> Result<Written, Error> {
-        let Reply::Written(written) = self.tries::<O, O>(operation).await? else {
+    ) -> Result<Reply, Error> {
+        let reply = self.tries::<O, O>(operation).await?;
+        let Some((receipt, is_committed)) = reply.receipt() else {
             return Err(self.attempts.bad_answer());
         };
         // If the write is committed, later session reads of this client must see it. This does not apply to an
         // uncommitted write, because a failover may still drop it.
-        if written.result.is_some() {
+        if is_committed {
+            let token = Token { term: receipt.term, index: receipt.index };
             match &mut self.policy {
                 // The slot tells `sessions` when it is dropped. It has to lock them then anyway.
-                Policy::ExactlyOnce(slot) => slot.seen = written.token().0,
-                _ => self.shared.sessions.saw(written.token().0),
+                Policy::ExactlyOnce(slot) => slot.seen = token,
+                _ => self.shared.sessions.saw(token),
             }
         }
-        Ok(written)
+        Ok(reply)
     }
 
     /// Makes one try after the other, until one has a result or [`after`](Self::after) ends the call.
@@ -170,6 +176,7 @@ impl<'a> Call<'a> {
         loop {
             let link = self.choose();
             let operation = operation(self.policy.stamp());
+            self.trace.trying(operation.borrow(), &link.address);
             let began = (self.target == Target::Any).then(Instant::now);
             let deadline =
                 if self.policy.spares_time() { self.deadline.of_try(self.try_max) } else { self.deadline };

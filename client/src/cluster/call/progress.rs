@@ -45,6 +45,7 @@ impl<'a> ProgressCall<'a> {
 
     async fn send(&mut self, operation: &impl Outgoing) -> Result<(), Error> {
         let link = self.call.choose();
+        self.call.trace.trying(operation, &link.address);
         let answer = match link.open(operation, self.call.deadline, Answers::Progress).await {
             Ok(Ok(parts)) => {
                 self.parts = Some(parts);

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use async_io::Timer;
-use quorate_protocol::Index;
+use quorate_protocol::request::{Operation, Range, Token};
 use quorate_protocol::response::Refusal;
+use quorate_protocol::{Index, extension};
 
 use super::Call;
 use crate::cluster::deadline::within;
@@ -13,35 +14,58 @@ use crate::cluster::link::{Answers, Link, Outgoing, Part, Parts};
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
 
+/// How much a watch asks to be told about each change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    Values,
+    /// Also deadlines, kinds, and whether a key has expired.
+    Entries,
+    /// The same, for a watch that can read its keys again, and so does not wait for a history.
+    Current,
+}
+
 impl Call<'_> {
     /// Begins a watch, and returns when its first answer has arrived. The deadline applies only until then.
     /// If the watch is moving away from a replica that has stopped applying entries, `stuck` is that replica.
     pub(crate) async fn watch(
         mut self,
-        operation: &impl Outgoing,
+        range: Range<'_>,
+        after: Option<Token>,
+        detail: Detail,
         stuck: Option<usize>,
     ) -> Result<(Parts, Reply), Error> {
         let mut missing_history = MissingHistory { stuck, ..MissingHistory::default() };
         let mut asked = Vec::new();
         loop {
-            let link = self.choose_for_watch(&missing_history, &mut asked)?;
-            let deadline = self.deadline.of_try(self.try_max);
-            let answer = match link.open(operation, deadline, Answers::Watch).await {
+            let link = self.choose_for_watch(&missing_history, &mut asked, detail)?;
+            self.trace.trying(&Operation::Watch { range, after }, &link.address);
+            let detailed = match detail {
+                Detail::Values => None,
+                Detail::Entries | Detail::Current => {
+                    Some(self.try_watch(&link, &extension::Operation::Watch { range, after }).await)
+                }
+            };
+            let tried = match detailed {
+                // A node of an older release has no deadlines and no kinds, so its plain watch says everything.
+                None | Some(Ok(Err(Answer::Refused(Refusal::Unsupported(_))))) => {
+                    self.try_watch(&link, &Operation::Watch { range, after }).await
+                }
+                Some(tried) => tried,
+            };
+            let answer = match tried {
                 // Another watch of this client has meanwhile taken the last place for watches at this server.
                 // So choose another server.
                 Err(Error::TooManyWatches) => continue,
                 Err(error) => return Err(error),
                 Ok(Err(answer)) => answer,
-                Ok(Ok(mut parts)) => match within(Timer::at(deadline.at), parts.next()).await {
-                    Some(Part::Reply(reply)) => return Ok((parts, reply)),
-                    Some(Part::Last(answer)) => answer,
-                    None => parts.out_of_time(),
-                },
+                Ok(Ok(begun)) => return Ok(begun),
             };
+            if let Answer::Refused(Refusal::Overloaded(why)) = &answer {
+                link.learn_watches_max(why);
+            }
             if let Answer::Refused(refusal) = &answer
                 && missing_history.add(link.at, refusal)
             {
-                self.deadline.refresh();
                 continue;
             }
             if !matches!(answer, Answer::Proceed(_)) {
@@ -51,12 +75,33 @@ impl Call<'_> {
         }
     }
 
+    /// Asks one replica for a watch, and waits for its first answer.
+    async fn try_watch(
+        &mut self,
+        link: &Arc<Link>,
+        operation: &impl Outgoing,
+    ) -> Result<Result<(Parts, Reply), Answer>, Error> {
+        let deadline = self.deadline.of_try(self.try_max);
+        let mut parts = match link.open(operation, deadline, Answers::Watch).await? {
+            Ok(parts) => parts,
+            Err(answer) => return Ok(Err(answer)),
+        };
+        let first = within(Timer::at(deadline.at), parts.next()).await;
+        self.deadline.refresh();
+        Ok(match first {
+            Some(Part::Reply(reply)) => Ok((parts, reply)),
+            Some(Part::Last(answer)) => Err(answer),
+            None => Err(parts.out_of_time()),
+        })
+    }
+
     /// Returns the link for the next try of a watch. A replica that could not serve the watch is asked again
     /// only after all others.
     fn choose_for_watch(
         &mut self,
         missing_history: &MissingHistory,
         asked: &mut Vec<usize>,
+        detail: Detail,
     ) -> Result<Arc<Link>, Error> {
         let may_remember = |link: &Link| !missing_history.replicas.contains(&link.at);
         let is_wanted = |link: &Link| link.takes_watch() && may_remember(link);
@@ -66,8 +111,13 @@ impl Call<'_> {
             return Ok(link);
         }
         let next = self.shared.readable_link(is_next);
-        if next.is_none() {
-            asked.clear();
+        match (&next, &missing_history.error) {
+            (Some(_), _) => {}
+            // A replica that is cut off or gone may never say whether it has the changes.
+            (None, Some(lost @ Error::Refused(Refusal::HistoryLost { .. }))) if detail == Detail::Current => {
+                return Err(lost.clone());
+            }
+            (None, _) => asked.clear(),
         }
         let other = next.or_else(|| self.shared.readable_link(is_wanted));
         other.ok_or_else(|| match (&missing_history.error, self.shared.readable_link(may_remember)) {

@@ -29,6 +29,7 @@ use super::handshake::{ConnectError, Connected, ServerName, connect};
 use super::tls::Channel;
 use super::{DEADLINE_GRAIN, Link, State};
 use crate::cluster::backoff::Backoff;
+use crate::cluster::trace;
 use crate::model::error::{Error, failure_at, is_permanent};
 use crate::model::lock;
 use crate::model::reply::{Answer, Awaited, Reply};
@@ -75,6 +76,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
         match future::or(async { Some(connected.await) }, deadlines.over()).await {
             None => return,
             Some(Ok(connected)) => {
+                trace::connected(&link.address, connected.welcome.node);
                 backoff.reset();
                 let mut connection = Connection::new(&link, connected);
                 let (ended, reason) = poll_fn(|cx| connection.turn(cx, &mut deadlines)).await;
@@ -83,6 +85,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                 if ended == EndReason::Broken {
                     listener.lost(None);
                 }
+                trace::disconnected(&link.address, &reason);
                 connection.end(&reason);
                 if ended == EndReason::Finished {
                     return;
@@ -295,9 +298,19 @@ impl<'a> Connection<'a> {
                 Err(error) => {
                     let extension::Response { id, outcome, .. } = parse(frame.body)
                         .ok()
-                        .filter(|response: &extension::Response| state.slots.is_known(response.id))
+                        .filter(|response: &extension::Response<'_>| state.slots.is_known(response.id))
                         .ok_or_else(|| format!("the server's answer cannot be read: {error}"))?;
-                    state.slots.answer(id, Answer::Reply(Reply::Extension(outcome.into())), &mut self.wakers);
+                    let is_last = outcome.is_last();
+                    let reply =
+                        Reply::of_extension(outcome).ok_or("the server's answer is of an unknown kind")?;
+                    deliver(
+                        &mut state,
+                        id,
+                        Answer::Reply(reply),
+                        is_last,
+                        frame.body.len(),
+                        &mut self.wakers,
+                    );
                 }
             }
         }
@@ -327,15 +340,21 @@ pub(super) fn answer(
         state.slots.has_arrived(start);
     }
     let is_last = outcome.is_last();
-    match Answer::new(outcome, body) {
+    deliver(state, id, Answer::new(outcome, body), is_last, body.len(), wakers);
+    Ok(())
+}
+
+/// Gives a call one of its answers, which had `bytes` on the wire.
+#[inline]
+fn deliver(state: &mut State, id: u64, answer: Answer, is_last: bool, bytes: usize, wakers: &mut Vec<Waker>) {
+    match answer {
         Answer::Reply(reply) if !is_last => {
-            if state.slots.answer_part(id, reply, body.len(), wakers) {
+            if state.slots.answer_part(id, reply, bytes, wakers) {
                 state.cancel(id);
             }
         }
         answer => state.slots.answer(id, answer, wakers),
     }
-    Ok(())
 }
 
 /// Enforces the deadlines of a link's calls, and notices when the link accepts no further calls.

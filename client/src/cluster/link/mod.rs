@@ -38,7 +38,7 @@ pub(crate) use connection::{Listener, drive};
 pub(crate) use handshake::NOT_ENCRYPTED;
 pub(crate) use handshake::ask_for_welcome;
 use liveness::{LOOK, Liveness};
-pub(crate) use outgoing::Outgoing;
+pub(crate) use outgoing::{Outgoing, encode_extension};
 pub(crate) use parts::Parts;
 pub(crate) use slots::Part;
 use slots::{Phase, Slots};
@@ -131,10 +131,9 @@ struct State {
     /// always take the free slots first.
     reserved: usize,
     reserved_until: Instant,
-    /// The number of this client's watches at the server. A server accepts [`limits::WATCHES_MAX`] per
-    /// connection. The client counts them itself, because a server gives the same refusal for too many
-    /// watches as for overload.
-    watches: usize,
+    /// The number of watches that the server accepts on this connection. The client keeps to it by itself,
+    /// because a server gives the same refusal for too many watches as for overload.
+    watches_max: usize,
 }
 
 impl State {
@@ -161,7 +160,7 @@ impl State {
             slot_waiters: 0,
             reserved: 0,
             reserved_until: Instant::now(),
-            watches: 0,
+            watches_max: limits::WATCHES_MAX,
         }
     }
 
@@ -176,6 +175,10 @@ impl State {
             self.reserved = 0;
         }
         self.slots.open() + self.reserved < self.in_flight_max || self.is_abandoned
+    }
+
+    fn takes_watch(&self) -> bool {
+        self.slots.watches < self.watches_max
     }
 
     /// Ends the reservation of some slots, because waiting calls have taken them, or no longer wait.
@@ -277,7 +280,7 @@ impl Link {
         };
         let waits_for_copies = operation.waits_for_copies();
         let is_watch = answers == Answers::Watch;
-        if is_watch && state.watches == limits::WATCHES_MAX {
+        if is_watch && !state.takes_watch() {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }
         let ends_at = (!is_watch).then_some(deadline.at);
@@ -293,7 +296,6 @@ impl Link {
             debug_assert!(nobody.is_none());
             return Err(BeginError::Failed(error));
         }
-        state.watches += usize::from(is_watch);
         let look_at = *state.look_at.get_or_insert_with(|| deadline.looked_at() + LOOK);
         let due = ends_at.map_or(look_at, |at| look_at.min(at + DEADLINE_GRAIN));
         if state.due.is_none_or(|present| due < present) {

@@ -1,12 +1,16 @@
 //! [`Outgoing`]: makes a request of an operation, once the link has given it an id and a deadline.
 
-use quorate_protocol::request::{Acks, Operation};
+use quorate_protocol::request::Operation;
 use quorate_protocol::{extension, frame};
 
 /// An operation that a link can send.
 pub(crate) trait Outgoing {
     /// Appends the request for this operation to `out`, as one frame.
     fn encode(&self, id: u64, deadline_ms: u32, out: &mut Vec<u8>);
+
+    /// What traces call the operation.
+    #[cfg_attr(not(feature = "tracing"), allow(dead_code))]
+    fn name(&self) -> &'static str;
 
     /// Whether this is a write that the server answers only when a given number of replicas hold it.
     fn waits_for_copies(&self) -> bool {
@@ -20,15 +24,44 @@ impl Outgoing for Operation<'_> {
         frame::encode(&(id, deadline_ms, self), out);
     }
 
-    fn waits_for_copies(&self) -> bool {
-        matches!(self, Self::Write { options, .. } if options.acks != Acks::Quorum || options.progress)
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Get { .. } => "get",
+            Self::Scan { .. } => "scan",
+            Self::Write { .. } => "write",
+            Self::Watch { .. } | Self::Cancel { .. } => "watch",
+            Self::OpenSession | Self::CloseSession { .. } => "session",
+            Self::Ping => "ping",
+            Self::Status { .. } | Self::Members | Self::Warnings => "status",
+            Self::Admit { .. } | Self::HandOver { .. } | Self::Configure(_) => "configure",
+        }
     }
 }
 
-impl Outgoing for extension::Operation {
+impl Outgoing for extension::Operation<'_> {
     fn encode(&self, id: u64, deadline_ms: u32, out: &mut Vec<u8>) {
-        let mut request = extension::Request::new(self.clone());
-        (request.id, request.deadline_ms) = (id, deadline_ms);
-        frame::encode(&request, out);
+        encode_extension(self.clone(), id, deadline_ms, out);
     }
+
+    fn name(&self) -> &'static str {
+        match self {
+            Self::GetMany { .. } => "get",
+            Self::Scan { .. } => "scan",
+            Self::Write { .. } => "write",
+            Self::Watch { .. } => "watch",
+            _ => "status",
+        }
+    }
+}
+
+/// Like [`Outgoing::encode`], for a caller that has no further use for the operation.
+pub(crate) fn encode_extension(
+    operation: extension::Operation<'_>,
+    id: u64,
+    deadline_ms: u32,
+    out: &mut Vec<u8>,
+) {
+    let mut request = extension::Request::new(operation);
+    (request.id, request.deadline_ms) = (id, deadline_ms);
+    frame::encode(&request, out);
 }

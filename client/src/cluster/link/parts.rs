@@ -1,10 +1,9 @@
 //! [`Parts`]: a request with several answers, such as a watch.
 
 use std::future::poll_fn;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::task::Poll;
-
-use quorate_protocol::limits;
 
 use super::slots::Part;
 use super::{Answers, Link, Outgoing};
@@ -17,13 +16,21 @@ use crate::model::reply::Answer;
 pub(crate) struct Parts {
     link: Arc<Link>,
     pub(super) id: u64,
-    is_watch: bool,
 }
 
 impl Link {
     /// Whether the server accepts another watch of this client.
     pub(crate) fn takes_watch(&self) -> bool {
-        lock(&self.state).watches < limits::WATCHES_MAX
+        lock(&self.state).takes_watch()
+    }
+
+    /// Notes the server's limit of watches, if `why` it has refused one names that limit. Releases before 0.1.2
+    /// have a lower limit, and say so in no other way.
+    pub(crate) fn learn_watches_max(&self, why: &str) {
+        let named = why.strip_prefix("a connection can have ").and_then(|rest| rest.split_once(" watches"));
+        if let Some(Ok(max)) = named.map(|(max, _)| max.parse::<NonZeroUsize>()) {
+            lock(&self.state).watches_max = max.get();
+        }
     }
 
     /// Sends a request that gets several answers. Fails with [`Error::TooManyWatches`] if the server accepts
@@ -41,7 +48,7 @@ impl Link {
         Ok(begun.map(|open| {
             let id = open.id;
             std::mem::forget(open); // `Parts` frees the slot instead.
-            Parts { link: self.clone(), id, is_watch: answers == Answers::Watch }
+            Parts { link: self.clone(), id }
         }))
     }
 }
@@ -81,8 +88,6 @@ impl Parts {
 
 impl Drop for Parts {
     fn drop(&mut self) {
-        let mut state = lock(&self.link.state);
-        state.watches -= usize::from(self.is_watch);
-        self.link.give_up(state, self.id);
+        self.link.give_up(lock(&self.link.state), self.id);
     }
 }

@@ -13,17 +13,22 @@ use std::collections::VecDeque;
 use std::task::Waker;
 use std::time::Instant;
 
+use crate::model::event::Report;
 use crate::model::reply::{Answer, Reply};
 
 /// The most memory in bytes that the buffered answers of one call may take. The memory is estimated.
 const PARTS_BYTES_MAX: usize = 4 << 20;
+
+/// While the buffered answers of all calls take more memory than this, in bytes, each call buffers only one,
+/// besides the first answer to a watch.
+const ALL_PARTS_BYTES_MAX: usize = 256 << 20;
 
 /// The memory that a buffered answer takes besides its bytes on the wire.
 const PART_BYTES: usize = 128;
 
 /// The memory that each change in an answer takes besides its bytes on the wire: the fields of a change, and
 /// the smallest allocations for its key and its value.
-const CHANGE_BYTES: usize = 128;
+const CHANGE_BYTES: usize = size_of::<Report>() + 2 * 32;
 
 /// One of several answers to a call.
 #[derive(Debug)]
@@ -39,6 +44,18 @@ pub(crate) enum Part {
 struct Parts {
     replies: VecDeque<(Reply, usize)>,
     bytes: usize,
+}
+
+impl Parts {
+    /// Whether the next answer is buffered however large it is. The first answer to a watch has no changes, and the
+    /// second may arrive with it. If that ended the watch, it would begin at the same position again and again.
+    fn must_take_next(&self) -> bool {
+        match self.replies.front() {
+            None => true,
+            Some((Reply::Changes { changes, .. }, _)) => changes.is_empty() && self.replies.len() == 1,
+            Some(_) => false,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -73,6 +90,10 @@ pub(super) struct Slots {
     pub(super) waiting: usize,
     /// The number of calls that are sent and still wait for an answer.
     pub(super) queued: usize,
+    /// How many of the waiting and queued calls are watches.
+    pub(super) watches: usize,
+    /// The memory of the buffered answers of all calls, in bytes.
+    parts_bytes: usize,
     /// The position of the latest frame that was answered, among all bytes ever queued on the link. The
     /// server has received everything before that position.
     pub(super) answered: u64,
@@ -83,9 +104,10 @@ fn split(id: u64) -> (usize, u32) {
 }
 
 impl Slots {
-    /// The number of calls without an answer.
+    /// The number of calls without an answer. Watches do not count, as they do not at the server: they may never
+    /// end, and would leave no slot for other calls.
     pub(super) fn open(&self) -> usize {
-        self.waiting + self.queued
+        self.waiting + self.queued - self.watches
     }
 
     /// Notes that the frame at the position `start` was answered.
@@ -96,6 +118,7 @@ impl Slots {
     /// Adds a waiting call and returns its id, which is never 0.
     pub(super) fn insert(&mut self, deadline: Option<Instant>) -> u64 {
         self.waiting += 1;
+        self.watches += usize::from(deadline.is_none());
         if let Some(index) = self.free.pop() {
             let slot = &mut self.slots[index as usize];
             slot.phase = Phase::Waiting;
@@ -143,19 +166,32 @@ impl Slots {
     #[must_use = "it may own a task with calls of the same link"]
     pub(super) fn remove(&mut self, id: u64) -> Option<Waker> {
         let (index, generation) = split(id);
-        let slot = &mut self.slots[index];
+        let slot = self.close(index, Phase::Free);
         debug_assert_eq!(slot.generation, generation);
-        match slot.phase {
-            Phase::Waiting => self.waiting -= 1,
-            Phase::Queued { .. } => self.queued -= 1,
-            Phase::Done(_) => {}
-            Phase::Free => unreachable!("a call is removed once"),
-        }
-        slot.phase = Phase::Free;
-        slot.parts = None;
+        let parts = slot.parts.take();
         slot.generation = slot.generation.wrapping_add(1).max(1);
+        let waker = slot.waker.take();
+        self.parts_bytes -= parts.map_or(0, |parts| parts.bytes);
         self.free.push(index as u32);
-        slot.waker.take()
+        waker
+    }
+
+    /// Puts a call into a phase in which it no longer counts as open.
+    #[inline]
+    fn close(&mut self, index: usize, phase: Phase) -> &mut Slot {
+        let slot = &mut self.slots[index];
+        let count = match slot.phase {
+            Phase::Waiting => Some(&mut self.waiting),
+            Phase::Queued { .. } => Some(&mut self.queued),
+            Phase::Done(_) => None,
+            Phase::Free => unreachable!("a call is removed once"),
+        };
+        if let Some(count) = count {
+            *count -= 1;
+            self.watches -= usize::from(slot.deadline.is_none());
+        }
+        slot.phase = phase;
+        slot
     }
 
     /// Returns the call's answer if it has arrived.
@@ -187,6 +223,7 @@ impl Slots {
         match parts.replies.pop_front() {
             Some((reply, bytes)) => {
                 parts.bytes -= bytes;
+                self.parts_bytes -= bytes;
                 Some(Part::Reply(reply))
             }
             None => self.take(id).map(Part::Last),
@@ -208,12 +245,14 @@ impl Slots {
         let Some(parts) = slot.parts.as_mut().filter(|_| is_open) else { return false };
         let changes = if let Reply::Changes { changes, .. } = &reply { changes.len() } else { 0 };
         let bytes = received + PART_BYTES + changes * CHANGE_BYTES;
-        if parts.bytes + bytes > PARTS_BYTES_MAX && !parts.replies.is_empty() {
+        let is_full = parts.bytes + bytes > PARTS_BYTES_MAX || self.parts_bytes + bytes > ALL_PARTS_BYTES_MAX;
+        if is_full && !parts.must_take_next() {
             let reason = "the application takes the answers too slowly, so too many are buffered";
             self.finish(index, Answer::Lost(reason.into()), wakers);
             return true;
         }
         parts.bytes += bytes;
+        self.parts_bytes += bytes;
         parts.replies.push_back((reply, bytes));
         wakers.extend(slot.waker.take());
         false
@@ -255,13 +294,7 @@ impl Slots {
     }
 
     fn finish(&mut self, index: usize, answer: Answer, wakers: &mut Vec<Waker>) {
-        let slot = &mut self.slots[index];
-        match slot.phase {
-            Phase::Waiting => self.waiting -= 1,
-            _ => self.queued -= 1,
-        }
-        slot.phase = Phase::Done(answer);
-        wakers.extend(slot.waker.take());
+        wakers.extend(self.close(index, Phase::Done(answer)).waker.take());
     }
 
     pub(super) fn earliest_deadline(&self) -> Option<Instant> {
@@ -275,7 +308,6 @@ mod tests {
     use quorate_protocol::request::Token;
 
     use super::*;
-    use crate::model::reply::Change;
 
     #[test]
     fn an_answer_to_a_call_given_up_does_not_reach_the_next_in_its_place() {
@@ -307,6 +339,36 @@ mod tests {
     }
 
     #[test]
+    fn calls_that_leave_too_much_untaken_together_buffer_one_answer_each() {
+        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let mut buffer = |slots: &mut Slots, bytes: usize| {
+            let id = slots.insert(None);
+            slots.take_in_parts(id);
+            slots.queue(id, 0, 0);
+            assert!(!slots.answer_part(id, Reply::Pong, bytes, &mut wakers));
+            (id, slots.answer_part(id, Reply::Pong, 0, &mut wakers))
+        };
+        let (large, _) = buffer(&mut slots, ALL_PARTS_BYTES_MAX);
+        assert!(buffer(&mut slots, 0).1, "the second answer ends the call");
+        assert!(slots.remove(large).is_none());
+        assert!(!buffer(&mut slots, 0).1, "there is room again");
+    }
+
+    #[test]
+    fn a_watch_gets_changes_behind_its_first_answer_however_full_the_buffers_are() {
+        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let id = slots.insert(None);
+        slots.take_in_parts(id);
+        slots.queue(id, 0, 0);
+        let change = Report::Removed { index: 1, key: b"k".to_vec(), has_expired: false };
+        let ends = [(0, 0), (1, ALL_PARTS_BYTES_MAX), (0, 0)].map(|(count, bytes)| {
+            let page = Reply::Changes { through: Token::default(), changes: vec![change.clone(); count] };
+            slots.answer_part(id, page, bytes, &mut wakers)
+        });
+        assert_eq!(ends, [false, false, true]);
+    }
+
+    #[test]
     fn a_call_that_leaves_too_much_untaken_ends_behind_what_it_has() {
         let (mut slots, mut wakers) = (Slots::default(), Vec::new());
         let id = slots.insert(None);
@@ -328,10 +390,10 @@ mod tests {
         let id = slots.insert(None);
         slots.take_in_parts(id);
         slots.queue(id, 0, 0);
-        let change = Change { index: 1, key: b"k".to_vec(), value: None };
+        let change = Report::Removed { index: 1, key: b"k".to_vec(), has_expired: false };
         let page = || Reply::Changes { through: Token::default(), changes: vec![change.clone(); 10] };
         let pages = (1..).find(|_| slots.answer_part(id, page(), 40, &mut wakers)).unwrap();
-        assert!(pages * 10 * size_of::<Change>() <= PARTS_BYTES_MAX, "{pages} pages");
+        assert!(pages * 10 * size_of::<Report>() <= PARTS_BYTES_MAX, "{pages} pages");
     }
 
     #[test]

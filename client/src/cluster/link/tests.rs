@@ -55,6 +55,16 @@ fn a_watch_ends_by_no_deadline_as_its_server_would_go_on_with_it() {
 }
 
 #[test]
+fn watches_leave_the_slots_to_other_calls() {
+    let link = open_link();
+    lock(&link.state).in_flight_max = 1;
+    let watches = [watch(&link), watch(&link)];
+    assert!(lock(&link.state).has_free_slot());
+    drop(watches);
+    assert_eq!(lock(&link.state).slots.watches, 0);
+}
+
+#[test]
 fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
     let link = open_link();
     let _watch = watch(&link);

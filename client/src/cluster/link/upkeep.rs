@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use quorate_protocol::limits;
 use quorate_protocol::request::Operation;
 
 use super::handshake::ConnectError;
@@ -114,6 +115,7 @@ impl State {
     pub(super) fn down(&mut self, sent: u64, reason: &Arc<str>, wakers: &mut Vec<Waker>) {
         (self.is_open, self.is_given_up) = (false, false);
         self.is_owed = false;
+        self.watches_max = limits::WATCHES_MAX; // The server may come back with another release.
         self.output.clear();
         self.down_reason = reason.clone();
         self.slots.answer_all(wakers, |phase, _| match phase {

@@ -156,6 +156,11 @@ impl Route {
         self.servers.iter().filter_map(|server| Some((server.node?, server.address.clone())))
     }
 
+    /// Returns the position of the leader, if one is known.
+    pub(crate) fn leader(&self) -> Option<usize> {
+        self.leader
+    }
+
     /// Returns the position of the server for a call that only the leader can answer.
     pub(crate) fn for_leader(&self) -> usize {
         self.leader.unwrap_or(self.cursor)

@@ -24,7 +24,7 @@ use quorate_protocol::response::{
     Change as Changed, DiskStatus, ElectionStatus, FollowerStatus, Item, MessageCounts, NewValue, Outcome,
     Receipt, Refusal, Response, Role, Status, Versioned, WriteResult,
 };
-use quorate_protocol::{Durability, Leadership, NodeId, Quorums, VERSION, frame, limits, parse};
+use quorate_protocol::{Durability, Leadership, NodeId, Quorums, VERSION, extension, frame, limits, parse};
 use rustix::net::{self, AddressFamily, SocketType};
 
 /// One accepted connection after the handshake.
@@ -159,6 +159,12 @@ impl Peer {
             Operation::Watch { after, .. } => after.map(|after| after.index),
             other => panic!("{other:?} is no watch"),
         })
+    }
+
+    /// Refuses the next request, which must be an extension, as the nodes of older releases do.
+    pub(crate) fn refuse_extension(&mut self) {
+        let id = extension_id(&self.frame().expect("a request"));
+        self.answer(id, unsupported());
     }
 
     /// Answers the next request, whatever it is.
@@ -318,7 +324,8 @@ pub(crate) fn always(refusal: Refusal) -> (String, Receiver<()>) {
         thread::spawn(move || {
             let Some(mut peer) = Peer::accept(stream, None, 1024) else { return };
             while let Some(body) = peer.frame() {
-                let id = parse::<Request<'_>>(&body).unwrap().id;
+                let id =
+                    parse::<Request<'_>>(&body).map_or_else(|_| extension_id(&body), |request| request.id);
                 let _ = sender.send(());
                 peer.answer(id, Outcome::Refused(refusal.clone()));
             }
@@ -359,10 +366,12 @@ pub(crate) fn store() -> String {
             let Some(mut peer) = Peer::accept(stream, None, 65536) else { return };
             let mut out = Vec::new();
             while let Some(body) = peer.frame() {
-                let request: Request<'_> = parse(&body).unwrap();
                 let (last, data) = &mut *state.lock().unwrap();
-                let outcome = carry_out(&request.operation, last, data);
-                frame::encode(&Response { id: request.id, outcome }, &mut out);
+                let (id, outcome) = match parse::<Request<'_>>(&body) {
+                    Ok(request) => (request.id, carry_out(&request.operation, last, data)),
+                    Err(_) => (extension_id(&body), unsupported()),
+                };
+                frame::encode(&Response { id, outcome }, &mut out);
                 if !peer.has_frame() {
                     peer.raw(&out);
                     out.clear();
@@ -403,11 +412,20 @@ fn carry_out<'a>(operation: &Operation<'_>, last: &mut u64, data: &'a mut Data) 
             Outcome::Written { receipt: receipt(*last), result: WriteResult::Applied { existed: 0 } }
         }
         Operation::Cancel { .. } => Outcome::Pong,
-        // The fake is like a server of an older release, which does not know these requests.
         Operation::Watch { .. } | Operation::Members | Operation::Configure(_) | Operation::Warnings => {
-            Outcome::Refused(Refusal::Unsupported("the fake does not".into()))
+            unsupported()
         }
     }
+}
+
+/// The fake is like a server of an older release, which does not know some requests.
+fn extension_id(body: &[u8]) -> u64 {
+    parse::<extension::Request<'_>>(body).unwrap().id
+}
+
+fn unsupported() -> Outcome<'static> {
+    let why = "it does not know this operation, or a value in the request is out of range";
+    Outcome::Refused(Refusal::Unsupported(why.into()))
 }
 
 fn change(write: &Change<'_>, index: u64, data: &mut Data) -> WriteResult {

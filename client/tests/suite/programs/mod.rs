@@ -8,6 +8,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_client::Client;
+use quorate_client::blocking::Wait;
 use quorate_server::testing::TestCluster;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -25,6 +27,18 @@ pub(crate) const OUTCOME_UNKNOWN: Option<i32> = Some(5);
 pub(crate) fn cluster() -> TestCluster {
     allow_more_files();
     TestCluster::builder(3, 2).patience(PATIENCE).start().unwrap()
+}
+
+/// Starts a cluster, and returns it with a client that waits long.
+pub(crate) fn cluster_and_client() -> (TestCluster, Client) {
+    let cluster = cluster();
+    let client = Client::connect([servers(&cluster)]).unwrap().with_deadline(PATIENCE);
+    (cluster, client)
+}
+
+/// Returns the value of a key as text.
+pub(crate) fn text_of(client: &Client, key: &str) -> Option<String> {
+    client.get(key).wait().unwrap().value.map(|found| String::from_utf8(found.value).unwrap())
 }
 
 /// Raises the limit of open files to the maximum, because the nodes of many tests run in this process.

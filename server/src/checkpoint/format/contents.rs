@@ -1,10 +1,11 @@
 //! Checks that the blocks of a checkpoint fit together: their order, their sizes, and their keys.
 
+use quorate_protocol::extension::Item;
 use quorate_protocol::{Configuration, Incarnation, Index, Member, NodeId, SessionId, Term, limits, parse};
 
 use super::{
-    BLOCK_BYTES, BlockProblem, Header, Kind, MEMBER_BYTES, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES,
-    RESULT_BYTES, SESSION_HEADER_BYTES, TERM_BYTES, TERMS_PER_BLOCK, records, sessions, u64_at, version,
+    BLOCK_BYTES, BlockProblem, Header, Kind, MEMBER_BYTES, PAYLOAD_BYTES_MAX, RESULT_BYTES,
+    SESSION_HEADER_BYTES, TERM_BYTES, TERMS_PER_BLOCK, record_bytes, records, sessions, u64_at, version,
 };
 
 /// A summary of the checkpoint's blocks that were written or read so far. The next block is checked against
@@ -12,6 +13,7 @@ use super::{
 pub(in crate::checkpoint) struct Contents {
     index: Index,
     term: Term,
+    is_extended: bool,
     pub(in crate::checkpoint) terms: Vec<(Index, Term)>,
     pub(in crate::checkpoint) members: Vec<Member>,
     pub(in crate::checkpoint) configuration: Option<Configuration>,
@@ -29,10 +31,11 @@ pub(in crate::checkpoint) struct Contents {
 }
 
 impl Contents {
-    pub(in crate::checkpoint) fn new(index: Index, term: Term) -> Self {
+    pub(in crate::checkpoint) fn new(header: &Header) -> Self {
         Self {
-            index,
-            term,
+            index: header.index,
+            term: header.term,
+            is_extended: header.is_extended(),
             terms: Vec::new(),
             members: Vec::new(),
             configuration: None,
@@ -68,7 +71,7 @@ impl Contents {
 
     /// Checks at the end of a checkpoint file that it has a configuration if and only if its header says so.
     pub(in crate::checkpoint) fn check_version(&self, header: &Header) -> Result<(), BlockProblem> {
-        let is_right = header.version == version(self.configuration.is_some());
+        let is_right = header.version == version(self.is_extended, self.configuration.is_some());
         if is_right { Ok(()) } else { Err(BlockProblem::Configuration) }
     }
 
@@ -134,7 +137,9 @@ impl Contents {
         let (mut last_start, mut end) = (0, 0);
         for session in sessions(payload) {
             let (id, session) = session?;
-            if session.last_used > self.index {
+            let fits_version =
+                self.is_extended || session.results().all(|done| done.result.released().is_some());
+            if session.last_used > self.index || !fits_version {
                 return Err(BlockProblem::Session);
             }
             if id <= self.last_session || self.sessions == limits::SESSIONS_MAX as u64 {
@@ -165,19 +170,19 @@ impl Contents {
         let mut last_key = self.last_key.as_slice();
         let mut last_start = 0;
         let mut end = 0;
-        for record in records(payload) {
-            let record = record?;
-            if !(1..=self.index).contains(&record.revision) {
+        for item in records(payload) {
+            let item @ Item { key, record } = item?;
+            if !(1..=self.index).contains(&record.revision) || !(self.is_extended || record.is_plain()) {
                 return Err(BlockProblem::Record);
             }
             // `last_key` is empty before the first record. No valid key is empty, so the first key is always
             // greater.
-            if record.key <= last_key {
+            if key <= last_key {
                 return Err(BlockProblem::Order);
             }
-            last_key = record.key;
+            last_key = key;
             last_start = end;
-            end += RECORD_HEADER_BYTES + record.key.len() + record.value.len();
+            end += record_bytes(&item);
             self.keys += 1;
         }
         if last_start >= BLOCK_BYTES {

@@ -75,6 +75,7 @@ fn checkpoint(index: Index) -> Vec<u8> {
         terms: vec![(1, 1)],
         members: Vec::new(),
         configuration: None,
+        is_extended: false,
     };
     CheckpointWriter::create(disk.clone(), directory, &header).unwrap().finish().unwrap();
     disk.open(&path(directory, index)).unwrap().read_all(1 << 20).unwrap()

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_protocol::ConfigurationChange;
-use quorate_protocol::request::Operation;
 use quorate_protocol::user::{self, Right, User};
 
 use super::rights;
+use crate::node::operation::Operation;
 use crate::replica::Time;
 
 /// The greatest number of requests of one kind that are logged in each [`PERIOD`].

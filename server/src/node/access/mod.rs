@@ -29,13 +29,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_protocol::request::{Consistency, Operation};
+use quorate_protocol::request::Consistency;
 use quorate_protocol::response::{Refusal, SessionError};
 use quorate_protocol::user::{self, ANONYMOUS, User};
 use quorate_protocol::{Index, NodeId, SessionId, Term};
 
 use super::effects::ClientId;
 use super::members::Members;
+use super::operation::Operation;
 use super::storage::Storage;
 use crate::replica::{Replica, Time};
 use crate::store::Store;
@@ -120,10 +121,9 @@ impl Access {
 
     /// Reads all users from the store. Returns the users from before.
     fn read(&mut self, store: &Store) -> BTreeMap<String, Arc<User>> {
-        let records = store.scan(&user::USERS_RANGE);
-        let users = records.filter_map(|record| {
-            let name = user::name_of(record.key)?;
-            let user = User::from_value(record.versioned.value).unwrap_or_else(|error| {
+        let users = store.scan(&user::USERS_RANGE).filter_map(|item| {
+            let name = user::name_of(item.key)?;
+            let user = User::from_value(item.record.value).unwrap_or_else(|error| {
                 tracing::warn!(
                     user = name,
                     "a user has no rights, because its record cannot be read: {error}"
@@ -343,7 +343,7 @@ fn check_settled(now: Time, operation: &Operation<'_>, replica: &Replica) -> Res
 
 /// Whether no other node can answer an operation.
 pub(super) fn is_about_this_node(operation: &Operation<'_>) -> bool {
-    matches!(operation, Operation::Status { .. } | Operation::Warnings)
+    matches!(operation, Operation::Status { .. } | Operation::Warnings | Operation::Health)
 }
 
 /// Whether an operation changes something in the cluster.
@@ -361,9 +361,7 @@ fn is_change(operation: &Operation<'_>) -> bool {
 fn needs_leader(operation: &Operation<'_>) -> bool {
     match operation {
         Operation::OpenSession | Operation::CloseSession { .. } => true,
-        Operation::Get { consistency, .. } | Operation::Scan { consistency, .. } => {
-            *consistency == Consistency::Linearizable
-        }
+        Operation::Read { consistency, .. } => *consistency == Consistency::Linearizable,
         operation => is_change(operation),
     }
 }

@@ -5,9 +5,9 @@
 
 use std::borrow::Cow;
 
-use quorate_protocol::request::Operation;
 use quorate_protocol::user::{self, ANONYMOUS, Right, User};
 
+use crate::node::operation::{Operation, Query};
 use crate::store::mutation::{read_key, written_key};
 
 /// A refusal shows at most this many bytes of a key's prefix. A right for this shorter prefix covers the key,
@@ -35,9 +35,13 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         // learns most of them anyway, when it connects.
         Operation::Ping | Operation::Cancel { .. } | Operation::Members => Ok(()),
         // This key never exists, so the answer tells only how far the node has applied the log.
-        Operation::Get { key, .. } if *key == user::RESERVED => Ok(()),
-        Operation::Get { key, .. } => may_read(known(user)?, key),
-        Operation::Scan { range, .. } | Operation::Watch { range, .. } => {
+        Operation::Read { query: Query::Key(user::RESERVED), .. } => Ok(()),
+        Operation::Read { query: Query::Key(key), .. } => may_read(known(user)?, key),
+        Operation::Read { query: Query::Keys { keys, .. }, .. } => {
+            let user = known(user)?;
+            keys.iter().try_for_each(|key| may_read(user, key))
+        }
+        Operation::Read { query: Query::Range(range, _), .. } | Operation::Watch { range, .. } => {
             match known(user)?.may_read_range(range) {
                 true => Ok(()),
                 false if user::begins_reserved(range) => Err(MissingRight::Administer),
@@ -46,21 +50,16 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         }
         Operation::Write { write, .. } => {
             let user = known(user)?;
-            write.mutations().iter().try_for_each(|mutation| {
-                written_key(mutation).map_or(Ok(()), |key| may_write(user, key))?;
-                read_key(mutation).map_or(Ok(()), |key| may_read(user, key))
-            })
+            write.steps().try_for_each(|step| {
+                written_key(&step).map_or(Ok(()), |key| may_write(user, key))?;
+                read_key(&step).map_or(Ok(()), |key| may_read(user, key))
+            })?;
+            may_write_any(user) // A write that has only conditions still takes a log entry.
         }
-        Operation::Status { .. } | Operation::Warnings => known(user).map(|_| ()),
+        Operation::Status { .. } | Operation::Warnings | Operation::Health => known(user).map(|_| ()),
         // Only writes need a session, and the number of sessions is limited. So the user must be allowed to
         // write.
-        Operation::OpenSession | Operation::CloseSession { .. } => {
-            let writes = |right: &Right| matches!(right, Right::Write(_) | Right::Administer);
-            match known(user)?.rights.iter().any(writes) {
-                true => Ok(()),
-                false => Err(MissingRight::WriteAny),
-            }
-        }
+        Operation::OpenSession | Operation::CloseSession { .. } => may_write_any(known(user)?),
         Operation::Admit { .. } | Operation::HandOver { .. } | Operation::Configure(_) => {
             match known(user)?.administers() {
                 true => Ok(()),
@@ -88,6 +87,11 @@ fn may_write<'a>(user: &User, key: &'a [u8]) -> Result<(), MissingRight<'a>> {
         false if user::is_reserved(key) => Err(MissingRight::Administer),
         false => Err(MissingRight::Write(folder(key))),
     }
+}
+
+fn may_write_any<'a>(user: &User) -> Result<(), MissingRight<'a>> {
+    let writes = |right: &Right| matches!(right, Right::Write(_) | Right::Administer);
+    if user.rights.iter().any(writes) { Ok(()) } else { Err(MissingRight::WriteAny) }
 }
 
 /// The prefix for which an administrator would probably allow access to a key: everything up to its last
@@ -152,10 +156,10 @@ fn argument(prefix: &[u8]) -> &str {
 /// The name of an operation, for log messages.
 pub(super) fn name(operation: &Operation<'_>) -> &'static str {
     match operation {
-        Operation::Get { .. } => "get",
-        Operation::Scan { .. } => "scan",
+        Operation::Read { query: Query::Key(_) | Query::Keys { .. }, .. } => "get",
+        Operation::Read { query: Query::Range(..), .. } => "scan",
         Operation::Write { .. } => "write",
-        Operation::Status { .. } => "status",
+        Operation::Status { .. } | Operation::Health => "status",
         Operation::Ping => "ping",
         Operation::Admit { .. } => "admit",
         Operation::HandOver { .. } => "hand-over",
@@ -174,6 +178,7 @@ mod tests {
     use quorate_protocol::request::{Consistency, Expected, Mutation, Range, RangeEnd, Write, WriteOptions};
 
     use super::*;
+    use crate::node::operation::Paging;
 
     fn app() -> User {
         let orders = || b"orders/".to_vec();
@@ -181,7 +186,7 @@ mod tests {
     }
 
     fn write(mutations: Vec<Mutation<'_>>) -> Operation<'_> {
-        Operation::Write { options: WriteOptions::default(), write: Write::Batch(mutations) }
+        Operation::Write { options: WriteOptions::default(), write: Write::Batch(mutations).into() }
     }
 
     #[test]
@@ -198,7 +203,10 @@ mod tests {
              'quorate users allow app --write orders/2024/'"
         );
         let everything = Range { start: b"", end: RangeEnd::Open };
-        let scan = Operation::Scan { consistency: Consistency::Local, range: everything, items_max: 1 };
+        let scan = Operation::Read {
+            consistency: Consistency::Local,
+            query: Query::Range(everything, Paging { items_max: 1, reverse: false, values: true }),
+        };
         let told = check(Some(&app()), &scan).unwrap_err().told_to(ANONYMOUS);
         assert!(told.starts_with("a client without a token may not read all keys"), "{told}");
         assert!(told.ends_with("'quorate users allow anonymous --read \"\"'"), "{told}");
@@ -228,14 +236,14 @@ mod tests {
     fn reserved_keys_are_for_administrators_alone() {
         let everything = User { tokens: Vec::new(), rights: vec![Right::Read(vec![]), Right::Write(vec![])] };
         let key = user::key_of("app");
-        let get = Operation::Get { consistency: Consistency::Local, key: &key };
+        let get = Operation::Read { consistency: Consistency::Local, query: Query::Key(&key) };
         let delete = write(vec![Mutation::Delete { key: &key }]);
         let watch = Operation::Watch { range: user::USERS_RANGE, after: None };
         for operation in [get, delete, watch] {
             assert_eq!(check(Some(&everything), &operation), Err(MissingRight::Administer));
             assert_eq!(check(None, &operation), Err(MissingRight::Any));
         }
-        let probe = Operation::Get { consistency: Consistency::Local, key: user::RESERVED };
+        let probe = Operation::Read { consistency: Consistency::Local, query: Query::Key(user::RESERVED) };
         assert_eq!(check(None, &probe), Ok(()), "no such key exists");
     }
 }

@@ -20,11 +20,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::entry::{self, Entry, Payload};
-use quorate_protocol::request::Write;
+use quorate_protocol::entry::{self, Entry};
+use quorate_protocol::extension::Write;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
-use quorate_protocol::{CONFIGURATION_VERSION, Index, Term};
+use quorate_protocol::{CONFIGURATION_VERSION, Index, Term, parse};
 
 use super::audit::{shown, user_change};
 use super::{Access, Credentials};
@@ -50,7 +50,7 @@ impl UsersInLog {
         let mut found: Option<Self> = None;
         for entries in replica.unapplied() {
             for entry in entry::iterate(&entries).flatten() {
-                let Ok(Payload::Write { write, .. }) = entry.payload() else { continue };
+                let Some(Ok(write)) = entry.any_write().map(|(_, _, bytes)| parse(bytes)) else { continue };
                 if changes_users(&write) {
                     let found = found.get_or_insert_with(|| Self { changed_at: 0, users: applied.clone() });
                     found.changed_at = entry.index;
@@ -63,16 +63,17 @@ impl UsersInLog {
 }
 
 /// Whether a write changes reserved keys, which hold the users.
+#[inline]
 pub(crate) fn changes_users(write: &Write<'_>) -> bool {
-    write.mutations().iter().filter_map(written_key).any(user::is_reserved)
+    write.steps().filter_map(|step| written_key(&step)).any(user::is_reserved)
 }
 
 /// Applies the write to `users`, assuming that all conditions of the write hold.
 fn change(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
-    for mutation in write.mutations() {
-        let Some(name) = written_key(mutation).and_then(user::name_of) else { continue };
+    for step in write.steps() {
+        let Some(name) = written_key(&step).and_then(user::name_of) else { continue };
         // A user whose record cannot be read has no rights.
-        match user_after(mutation).unwrap_or_else(|_| Some(User::default())) {
+        match user_after(&step).unwrap_or_else(|_| Some(User::default())) {
             Some(user) => users.insert(name.to_owned(), Arc::new(user)),
             None => users.remove(name),
         };
@@ -135,12 +136,12 @@ impl Access {
     /// an administrator then. This proves that at least one administrator can connect, even if the tokens of
     /// all others are lost. The error says what is wrong.
     fn check_users_after(&self, client: ClientId, write: &Write<'_>) -> Result<(), String> {
-        for mutation in write.mutations() {
-            let Some(key) = written_key(mutation).filter(|key| user::is_reserved(key)) else { continue };
+        for step in write.steps() {
+            let Some(key) = written_key(&step).filter(|key| user::is_reserved(key)) else { continue };
             if user::name_of(key).is_none() {
                 return Err("keys that begin with \"\\0quorate\\0\" are reserved: use another key".into());
             }
-            user_after(mutation)?;
+            user_after(&step)?;
         }
         let mut users = self.users.clone();
         change(&mut users, write);

@@ -9,7 +9,6 @@
 
 use std::time::Duration;
 
-use quorate_protocol::request::Operation;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::{ConfigurationChange, Index, Leadership, NodeId};
 
@@ -17,6 +16,7 @@ use super::configuring::{Changes, ask_the_leader, configuration_at};
 use crate::node::base::Turn;
 use crate::node::effects::Effects;
 use crate::node::members::{LinkState, Members};
+use crate::node::operation::Operation;
 use crate::node::requester::Requester;
 use crate::replica::Time;
 

@@ -4,8 +4,9 @@
 //! votes only once it knows that its admission is committed. Until then, the cluster tolerates no more failures
 //! than before. An operator who is told "admitted" too early could stop another node and lose the quorum.
 
+use quorate_protocol::extension::WriteResult;
 use quorate_protocol::peer::POSTSCRIPT_VERSION;
-use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::response::{Receipt, Refusal};
 use quorate_protocol::{Index, Member, NodeId};
 
 use super::check_room_for_change;
@@ -54,7 +55,7 @@ struct Admission {
     node: NodeId,
     /// The index of the log entry that admits the replica.
     index: Index,
-    outcome: Outcome<'static>,
+    outcome: (Receipt, WriteResult),
 }
 
 impl Admissions {
@@ -63,7 +64,7 @@ impl Admissions {
         &mut self,
         member: Member,
         index: Index,
-        asked: Option<(Requester, Outcome<'static>)>,
+        asked: Option<(Requester, (Receipt, WriteResult))>,
     ) {
         let Member { node, incarnation } = member;
         tracing::info!(%node, %incarnation, index, "a node is a voting member again, with its new data directory");
@@ -77,7 +78,7 @@ impl Admissions {
             let knows = turn.replica.follower(its.node).is_some_and(|progress| progress.applied >= its.index);
             knows || !turn.goes_on_leading() || its.requester.is_overdue(turn.now)
         };
-        self.0.extract_if(.., is_due).for_each(|its| its.requester.tell(its.outcome, effects));
+        self.0.extract_if(.., is_due).for_each(|its| its.requester.tell_written(its.outcome, None, effects));
     }
 
     pub(crate) fn forget(&mut self, client: ClientId) {

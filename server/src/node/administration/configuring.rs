@@ -9,7 +9,6 @@
 //! A request that changes nothing and removes no node only waits until the configuration is committed. At
 //! n = m, a change cannot settle while a node is dead, and such a request is a step of replacing that node.
 
-use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{
     CONFIGURATION_VERSION, Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, Index,
@@ -20,6 +19,7 @@ use super::addresses::Trial;
 use super::check_room_for_change;
 use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
+use crate::node::operation::Operation;
 use crate::node::requester::Requester;
 use crate::replica::{ConfigureError, ReadState, ReadTicket, Replica};
 

@@ -5,8 +5,8 @@
 //! fields a status has.
 
 use hdrhistogram::Histogram;
-use quorate_protocol::Index;
 use quorate_protocol::response::{Outcome, Refusal, WriteResult};
+use quorate_protocol::{Index, extension};
 
 use super::histograms::{self, micros};
 use super::slow_calls::{Call, CallKind, SlowCalls};
@@ -114,22 +114,47 @@ impl Calls {
 
     /// Records an answer. Only the last answer to a request counts.
     pub(crate) fn answered(&mut self, call: &Call, outcome: &Outcome<'_>) {
-        if !outcome.is_last() {
-            return;
+        let entry = match outcome {
+            Outcome::Written { receipt, .. } | Outcome::Stored { receipt } => Some(receipt.index),
+            Outcome::Unknown { index, .. } => Some(*index),
+            _ => None,
+        };
+        if outcome.is_last() {
+            self.record(call, Ending::of(outcome), !matches!(outcome, Outcome::Refused(_)), entry);
         }
-        let ending = Ending::of(outcome);
+    }
+
+    /// Like [`answered`](Self::answered), for the result of an extension.
+    pub(crate) fn answered_extension(&mut self, call: &Call, outcome: &extension::Outcome<'_>) {
+        use extension::WriteResult::{Applied, ConditionFailed, Counted};
+        let (ending, entry) = match outcome {
+            extension::Outcome::Written { receipt, result, .. } => match result {
+                Applied { .. } | Counted(_) => (Ending::Ok, Some(receipt.index)),
+                ConditionFailed { .. } => (Ending::ConditionFailed, Some(receipt.index)),
+                _ => (Ending::Refused, Some(receipt.index)),
+            },
+            _ => (Ending::Ok, None),
+        };
+        if outcome.is_last() {
+            self.record(call, ending, true, entry);
+        }
+    }
+
+    /// `entry` is the index of a write in the log.
+    #[inline]
+    fn record(&mut self, call: &Call, ending: Ending, was_tried: bool, entry: Option<Index>) {
         self.figures.answers[call.kind.group() as usize][ending as usize] += 1;
         let took = self.now.saturating_sub(call.arrived);
-        match (call.kind.group(), outcome) {
-            (CallGroup::Others, _) | (_, Outcome::Refused(_)) => {}
-            (CallGroup::Writes, _) => self.figures.write_us.saturating_record(micros(took)),
-            (CallGroup::Reads, _) => self.figures.read_us.saturating_record(micros(took)),
+        match call.kind.group() {
+            CallGroup::Writes if was_tried => self.figures.write_us.saturating_record(micros(took)),
+            CallGroup::Reads if was_tried => self.figures.read_us.saturating_record(micros(took)),
+            _ => {}
         }
         if let Some(slow) = &mut self.slow
             && call.kind != CallKind::Watch
         {
             // A watch is left out, because it lasts as long as its client wants.
-            slow.answered(call, took, outcome, ending.name());
+            slow.answered(call, took, entry, ending.name());
         }
     }
 }
@@ -188,7 +213,8 @@ impl Ending {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::request::{Consistency, Mutation, Operation, Write, WriteOptions};
+    use crate::node::operation::{Operation, Query};
+    use quorate_protocol::request::{Consistency, Mutation, WriteOptions};
 
     use super::*;
 
@@ -197,12 +223,12 @@ mod tests {
     }
 
     fn write(arrived: Time) -> Call {
-        let write = Write::One(Mutation::Delete { key: b"a" });
+        let write = extension::Write::One(Mutation::Delete { key: b"a" });
         Call::new(&Operation::Write { options: WriteOptions::default(), write }, arrived)
     }
 
     fn read(consistency: Consistency) -> Call {
-        Call::new(&Operation::Get { consistency, key: b"a" }, Time::ZERO)
+        Call::new(&Operation::Read { consistency, query: Query::Key(b"a") }, Time::ZERO)
     }
 
     #[test]

@@ -5,10 +5,10 @@
 //! durable and committed. So it need not record anything for each request.
 
 use quorate_protocol::Index;
-use quorate_protocol::request::{Consistency, Operation};
-use quorate_protocol::response::Outcome;
+use quorate_protocol::request::Consistency;
 
 use super::times::Times;
+use crate::node::operation::Operation;
 use crate::replica::Time;
 
 /// The greatest number of lines within [`PERIOD`]. Further slow requests are only counted.
@@ -62,10 +62,10 @@ struct Lines {
 
 impl Call {
     /// Describes a request that arrives now.
-    pub(crate) fn new(operation: &Operation<'_>, now: Time) -> Self {
+    pub(in crate::node) fn new(operation: &Operation<'_>, now: Time) -> Self {
         let kind = match operation {
             Operation::Write { .. } => CallKind::Write,
-            Operation::Get { consistency, .. } | Operation::Scan { consistency, .. } => match consistency {
+            Operation::Read { consistency, .. } => match consistency {
                 Consistency::Linearizable => CallKind::LinearizableRead,
                 Consistency::Session(_) => CallKind::SessionRead,
                 Consistency::Local => CallKind::LocalRead,
@@ -122,19 +122,15 @@ impl SlowCalls {
     }
 
     /// Logs a request if it was slow. `ending` is the name of `outcome` in log lines and metrics.
-    pub(super) fn answered(&mut self, call: &Call, took: Time, outcome: &Outcome<'_>, ending: &'static str) {
+    pub(super) fn answered(&mut self, call: &Call, took: Time, entry: Option<Index>, ending: &'static str) {
         if took >= self.from && self.lines.take() {
-            tracing::warn!(outcome = ending, "{}", self.describe(call, took, outcome));
+            tracing::warn!(outcome = ending, "{}", self.describe(call, took, entry));
         }
     }
 
-    fn describe(&self, call: &Call, took: Time, outcome: &Outcome<'_>) -> String {
+    fn describe(&self, call: &Call, took: Time, entry: Option<Index>) -> String {
         let text = format!("slow {}: answered after {} ms; ", call.name(), took.as_millis());
-        let index = match outcome {
-            Outcome::Written { receipt, .. } | Outcome::Stored { receipt } => receipt.index,
-            Outcome::Unknown { index, .. } => *index,
-            _ => return text + call.wait(),
-        };
+        let Some(index) = entry else { return text + call.wait() };
         let when = |reached: &Reached| match reached.at(index) {
             Some(at) => format!("after {} ms", at.saturating_sub(call.arrived).as_millis()),
             None => "not yet".to_owned(),
@@ -183,6 +179,7 @@ impl Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::operation::Query;
 
     fn ms(millis: u64) -> Time {
         Time::from_millis(millis)
@@ -195,13 +192,13 @@ mod tests {
         slow.note_progress(ms(103), 7, 6);
         slow.note_progress(ms(900), 8, 7);
         let opening = Call::new(&Operation::OpenSession, ms(100));
-        let describe = |index| slow.describe(&opening, ms(800), &Outcome::Unknown { index, copies: 1 });
+        let describe = |index| slow.describe(&opening, ms(800), Some(index));
         let answered = "slow opening or end of a session: answered after 800 ms; on this node's disk: ";
         assert_eq!(describe(7), format!("{answered}after 3 ms; committed: after 800 ms"));
         assert_eq!(describe(8), format!("{answered}after 800 ms; committed: not yet"));
         assert_eq!(describe(9), format!("{answered}not yet; committed: not yet"));
-        let read = Operation::Get { consistency: Consistency::Linearizable, key: b"a" };
-        let line = slow.describe(&Call::new(&read, ms(0)), ms(20), &Outcome::Pong);
+        let read = Operation::Read { consistency: Consistency::Linearizable, query: Query::Key(b"a") };
+        let line = slow.describe(&Call::new(&read, ms(0)), ms(20), None);
         assert!(
             line.ends_with("after 20 ms; it waited for other nodes to confirm that this one leads"),
             "{line}"

@@ -1,25 +1,27 @@
 //! Reads and watches: when this node may answer from its data, and in which order it does.
 
 mod freshness;
+mod query;
 mod range;
 mod source;
 mod waiting;
 mod watches;
 
-use quorate_protocol::request::{self, Consistency, Operation};
+use quorate_protocol::request::{self, Consistency};
 use quorate_protocol::response::Refusal;
 
 use super::base::Turn;
 use super::effects::Effects;
+use super::operation::Query;
 use super::requester::Requester;
 use crate::replica::Recovered;
 use freshness::Freshness;
-use source::{Condition, Source};
+use source::Condition;
 use waiting::WaitingReads;
 use watches::Watches;
 
 #[cfg(test)]
-pub(super) use freshness::SILENCE_TIMEOUTS;
+pub(super) use {freshness::SILENCE_TIMEOUTS, watches::WORK};
 
 /// The reads that wait, the watches, and how old this node's data is.
 #[derive(Debug)]
@@ -38,24 +40,18 @@ impl Reads {
         }
     }
 
-    /// Answers a get or a scan now, or keeps it until it can be answered.
+    /// Answers a read now, or keeps it until it can be answered.
     pub(super) fn read(
         &mut self,
         turn: &mut Turn<'_>,
         requester: Requester,
         consistency: &Consistency,
-        operation: &Operation<'_>,
+        query: &Query<'_>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        check(operation)?;
+        check(query)?;
         let condition = Condition::request(turn, consistency)?;
-        self.waiting.read(
-            &Source { turn, freshness: &self.freshness },
-            requester,
-            condition,
-            operation,
-            effects,
-        )
+        self.waiting.read(turn, &self.freshness, requester, condition, query, effects)
     }
 
     /// Answers the reads that are ready or overdue, and sends every watch the changes that it has not received.
@@ -66,11 +62,11 @@ impl Reads {
 }
 
 /// Refuses a read that no node would answer.
-pub(super) fn check(operation: &Operation<'_>) -> Result<(), Refusal> {
-    match operation {
-        Operation::Get { key, .. } => {
-            request::check_key(key).map_err(|error| Refusal::BadRequest(error.to_string()))
-        }
-        _ => Ok(()),
-    }
+pub(super) fn check(query: &Query<'_>) -> Result<(), Refusal> {
+    let checked = match query {
+        Query::Key(key) => request::check_key(key),
+        Query::Keys { keys, .. } => keys.iter().try_for_each(|key| request::check_key(key)),
+        Query::Range(..) => Ok(()),
+    };
+    checked.map_err(|error| Refusal::BadRequest(error.to_string()))
 }

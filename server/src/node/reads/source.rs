@@ -1,12 +1,16 @@
-//! Decides whether a read can be answered, and finds its result in the store.
+//! Decides whether a read can be answered, and from which state.
 
-use quorate_protocol::request::{Consistency, Operation, Token};
-use quorate_protocol::response::{Item, Outcome, Refusal};
-use quorate_protocol::{limits, user};
+use quorate_protocol::extension::Timestamp;
+use quorate_protocol::request::{Consistency, Token};
+use quorate_protocol::response::Refusal;
 
 use super::freshness::Freshness;
+use super::query;
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
+use crate::node::effects::Effects;
+use crate::node::expiry;
+use crate::node::operation::Query;
 use crate::replica::{ReadError, ReadState, ReadTicket};
 
 /// The condition that must be met before a read can be answered.
@@ -15,6 +19,8 @@ pub(super) enum Condition {
     Nothing,
     Confirmed(ReadTicket),
     Applied(Token),
+    /// A confirmed read has met keys that were due at this time, and waits for the entry that removes them.
+    Removed(Token, Timestamp),
 }
 
 impl Condition {
@@ -31,6 +37,33 @@ impl Condition {
             },
         })
     }
+
+    /// If a linearizable read that is ready meets due keys, has them removed, and returns its next condition.
+    /// Their values would be wrong. And if the read only hid them, a leader with a slower clock could show them
+    /// again (R32).
+    #[inline]
+    pub(super) fn remove_due(
+        self,
+        Turn { now, replica, base }: &mut Turn<'_>,
+        query: &Query<'_>,
+        effects: &impl Effects,
+    ) -> Result<Option<Self>, Refusal> {
+        let store = &base.storage.store;
+        let time = match self {
+            _ if is_on(Mutant::DueKeyShown) => return Ok(None),
+            _ if is_on(Mutant::DueKeyOnlyHidden) && matches!(query, Query::Key(_)) => return Ok(None),
+            Self::Confirmed(_) if store.expiring_keys() > 0 => effects.wall_clock(),
+            // The time does not advance for a read, or a scan could meet new due keys for ever. It does follow a
+            // clock that jumps back, or the read would remove keys that have got their deadline since.
+            Self::Removed(_, time) => time.min(effects.wall_clock()),
+            _ => return Ok(None),
+        };
+        if !store.has_due(time) {
+            return Ok(None);
+        }
+        let index = expiry::remove(*now, replica, base, time, &mut query::due(store, query, time))?;
+        Ok(index.map(|index| Self::Removed(Token { term: replica.term(), index }, time)))
+    }
 }
 
 /// The state from which reads are answered.
@@ -39,51 +72,43 @@ pub(super) struct Source<'a> {
     pub(super) freshness: &'a Freshness,
 }
 
-impl<'a> Source<'a> {
+impl Source<'_> {
     pub(super) fn check(&self, condition: &Condition) -> ReadState {
         let replica = &*self.turn.replica;
         match condition {
             Condition::Confirmed(ticket) => replica.read_state(ticket),
+            Condition::Removed(entry, _) if entry.index <= replica.applied() => ReadState::Ready,
+            Condition::Removed(entry, _) if replica.is_leader() && replica.term() == entry.term => {
+                ReadState::Waiting
+            }
+            Condition::Removed(..) => ReadState::Lost,
             _ if self.turn.base.members.is_left_behind(replica) => ReadState::Lost,
             Condition::Nothing => ReadState::Ready,
             Condition::Applied(token) if token.index > replica.applied() => {
                 let is_lost = replica.terms().rule_out(token.term, token.index, replica.applied());
                 // If the entry that the client knows of is lost, waiting is useless. The read then counts as
-                // ready, and `result` refuses it.
+                // ready, and `position` refuses it.
                 if is_lost { ReadState::Ready } else { ReadState::Waiting }
             }
             Condition::Applied(_) => ReadState::Ready,
         }
     }
 
-    /// The result of a read that is ready.
-    pub(super) fn result(&self, condition: &Condition, operation: &Operation<'a>) -> Outcome<'a> {
-        let (replica, store) = (&*self.turn.replica, &self.turn.base.storage.store);
+    /// The entry at which a read that is ready sees the store.
+    pub(super) fn position(&self, condition: &Condition) -> Result<Token, Refusal> {
+        let replica = &*self.turn.replica;
         // If other replicas have confirmed that this node leads, it has every committed entry. For any other
         // read, this node may lack entries that have changed what users may read.
-        if !matches!(condition, Condition::Confirmed(_))
-            && let Err(refusal) = self.freshness.check_complete(self.turn)
-        {
-            return Outcome::Refused(refusal);
+        if !matches!(condition, Condition::Confirmed(_) | Condition::Removed(..)) {
+            self.freshness.check_complete(self.turn)?;
         }
         let term = |index| replica.terms().term(index);
         if let Condition::Applied(token) = condition
             && (token.index > replica.applied() || term(token.index) != Some(token.term))
         {
-            return Outcome::Refused(Refusal::TokenLost); // The client has seen an entry that is lost (R23).
+            return Err(Refusal::TokenLost); // The client has seen an entry that is lost (R23).
         }
-        let token = Token { term: term(replica.applied()).unwrap_or(0), index: replica.applied() };
-        match operation {
-            Operation::Get { key, .. } => Outcome::Value { token, value: store.get(key) },
-            Operation::Scan { range, items_max, .. } => {
-                let mut found = store.scan(range).filter(|item| !user::is_hidden(range, item.key));
-                let items = page(&mut found, (*items_max as usize).clamp(1, limits::SCAN_ITEMS_MAX));
-                Outcome::Page { token, items, more: found.next().is_some() }
-            }
-            _ => Outcome::Refused(Refusal::BadRequest(
-                "the node took this request for a read: please report this bug".into(),
-            )),
-        }
+        Ok(Token { term: term(replica.applied()).unwrap_or(0), index: replica.applied() })
     }
 
     /// The refusal of a read whose condition is not met in time.
@@ -95,20 +120,10 @@ impl<'a> Source<'a> {
             Condition::Confirmed(_) if replica.is_leader() => Refusal::NotReady(
                 "too few replicas have confirmed in time that it still leads: try again".into(),
             ),
+            Condition::Removed(..) if replica.is_leader() => Refusal::NotReady(
+                "a key has expired, and too few replicas have stored that in time: try again".into(),
+            ),
             _ => self.turn.not_leader(),
         }
     }
-}
-
-/// Takes the items for one page: up to `items_max`, or until the size limit of a page is reached. Takes at
-/// least one item if there is any.
-fn page<'a>(found: &mut impl Iterator<Item = Item<'a>>, items_max: usize) -> Vec<Item<'a>> {
-    let mut bytes = 0;
-    let mut items = Vec::new();
-    while items.len() < items_max && bytes < limits::SCAN_PAGE_BYTES_MAX {
-        let Some(item) = found.next() else { break };
-        bytes += item.key.len() + item.versioned.value.len();
-        items.push(item);
-    }
-    items
 }

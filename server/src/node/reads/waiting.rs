@@ -1,6 +1,6 @@
 //! Reads that wait for a condition. A linearizable read waits until other replicas have confirmed the leader
 //! (ReadIndex, R21). A session read waits until this node has applied the last entry that the client knows of
-//! (R23).
+//! (R23). A linearizable read that meets keys past their deadline also waits until they are removed (R32).
 //!
 //! Many reads may become ready at once. To bound the memory for answers, a client with a full output buffer
 //! gets no further answers until it has received earlier ones. Its ready reads are held back in a queue of
@@ -12,15 +12,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_protocol::request::{Consistency, Operation, OwnedRange};
-use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::request::Consistency;
+use quorate_protocol::response::Refusal;
 
 use super::freshness::Freshness;
-use super::range;
+use super::query::{self, OwnedQuery};
 use super::source::{Condition, Source};
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
+use crate::node::operation::{Operation, Query};
 use crate::node::requester::Requester;
 use crate::replica::{ReadState, Time};
 
@@ -31,9 +32,8 @@ const WAITING_BYTES_MAX: usize = 256 << 20;
 /// are answered as soon as they arrive have the same limit, counted separately.
 const TURN_BYTES: usize = 4 << 20;
 
-/// When the bytes of answers in a turn are counted, each item adds this number to the size of its key and
-/// value. It stands for the time that is needed to find the key.
-const ITEM_BYTES: usize = 256;
+/// What the search for due keys counts as towards [`TURN_BYTES`], if it finds some. It may walk a whole page.
+const REMOVAL_BYTES: usize = 256 << 10;
 
 /// The waiting reads of all clients.
 #[derive(Debug, Default)]
@@ -104,16 +104,17 @@ impl WaitingReads {
     /// Answers a read now, or keeps it until it can be answered.
     pub(super) fn read(
         &mut self,
-        source: &Source<'_>,
+        turn: &mut Turn<'_>,
+        freshness: &Freshness,
         requester: Requester,
         condition: Condition,
-        operation: &Operation<'_>,
+        query: &Query<'_>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
+        let source = Source { turn, freshness };
         match source.check(&condition) {
             ReadState::Ready if self.has_time() => {
-                self.tell(&requester, source.result(&condition, operation), effects);
-                Ok(())
+                self.ready(turn, freshness, requester, condition, query, effects)
             }
             // A read that waits for an entry needs a deadline, because the entry may never come.
             ReadState::Waiting
@@ -122,16 +123,31 @@ impl WaitingReads {
                 Err(source.why_not(&condition))
             }
             ReadState::Lost => Err(source.why_not(&condition)),
-            ReadState::Ready | ReadState::Waiting => match ReadOperation::of(operation) {
-                Some(what) => self.push(WaitingRead { requester, condition, what }),
-                None => Ok(()),
-            },
+            ReadState::Ready | ReadState::Waiting => {
+                self.push(WaitingRead { requester, condition, query: OwnedQuery::new(query) })
+            }
         }
     }
 
-    fn tell(&mut self, requester: &Requester, outcome: Outcome<'_>, effects: &mut impl Effects) {
-        self.answered += weight(&outcome);
-        requester.tell(outcome, effects);
+    /// Answers a read whose condition is met, unless it has to wait for the removal of due keys.
+    fn ready(
+        &mut self,
+        turn: &mut Turn<'_>,
+        freshness: &Freshness,
+        requester: Requester,
+        condition: Condition,
+        query: &Query<'_>,
+        effects: &mut impl Effects,
+    ) -> Result<(), Refusal> {
+        if let Some(removal) = condition.remove_due(turn, query, effects).transpose() {
+            self.answered += REMOVAL_BYTES;
+            let condition = removal?;
+            self.go_on = true; // The replica may have ended its turn already.
+            return self.push(WaitingRead { requester, condition, query: OwnedQuery::new(query) });
+        }
+        let token = Source { turn, freshness }.position(&condition)?;
+        self.answered += query::answer(&turn.base.storage.store, token, &requester, query, effects)?;
+        Ok(())
     }
 
     /// Answers the reads that are ready or overdue.
@@ -172,7 +188,7 @@ impl WaitingReads {
                 were_told = true;
             }
         }
-        self.go_on = were_told && !self.held.is_empty();
+        self.go_on |= were_told && !self.held.is_empty();
         self.answered = 0;
     }
 
@@ -185,16 +201,20 @@ impl WaitingReads {
         effects: &mut impl Effects,
     ) {
         self.bytes -= read.bytes();
-        let (WaitingRead { requester, condition, .. }, operation) = (read, read.what.operation());
+        let (WaitingRead { requester, condition, .. }, query) = (read, read.query.borrowed());
         let source = Source { turn, freshness };
-        let allowed = match source.check(condition) {
+        let answered = match source.check(condition) {
             // The user may have lost the right while the read was waiting.
-            ReadState::Ready => turn.check_rights(requester.client, &operation),
+            ReadState::Ready => turn
+                .check_rights(
+                    requester.client,
+                    &Operation::Read { consistency: Consistency::Local, query: query.clone() },
+                )
+                .and_then(|()| self.ready(turn, freshness, *requester, *condition, &query, effects)),
             ReadState::Waiting | ReadState::Lost => Err(source.why_not(condition)),
         };
-        match allowed {
-            Ok(()) => self.tell(requester, Source { turn, freshness }.result(condition, &operation), effects),
-            Err(refusal) => requester.refuse(refusal, effects),
+        if let Err(refusal) = answered {
+            requester.refuse(refusal, effects);
         }
     }
 
@@ -222,57 +242,12 @@ impl WaitingReads {
 struct WaitingRead {
     requester: Requester,
     condition: Condition,
-    what: ReadOperation,
+    query: OwnedQuery,
 }
 
 impl WaitingRead {
     fn bytes(&self) -> usize {
-        let asked = match &self.what {
-            ReadOperation::Key(key) => key.len(),
-            ReadOperation::Range { range, .. } => range::bytes(range),
-        };
-        size_of::<Self>() + asked
-    }
-}
-
-#[derive(Debug)]
-enum ReadOperation {
-    Key(Vec<u8>),
-    Range { range: OwnedRange, items_max: u32 },
-}
-
-impl ReadOperation {
-    fn of(operation: &Operation<'_>) -> Option<Self> {
-        match operation {
-            Operation::Get { key, .. } => Some(Self::Key(key.to_vec())),
-            Operation::Scan { range, items_max, .. } => {
-                Some(Self::Range { range: range::bounded_copy(range), items_max: *items_max })
-            }
-            _ => None,
-        }
-    }
-
-    /// The operation that reads this key or range now. The condition for its consistency level is already
-    /// met, so the store is read as it is.
-    fn operation(&self) -> Operation<'_> {
-        let consistency = Consistency::Local;
-        match self {
-            Self::Key(key) => Operation::Get { consistency, key },
-            Self::Range { range, items_max } => {
-                Operation::Scan { consistency, range: range.borrowed(), items_max: *items_max }
-            }
-        }
-    }
-}
-
-/// How much an answer counts towards [`TURN_BYTES`].
-fn weight(outcome: &Outcome<'_>) -> usize {
-    match outcome {
-        Outcome::Value { value, .. } => ITEM_BYTES + value.as_ref().map_or(0, |found| found.value.len()),
-        Outcome::Page { items, .. } => {
-            items.iter().map(|item| ITEM_BYTES + item.key.len() + item.versioned.value.len()).sum()
-        }
-        _ => 0,
+        size_of::<Self>() + self.query.bytes()
     }
 }
 
@@ -285,15 +260,15 @@ mod tests {
     use quorate_protocol::request::Token;
 
     use super::*;
-    use crate::node::metrics::Call;
+    use crate::node::operation::Request;
 
     /// A waiting read with a key of this length. The zeros of the key take no real memory, because nothing
     /// reads them.
     fn waiting(client: ClientId, key_bytes: usize) -> WaitingRead {
-        let call = Call::new(&Operation::Ping, Time::ZERO);
-        let requester = Requester { client, request: 1, deadline: None, is_repeatable: false, call };
+        let request = Request { id: 1, deadline_ms: 0, is_extension: false, operation: Operation::Ping };
+        let requester = Requester::new(Time::ZERO, client, &request);
         let condition = Condition::Applied(Token { term: 1, index: 1 });
-        WaitingRead { requester, condition, what: ReadOperation::Key(vec![0; key_bytes]) }
+        WaitingRead { requester, condition, query: OwnedQuery::Key(vec![0; key_bytes]) }
     }
 
     #[test]

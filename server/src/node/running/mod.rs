@@ -12,6 +12,7 @@ use super::administration::{self, Administration};
 use super::base::{Base, Turn};
 use super::effects::Effects;
 use super::events::{Event, NodeError};
+use super::expiry::Expiry;
 use super::reads::Reads;
 use super::storage::Storage;
 use super::writes::Writes;
@@ -22,6 +23,7 @@ pub(super) struct Running {
     pub(super) replica: Replica,
     writes: Writes,
     pub(super) reads: Reads,
+    expiry: Expiry,
     pub(super) administration: Administration,
     /// The term in which this node led at the end of the last turn of the event loop; `None` if it did not
     /// lead.
@@ -74,6 +76,7 @@ impl Running {
             replica,
             writes,
             reads,
+            expiry: Expiry::default(),
             administration: Administration::default(),
             led: None,
             promised: None,
@@ -99,7 +102,8 @@ impl Running {
     ) {
         match event {
             Event::Tick => self.tick(base, now, effects),
-            Event::Request { client, request } => self.request(base, now, client, &request, effects),
+            Event::Request { client, request } => self.request(base, now, client, &request.into(), effects),
+            Event::Extension { client, request } => self.request(base, now, client, &request.into(), effects),
             Event::Connected(member) => self.step(base, now, Input::Connected(member)),
             Event::Disconnected(node) => self.step(base, now, Input::Disconnected(node)),
             Event::Accepted(_) | Event::Closed(_) => {}
@@ -164,6 +168,7 @@ impl Running {
         outputs.drain(..).try_for_each(|output| self.carry_out(base, now, output, effects))?;
         self.outputs = outputs;
         base.storage.discard_needless(effects);
+        base.storage.mark_if_extended(now, effects)?;
         let was_deposed = self.notice_leadership(base);
         base.access.update_users_in_log(&self.replica);
         if base.members.has_accepted_stranger(&self.replica) {
@@ -186,6 +191,11 @@ impl Running {
     /// may need the vote of this node.
     pub(super) fn is_handing_over(&self) -> bool {
         self.replica.is_handing_over() || self.hands_over_to_stop && self.replica.leader().is_none()
+    }
+
+    /// Whether the log has entries with the leader's time, as far as this node knows.
+    pub(super) fn is_extended(&self, base: &Base) -> bool {
+        self.writes.extension.is_extended(&base.storage.store)
     }
 
     /// Whether committed entries are not applied yet, or reads that are ready are not answered yet.
@@ -231,6 +241,7 @@ impl Running {
     fn tick(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         self.step(base, now, Input::Tick);
         self.reads.freshness.tick(now, &self.replica);
+        self.expiry.tick(&mut Turn { now, replica: &mut self.replica, base }, effects);
         let is_sweep = base.is_sweep_due(now);
         self.answer_overdue(now, is_sweep, effects);
         if !is_sweep {
@@ -267,7 +278,8 @@ impl Running {
         let leads = self.leadership();
         let led = std::mem::replace(&mut self.led, leads);
         if leads.is_some() && leads != led {
-            base.storage.memory.count_unapplied(&self.replica);
+            base.storage.memory.count_unapplied(&self.replica, &base.storage.store);
+            self.writes.extension.begin_to_lead(&self.replica);
             self.writes.acknowledgements.begin_to_lead();
             base.access.begin_to_lead();
         }

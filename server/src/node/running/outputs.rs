@@ -6,6 +6,7 @@ use quorate_protocol::{Index, entry};
 
 use super::Running;
 use crate::log::LogCommand;
+use crate::mutant::{Mutant, is_on};
 use crate::node::base::{Base, Turn};
 use crate::node::effects::Effects;
 use crate::node::events::NodeError;
@@ -119,7 +120,11 @@ impl Running {
             batch.clear();
             for entry in entries.by_ref().take(AHEAD) {
                 let entry = entry.map_err(damaged)?;
-                batch.push((entry, base.storage.store.decode(&entry).map_err(damaged)?));
+                let mut decoded = base.storage.store.decode(&entry).map_err(damaged)?;
+                if is_on(Mutant::AppliedWithOwnClock) {
+                    decoded.set_time(effects.wall_clock());
+                }
+                batch.push((entry, decoded));
             }
             let Some((last, _)) = batch.last() else { return Ok(()) };
             base.storage.memory.applied(last.index);
@@ -132,7 +137,13 @@ impl Running {
                         .watches
                         .end_forbidden(&mut Turn { now, replica: &mut self.replica, base }, effects);
                 }
-                self.answer_applied(now, entry, applied, effects);
+                self.answer_applied(
+                    now,
+                    entry,
+                    applied,
+                    base.storage.store.found_by(decoded, applied),
+                    effects,
+                );
                 base.storage.applied(entry, &self.replica, base.members.identity(), effects);
             }
         }

@@ -1,14 +1,15 @@
 //! Hands each request of a client to the part that carries it out.
 
-use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::extension;
 use quorate_protocol::response::{Outcome, Refusal, Status};
 
 use super::Running;
 use crate::node::access::is_about_this_node;
 use crate::node::base::{Base, Turn};
 use crate::node::effects::{ClientId, Effects};
+use crate::node::operation::{Operation, Request};
 use crate::node::requester::Requester;
-use crate::node::{administration, status};
+use crate::node::{administration, health, status};
 use crate::replica::Time;
 
 impl Running {
@@ -28,7 +29,7 @@ impl Running {
 
     /// Refuses a request if this node no longer serves clients, or if the client lacks the right.
     #[inline]
-    pub(crate) fn accept(
+    fn accept(
         &self,
         base: &mut Base,
         now: Time,
@@ -61,8 +62,8 @@ impl Running {
             }
             Operation::OpenSession => self.writes.open_session(turn, requester)?,
             Operation::CloseSession { session } => self.writes.close_session(turn, requester, *session)?,
-            Operation::Get { consistency, .. } | Operation::Scan { consistency, .. } => {
-                self.reads.read(turn, requester, consistency, operation, effects)?;
+            Operation::Read { consistency, query } => {
+                self.reads.read(turn, requester, consistency, query, effects)?;
             }
             Operation::Watch { range, after } => {
                 self.reads.watches.begin(base.storage.store.history(), requester, range, *after)?;
@@ -91,6 +92,12 @@ impl Running {
                 });
             }
             Operation::Warnings => base.tell_warnings(requester, effects),
+            Operation::Health => {
+                requester.tell_result(
+                    extension::Outcome::Health(health::of_running(base, &self.replica)),
+                    effects,
+                );
+            }
             Operation::Ping => requester.tell(Outcome::Pong, effects),
         }
         Ok(())

@@ -6,7 +6,7 @@
 //! | write, opening or end of a session | its entry to be applied, or to have the copies that its client named |
 //! | admission | its entry to be applied, first here and then by the admitted replica |
 //! | change of the members or n | the member's answer at a new address; the change to settle |
-//! | read | the confirmation of the leader, an entry, or room in the client's buffer |
+//! | read | the confirmation of the leader, an entry, the removal of due keys, or room in the client's buffer |
 //! | watch | the next changes |
 //! | leadership transfer | the next leader |
 
@@ -26,14 +26,14 @@ impl Running {
         now: Time,
         entry: &Entry<'_>,
         applied: Applied,
+        found: Option<&[u8]>,
         effects: &mut impl Effects,
     ) {
         let Applied::Admitted(member) = applied else {
-            return self.writes.applied(now, &self.replica, entry, applied, effects);
+            return self.writes.applied(now, &self.replica, entry, applied, found, effects);
         };
         let writes = &mut self.writes.acknowledgements;
-        let asked =
-            writes.take(entry.index).map(|its| (its, writes.outcome(&self.replica, entry.index, applied)));
+        let asked = writes.take(entry.index).zip(writes.outcome(&self.replica, entry.index, applied).ok());
         self.administration.admissions.applied(member, entry.index, asked);
     }
 

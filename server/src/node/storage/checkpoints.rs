@@ -286,7 +286,16 @@ impl Storage {
         let applied = &self.checkpoints.members;
         let (members, configuration) = (applied.at(index), applied.configuration_at(index));
         assert!(!members.is_empty(), "a checkpoint without members would count as a restored backup");
-        effects.begin_checkpoint(CheckpointHeader { index, term, cluster, terms, members, configuration });
+        let is_extended = self.store.is_extended();
+        effects.begin_checkpoint(CheckpointHeader {
+            index,
+            term,
+            cluster,
+            terms,
+            members,
+            configuration,
+            is_extended,
+        });
     }
 
     /// Adds a block to the checkpoint under way, and more blocks while the checkpoint is behind the log.
@@ -418,6 +427,7 @@ mod tests {
             terms: vec![(1, 1)],
             members,
             configuration,
+            is_extended: false,
         };
         let replaced = Member { node, incarnation: Incarnation(12) };
         let founder = Member { node, incarnation };

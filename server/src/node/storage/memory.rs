@@ -6,6 +6,7 @@
 //!
 //! - deletes outside a session, so that clients can make room;
 //! - deletes in a session, until the data is 1/16 above the limit, because the session stores their results;
+//! - conditions and renewals of a deadline, on the same terms as deletes, so that locks are kept and released;
 //! - new sessions, because their number is bounded.
 //!
 //! A follower must accept every entry that a leader with the same limit accepts. If all followers refused an
@@ -38,10 +39,10 @@
 
 use std::collections::VecDeque;
 
-use quorate_protocol::Index;
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::request::Write;
+use quorate_protocol::extension::Write;
 use quorate_protocol::response::Obstacle;
+use quorate_protocol::{Index, parse};
 
 use crate::replica::{Replica, Time};
 use crate::store::{Growth, Store, mutation};
@@ -116,16 +117,16 @@ impl MemoryLimit {
     }
 
     /// Counts the entries that earlier leaders have appended and that this new leader has not applied yet.
-    pub(crate) fn count_unapplied(&mut self, replica: &Replica) {
+    pub(crate) fn count_unapplied(&mut self, replica: &Replica, store: &Store) {
         self.truncated(replica.applied()); // Some are counted already if this node has led before.
         for entries in replica.unapplied() {
             for entry in entry::iterate(&entries).flatten() {
-                match entry.payload() {
-                    Ok(Payload::Write { session, write }) => {
-                        self.appended(entry.index, growth(&write, session.is_some()));
-                    }
-                    Ok(Payload::OpenSession) => self.opens_session(entry.index),
-                    _ => {}
+                if let Some((_, session, write)) = entry.any_write()
+                    && let Ok(write) = parse(write)
+                {
+                    self.appended(entry.index, growth(&write, session.is_some(), store));
+                } else if let Ok(Payload::OpenSession) = entry.payload() {
+                    self.opens_session(entry.index);
                 }
             }
         }
@@ -203,7 +204,8 @@ impl MemoryLimit {
 }
 
 /// The most that a write can add to the store. This assumes that all its keys are new.
-pub(crate) fn growth(write: &Write<'_>, is_in_session: bool) -> Growth {
+#[inline]
+pub(crate) fn growth(write: &Write<'_>, is_in_session: bool, store: &Store) -> Growth {
     let result = if is_in_session { Growth::of_result() } else { Growth::default() };
-    write.mutations().iter().map(mutation::growth).fold(result, Growth::and)
+    write.steps().map(|step| mutation::growth(&step, store)).fold(result, Growth::and)
 }

@@ -56,6 +56,8 @@ pub(super) struct Storage {
     /// A checkpoint from the leader that was loaded in this turn of the event loop, until it replaces the
     /// store.
     installed: Option<Installed>,
+    /// When to record in the directory that the store is extended, if it is; `None` once that is done.
+    mark_at: Option<Time>,
 }
 
 impl Storage {
@@ -80,6 +82,7 @@ impl Storage {
             sending: NodeSet::default(),
             read_from: BTreeMap::new(),
             installed: None,
+            mark_at: Some(Time::ZERO),
         };
         (storage, identity, recovered)
     }
@@ -87,6 +90,22 @@ impl Storage {
     /// Why this node takes no writes if it `leads`, and no entries otherwise; `None` if it takes them.
     pub(super) fn obstacle(&self, leads: bool) -> Option<Obstacle> {
         self.disk.obstacle().or_else(|| self.memory.obstacle(&self.store, leads))
+    }
+
+    /// Closes the directory to releases that cannot read it, as soon as the store is extended.
+    #[inline]
+    pub(super) fn mark_if_extended(
+        &mut self,
+        now: Time,
+        effects: &mut impl Effects,
+    ) -> Result<(), NodeError> {
+        if self.store.is_extended() && self.mark_at.take_if(|at| now >= *at).is_some() {
+            match effects.store_extended() {
+                Err(error) if error.is_shortage() => self.mark_at = Some(now + Time::from_secs(1)),
+                stored => stored?,
+            }
+        }
+        Ok(())
     }
 
     /// Gives the log a command, and expects its answer.

@@ -9,12 +9,12 @@ use super::*;
 const FULL: Refusal = Refusal::Blocked(Obstacle::MemoryFull);
 
 /// A cluster whose stores may take `bytes` of memory.
-fn with_memory(m: u8, n: u8, bytes: u64) -> World {
+pub(super) fn with_memory(m: u8, n: u8, bytes: u64) -> World {
     World::with(m, n, |settings| settings.memory_bytes_max = bytes).form()
 }
 
 /// Writes values of 1 KiB until a write is refused. Returns the number of accepted writes.
-fn fill(world: &mut World) -> usize {
+pub(super) fn fill(world: &mut World) -> usize {
     for count in 0..10_000 {
         let answer = world.ask(1, set(&format!("key {count}"), &"v".repeat(1024)));
         if matches!(answer.outcome(), Outcome::Refused(_)) {

@@ -273,10 +273,10 @@ fn nothing_changes_while_a_connected_node_runs_an_older_release() {
     assert_not_ready(&answer, &format!("node {other} runs an older release"));
     let answer = configure(&mut world, leader, ConfigurationChange::Remove { node: other });
     assert_not_ready(&answer, &format!("node {other} runs an older release"));
-    assert!(!world.machine(leader).node.refuses_older_replicas());
+    assert_eq!(world.machine(leader).node.replica_version_min(), quorate_protocol::VERSION);
     world.machine(leader).node.note_version(other, quorate_protocol::REPLICA_VERSION);
     members(&configure(&mut world, leader, ConfigurationChange::SetQuorum(3)));
-    assert!(world.machine(leader).node.refuses_older_replicas());
+    assert_eq!(world.machine(leader).node.replica_version_min(), quorate_protocol::CONFIGURATION_VERSION);
 }
 
 #[test]

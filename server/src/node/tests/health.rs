@@ -119,8 +119,10 @@ fn the_health_needs_the_same_right_as_the_status() {
     let mut world = users::with_users(1, 1);
     users::connect(&mut world, 1, 8, "");
     users::connect(&mut world, 1, 9, &users::token("root"));
-    let now = world.now;
-    let node = &mut world.machine(1).node;
-    assert!(matches!(node.health_for(now, 8), Err(Refusal::BadRequest(_))));
-    assert_eq!(node.health_for(now, 9), Ok(node.health()));
+    assert!(matches!(
+        world.ask_extension(1, 8, extension::Operation::Health).refusal(),
+        Refusal::BadRequest(_)
+    ));
+    let answer = world.ask_extension(1, 9, extension::Operation::Health);
+    assert_eq!(answer.result(), extension::Outcome::Health(world.machine(1).node.health()));
 }

@@ -11,6 +11,7 @@ mod copies;
 mod deposed;
 mod disks;
 mod divergence;
+mod expiry;
 mod freshness;
 mod half_formed;
 mod health;
@@ -19,6 +20,7 @@ mod repair;
 mod rights;
 mod session_ends;
 mod sessions;
+mod steps;
 mod transfers;
 mod user_changes;
 mod users;
@@ -31,6 +33,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use quorate_protocol::extension;
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::request::{
@@ -67,11 +70,17 @@ struct Answer {
 
 impl Answer {
     fn id(&self) -> u64 {
-        parse::<Response<'_>>(&self.bytes).unwrap().id
+        quorate_protocol::parse_prefix(&self.bytes).unwrap()
     }
 
     fn outcome(&self) -> Outcome<'_> {
         parse::<Response<'_>>(&self.bytes).unwrap().outcome
+    }
+
+    /// The result of an extension.
+    fn result(&self) -> extension::Outcome<'_> {
+        let response = parse::<extension::Response<'_>>(&self.bytes);
+        response.unwrap_or_else(|_| panic!("no result: {:?}", self.outcome())).outcome
     }
 
     fn refusal(&self) -> Refusal {
@@ -312,6 +321,7 @@ impl World {
         let has_users = self.machine(other).node.has_users();
         let machine = self.machine(id);
         machine.meet(&introduction)?;
+        machine.node.note_version(introduction.node, quorate_protocol::REPLICA_VERSION);
         if has_users {
             machine.node.note_users();
         }
@@ -424,10 +434,26 @@ impl World {
         self.event(node, Event::Request { client, request: Request { id, deadline_ms: 1000, operation } });
     }
 
+    fn request_extension(&mut self, node: u8, client: ClientId, operation: extension::Operation<'_>) {
+        let mut request = extension::Request::new(operation);
+        (request.id, request.deadline_ms) = (1, 1000);
+        self.event(node, Event::Extension { client, request });
+    }
+
+    /// Like [`ask`](Self::ask).
+    fn ask_extension(&mut self, node: u8, client: ClientId, operation: extension::Operation<'_>) -> Answer {
+        self.request_extension(node, client, operation);
+        self.only_answer(node)
+    }
+
     /// Sends a request, and runs the cluster until no work is left. If there is no answer by then, lets a
     /// heartbeat pass, and runs the cluster again. Returns the only answer.
     fn ask(&mut self, node: u8, operation: Operation<'_>) -> Answer {
         self.request(node, 1, 1, operation);
+        self.only_answer(node)
+    }
+
+    fn only_answer(&mut self, node: u8) -> Answer {
         self.settle();
         if self.machine(node).answers.is_empty() {
             self.advance(HEARTBEAT);

@@ -213,7 +213,7 @@ fn pick<T: Copy>(random: &mut Rng, from: &[T]) -> T {
 fn content(world: &mut World) -> BTreeMap<Vec<u8>, Index> {
     let everything = Range { start: b"", end: RangeEnd::Open };
     let items = world.machine(1).node.store().scan(&everything);
-    items.map(|item| (item.key.to_vec(), item.versioned.revision)).collect()
+    items.map(|item| (item.key.to_vec(), item.record.revision)).collect()
 }
 
 /// The keys about which an answer tells something that is in the store.

@@ -34,7 +34,7 @@ pub(super) fn catch_up(world: &mut World) {
 fn state(world: &mut World, id: u8) -> Vec<(Vec<u8>, Index, Vec<u8>)> {
     let range = Range { start: b"", end: RangeEnd::Open };
     let items = world.machine(id).node.store().scan(&range);
-    items.map(|item| (item.key.to_vec(), item.versioned.revision, item.versioned.value.to_vec())).collect()
+    items.map(|item| (item.key.to_vec(), item.record.revision, item.record.value.to_vec())).collect()
 }
 
 fn assert_whole(world: &mut World) {
@@ -353,6 +353,7 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
         terms: vec![(1, 1)],
         members: Vec::new(),
         configuration: None,
+        is_extended: false,
     };
     let node = &mut world.machine(3).node;
     node.base.storage.checkpoints = storage::Checkpoints::new(0, 0, 0, 0);

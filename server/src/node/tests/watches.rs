@@ -1,9 +1,10 @@
 //! Tests of watches.
 
-use quorate_protocol::request::Expected;
+use quorate_protocol::request::{Expected, OwnedRange};
 
 use super::transfers::{catch_up, with_a_follower_far_behind};
 use super::*;
+use crate::node::reads::WORK;
 
 const EVERYTHING: Range<'static> = Range { start: b"", end: RangeEnd::Open };
 
@@ -335,12 +336,12 @@ fn watches_of_a_connection_and_of_a_node_are_bounded() {
     );
     world.request(1, 1, per_client, watch(None));
     assert!(matches!(end(&mut world, 1, per_client), Refusal::Overloaded(why) if why.contains("cancel")));
-    for client in 2..=16 {
+    for client in 2..=10 {
         (0..per_client).for_each(|id| world.request(1, client, id, watch(None)));
     }
     world.request(1, 17, 0, watch(None));
     assert!(matches!(end(&mut world, 1, 0), Refusal::Overloaded(why) if why.contains("another replica")));
-    assert_eq!(world.status(1).status().watches, 1024);
+    assert_eq!(world.status(1).status().watches, 100_000);
     let long = "k".repeat(limits::KEY_BYTES_MAX + 2);
     world.request(1, 18, 0, watch_prefix(&long));
     assert!(matches!(end(&mut world, 1, 0), Refusal::BadRequest(_)));
@@ -409,4 +410,180 @@ fn a_watch_behind_a_checkpoint_that_was_installed_is_told_that_its_history_is_lo
     assert_eq!(ended, [Refusal::HistoryLost { after: applied, oldest: checkpoint }]);
     let waited = answers.iter().filter(|answer| answer.id() == 71).map(page).collect::<Vec<_>>();
     assert_eq!(waited, [(Token { term: 1, index: last }, vec![])], "one that waited for what comes goes on");
+}
+
+/// Lets client 7 watch the keys `0000`, `0001` and so on, each with its number as the id.
+fn watch_keys(world: &mut World, count: u64, after: Option<Token>) {
+    for id in 0..count {
+        let (start, end) = (format!("{id:04}"), format!("{id:04}\0"));
+        let range = Range { start: start.as_bytes(), end: RangeEnd::Before(end.as_bytes()) };
+        world.request(1, 7, id, Operation::Watch { range, after });
+    }
+}
+
+/// The number of watches, prefixes and changes that the node looks at during `action`.
+fn work(world: &mut World, action: impl FnOnce(&mut World)) -> usize {
+    let before = WORK.get();
+    action(world);
+    WORK.get() - before
+}
+
+#[test]
+fn the_work_for_a_write_a_turn_and_a_watch_does_not_grow_with_the_other_watches() {
+    let [few, many] = [10, limits::WATCHES_MAX as u64].map(|count| {
+        let mut world = World::formed(1, 1);
+        watch_keys(&mut world, count, None);
+        world.answers(1);
+        let write = |key| {
+            move |world: &mut World| {
+                world.request(1, 8, 1, set(key, "1"));
+                world.settle();
+            }
+        };
+        let work = [
+            work(&mut world, write("0005")),
+            work(&mut world, write("unwatched")),
+            work(&mut world, |world| world.advance(Duration::from_millis(5))),
+            work(&mut world, |world| world.request(1, 9, 1, watch_prefix("other"))),
+            work(&mut world, |world| world.request(1, 7, count, Operation::Cancel { request: 3 })),
+            work(&mut world, |world| world.event(1, Event::ClientClosed(9))),
+        ];
+        assert_eq!(seen(&mut world, 1, 5).1, ["2 0005=1"]);
+        work
+    });
+    assert!(few.iter().zip(many).all(|(few, many)| many <= few + 2), "{few:?} and {many:?}");
+}
+
+#[test]
+fn watches_that_continue_together_read_the_history_together() {
+    const COUNT: u64 = 1000;
+    let mut world = World::formed(1, 1);
+    for id in 0..COUNT {
+        world.ask(1, set(&format!("{id:04}"), "1"));
+    }
+    world.machine(1).effects.slow.insert(7);
+    watch_keys(&mut world, COUNT, Some(Token { term: 1, index: 1 }));
+    world.answers(1);
+    assert_eq!(
+        work(&mut world, |world| world.advance(Duration::from_millis(5))),
+        0,
+        "the client has no room"
+    );
+    world.machine(1).effects.slow.clear();
+    let work = work(&mut world, |world| world.advance(Duration::from_millis(5)));
+    assert!(work < 20 * COUNT as usize, "{work}");
+    let pages: Vec<_> = world.answers(1).iter().map(|answer| (answer.id(), page(answer).1)).collect();
+    assert_eq!(pages, (0..COUNT).map(|id| (id, vec![format!("{} {id:04}=1", id + 2)])).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_positions_of_many_watches_are_spread_over_turns() {
+    let mut world = World::formed(1, 1);
+    watch_keys(&mut world, 5000, None);
+    write_many(&mut world, 1);
+    world.answers(1);
+    world.advance(Duration::from_millis(995));
+    let mut told = Vec::new();
+    for _ in 0..10 {
+        world.advance(Duration::from_millis(5));
+        let answers = world.answers(1);
+        assert!(answers.len() < 2500);
+        told.extend(answers.iter().map(Answer::id));
+    }
+    assert_eq!(told, (0..5000).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_watch_of_quiet_keys_outlasts_the_history_although_its_client_does_not_read() {
+    let mut world = with_history(1, 1, 16 << 10);
+    world.request(1, 7, 70, watch_prefix("quiet"));
+    world.machine(1).effects.slow.insert(7);
+    write_many(&mut world, 60);
+    world.machine(1).effects.slow.clear();
+    world.request(1, 8, 1, set("quiet", "1"));
+    world.settle();
+    assert_eq!(seen(&mut world, 1, 70).1, ["62 quiet=1"]);
+}
+
+#[test]
+fn each_watch_gets_exactly_its_changes_whatever_its_range_and_whenever_its_client_reads() {
+    for seed in 0..20 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let word = |random: &mut fastrand::Rng| -> String {
+            (0..random.usize(1..4)).map(|_| random.char('a'..='c')).collect()
+        };
+        let mut world = World::formed(1, 1);
+        let (mut writes, mut watches) = (Vec::new(), Vec::new());
+        for _ in 0..300 {
+            let client = random.u64(1..4);
+            match random.u8(..10) {
+                0 => {
+                    let (start, end) = (word(&mut random), word(&mut random));
+                    let ends =
+                        [RangeEnd::Open, RangeEnd::Before(end.as_bytes()), RangeEnd::Prefix(end.as_bytes())];
+                    let range = Range { start: &start.as_bytes()[1..], end: ends[random.usize(..3)] };
+                    let index = random.u64(1..=writes.len() as u64 + 1);
+                    let after = Some(Token { term: 1, index });
+                    world.request(1, client, watches.len() as u64, Operation::Watch { range, after });
+                    watches.push((OwnedRange::from(range), index));
+                }
+                1 => drop(world.machine(1).effects.slow.insert(client)),
+                2 => drop(world.machine(1).effects.slow.remove(&client)),
+                3 => world.advance(Duration::from_millis(random.u64(..600))),
+                _ => {
+                    // The long values make the readers take several turns.
+                    let (key, value) = (word(&mut random), "v".repeat([1, 1, 30_000][random.usize(..3)]));
+                    world.request(1, 99, 0, set(&key, &value));
+                    world.settle();
+                    writes.push((writes.len() as Index + 2, key));
+                }
+            }
+        }
+        world.machine(1).effects.slow.clear();
+        (0..500).for_each(|_| world.advance(Duration::from_millis(5)));
+        let mut told = vec![(0, Vec::new()); watches.len()];
+        for answer in world.answers(1).iter().filter(|answer| answer.client != 99) {
+            let Outcome::Changes { through, changes } = answer.outcome() else { panic!("seed {seed}") };
+            let (position, all) = &mut told[answer.id() as usize];
+            assert!(changes.iter().all(|change| (*position + 1..=through.index).contains(&change.index)));
+            *position = through.index;
+            all.extend(changes.iter().map(|change| change.index));
+        }
+        for ((range, after), told) in watches.iter().zip(told) {
+            let range = range.borrowed();
+            let includes = |key: &[u8]| key >= range.start && range.end.includes(key);
+            let expected = writes.iter().filter(|(index, key)| index > after && includes(key.as_bytes()));
+            let expected = (writes.len() as Index + 1, expected.map(|(index, _)| *index).collect());
+            assert_eq!(told, expected, "seed {seed}: {range:?}");
+        }
+    }
+}
+
+#[test]
+fn the_ranges_of_all_watches_are_bounded() {
+    let mut world = World::formed(1, 1);
+    let long = "k".repeat(limits::KEY_BYTES_MAX);
+    let range = Range { start: long.as_bytes(), end: RangeEnd::Prefix(long.as_bytes()) };
+    for id in 0..11_000 {
+        world.request(1, id % 2, id, Operation::Watch { range, after: None });
+    }
+    assert!(matches!(end(&mut world, 1, 10_999), Refusal::Overloaded(why) if why.contains("128 MiB")));
+    assert_eq!(world.status(1).status().watches as usize, (128 << 20) / (3 * long.len()));
+    world.event(1, Event::ClientClosed(0));
+    world.request(1, 2, 0, Operation::Watch { range, after: None });
+    assert!(seen(&mut world, 1, 0).0.is_some(), "there is room again");
+}
+
+#[test]
+fn a_watch_that_is_furthest_behind_is_served_first_while_every_turn_has_a_write() {
+    const COUNT: u64 = 4000;
+    let mut world = World::formed(1, 1);
+    (0..COUNT).for_each(|id| world.request(1, 7, id, watch(None)));
+    world.answers(1);
+    // A turn can send one of these changes to only half of the watches.
+    (0..20).for_each(|id| world.request(1, 8, id, set("k", &"v".repeat(1000))));
+    world.work_log(1);
+    let answers = world.answers(1);
+    let served: BTreeSet<_> = answers.iter().filter(|answer| answer.client == 7).map(Answer::id).collect();
+    assert_eq!(served.len() as u64, COUNT);
 }

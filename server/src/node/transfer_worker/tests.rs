@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use quorate_protocol::ClusterId;
+use quorate_protocol::extension;
 
 use super::*;
 use crate::checkpoint::{Block, CheckpointWriter};
@@ -16,11 +17,18 @@ const INDEX: Index = 9;
 /// Writes a checkpoint with one key.
 fn write_checkpoint(disk: &SimDisk, directory: &str, index: Index) {
     let (cluster, terms) = (CLUSTER, vec![(1, 1)]);
-    let header =
-        CheckpointHeader { index, term: 1, cluster, terms, members: Vec::new(), configuration: None };
+    let header = CheckpointHeader {
+        index,
+        term: 1,
+        cluster,
+        terms,
+        members: Vec::new(),
+        configuration: None,
+        is_extended: false,
+    };
     let mut writer = CheckpointWriter::create(Arc::new(disk.clone()), directory.as_ref(), &header).unwrap();
     let mut records = Vec::new();
-    checkpoint::encode_record(b"key", 3, b"value", &mut records);
+    checkpoint::encode_record(extension::Item::plain(b"key", 3, b"value"), &mut records);
     writer.block(&Block::Records(records)).unwrap();
     writer.finish().unwrap();
 }

@@ -1,7 +1,8 @@
 //! When a write is acknowledged: what the client asks for, and what the cluster can meet.
 
 use quorate_protocol::Quorums;
-use quorate_protocol::request::{Acks, Write, WriteOptions};
+use quorate_protocol::extension::Write;
+use quorate_protocol::request::{Acks, WriteOptions};
 use quorate_protocol::response::Refusal;
 
 /// The condition on which a write is acknowledged to its client.
@@ -41,8 +42,8 @@ pub(super) fn ack_level(
     }
     if copies < quorum && write.is_conditional() {
         return Err(Refusal::BadRequest(format!(
-            "a write with a condition has a result only once {quorum} replicas hold it: ask for {quorum} copies \
-             or more, not {copies}"
+            "a write with a condition has a result only once {quorum} replicas hold it, and so has an increment: ask \
+             for {quorum} copies or more, not {copies}"
         )));
     }
     Ok(match options.progress {

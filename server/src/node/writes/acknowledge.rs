@@ -36,8 +36,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_protocol::entry::Entry;
+use quorate_protocol::extension::WriteResult;
 use quorate_protocol::request::SessionSequence;
-use quorate_protocol::response::{Outcome, Receipt, Refusal, WriteResult};
+use quorate_protocol::response::{Outcome, Receipt, Refusal};
 use quorate_protocol::{Durability, Index, NodeId, NodeSet, SequenceNumber, SessionId, Term};
 
 use super::durable_positions::DurablePositions;
@@ -221,26 +222,26 @@ impl Acknowledgements {
         replica: &Replica,
         entry: &Entry<'_>,
         applied: Applied,
+        found: Option<&[u8]>,
         effects: &mut impl Effects,
     ) {
         if !self.unapplied.is_empty()
-            && let Some((Some(at), _)) = entry.write()
+            && let Some((_, Some(at), _)) = entry.any_write()
         {
             self.unapplied.remove(&(at.session, at.sequence));
         }
         if let Some(Waiting { index, requester, copies }) =
             self.waiting.pop_front_if(|waiting| waiting.index == entry.index)
         {
-            let outcome = self.outcome(replica, entry.index, applied);
-            let lacks_copies = matches!(&outcome, Outcome::Written { receipt, .. }
-                if receipt.holders.len() < usize::from(copies));
-            if lacks_copies {
+            match self.outcome(replica, entry.index, applied) {
                 // The quorum was lowered since the request, so the write now waits for more copies than the
                 // quorum.
-                self.track(now, replica, index, requester, copies, false);
-                self.applied_tracked(replica, entry, applied, effects);
-            } else {
-                requester.tell(outcome, effects);
+                Ok((receipt, _)) if receipt.holders.len() < usize::from(copies) => {
+                    self.track(now, replica, index, requester, copies, false);
+                    self.applied_tracked(replica, entry, applied, effects);
+                }
+                Ok(written) => requester.tell_written(written, found, effects),
+                Err(refusal) => requester.refuse(refusal, effects),
             }
         } else if !self.tracked.is_empty() && self.tracked.contains_key(&entry.index) {
             self.applied_tracked(replica, entry, applied, effects);
@@ -259,16 +260,16 @@ impl Acknowledgements {
         let outcome = self.outcome(replica, entry.index, applied);
         let tracked = &mut self.tracked;
         match outcome {
-            Outcome::Written { receipt: Receipt { term, index, .. }, result } => {
+            Ok((Receipt { term, index, .. }, result)) => {
                 if let Some(write) = tracked.get_mut(&entry.index) {
                     // If the client has repeated the write, an earlier entry may have executed it. The
                     // replicas that hold this entry also hold the earlier one, so `holders` stays right.
                     (write.place, write.result) = ((term, index), Some(result));
                 }
             }
-            refused => {
+            Err(refusal) => {
                 if let Some(write) = tracked.remove(&entry.index) {
-                    write.requester.tell(refused, effects);
+                    write.requester.refuse(refusal, effects);
                 }
             }
         }
@@ -276,20 +277,22 @@ impl Acknowledgements {
 
     /// The answer to a write whose entry, at `index`, is applied. For a repeated write, this is the result of
     /// the first execution.
-    pub(crate) fn outcome(&self, replica: &Replica, index: Index, applied: Applied) -> Outcome<'static> {
+    pub(crate) fn outcome(
+        &self,
+        replica: &Replica,
+        index: Index,
+        applied: Applied,
+    ) -> Result<(Receipt, WriteResult), Refusal> {
         let (index, result) = match applied {
             Applied::Written(result) => (index, result),
             Applied::Nothing | Applied::Admitted(_) => (index, WriteResult::Applied { existed: 0 }),
             Applied::Repeated(done) => (done.index, done.result),
-            Applied::Refused(error) => return Outcome::Refused(error.into()),
+            Applied::Refused(error) => return Err(error.into()),
         };
         // The answer has the term of the entry, which may be older than the node's term. The client sends
         // this term and index with its session reads, so that these reads see the write (R23).
         let term = replica.terms().term(index).expect("what was done is in the log");
-        Outcome::Written {
-            receipt: self.receipt(replica, (term, index), replica.holders(index), true),
-            result,
-        }
+        Ok((self.receipt(replica, (term, index), replica.holders(index), true), result))
     }
 
     fn receipt(
@@ -337,16 +340,15 @@ impl Acknowledgements {
             let update = write.next_update(!learns || is_on_all);
             let is_committed = write.result.is_some();
             let receipt = self.receipt(replica, write.place, write.holders, is_committed);
-            let outcome = match update {
-                AckUpdate::Nothing => continue,
-                AckUpdate::Progress => Outcome::Progress { receipt },
-                AckUpdate::Stored => Outcome::Stored { receipt },
-                AckUpdate::Written(result) => Outcome::Written { receipt, result },
-            };
-            if outcome.is_last() {
+            match update {
+                AckUpdate::Nothing => {}
+                AckUpdate::Progress => write.requester.tell(Outcome::Progress { receipt }, effects),
+                AckUpdate::Stored => write.requester.tell(Outcome::Stored { receipt }, effects),
+                AckUpdate::Written(result) => write.requester.tell_written((receipt, result), None, effects),
+            }
+            if matches!(update, AckUpdate::Stored | AckUpdate::Written(_)) {
                 answered.push(*index);
             }
-            write.requester.tell(outcome, effects);
         }
         for index in answered {
             tracked.remove(&index);
@@ -454,7 +456,7 @@ impl Acknowledgements {
         match result {
             Some(result) => {
                 let receipt = self.receipt(replica, place, holders, true);
-                requester.tell(Outcome::Written { receipt, result }, effects);
+                requester.tell_written((receipt, result), None, effects);
             }
             None => requester.tell_unknown(index, holders.len() as u8, effects),
         }

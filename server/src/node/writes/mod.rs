@@ -3,11 +3,13 @@
 mod ack_level;
 mod acknowledge;
 mod durable_positions;
+mod extension;
 mod sessions;
 
 use quorate_protocol::Index;
-use quorate_protocol::entry::{Entry, Payload};
-use quorate_protocol::request::{Acks, Write, WriteOptions};
+use quorate_protocol::entry::Entry;
+use quorate_protocol::extension::Write;
+use quorate_protocol::request::{Acks, WriteOptions};
 use quorate_protocol::response::{Obstacle, Refusal};
 
 use super::access::changes_users;
@@ -18,15 +20,17 @@ use super::storage::growth;
 use crate::directory::Identity;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
-use crate::store::Applied;
+use crate::store::{Applied, History};
 use ack_level::{AckLevel, ack_level};
 use acknowledge::Acknowledgements;
+use extension::ExtensionInLog;
 use sessions::{EndingSessions, IdleSessions};
 
 /// The writes that are in the log and not answered, and what the leader knows about the ends of sessions.
 #[derive(Debug)]
 pub(super) struct Writes {
     pub(super) acknowledgements: Acknowledgements,
+    pub(super) extension: ExtensionInLog,
     ending: EndingSessions,
     idle: IdleSessions,
 }
@@ -35,6 +39,7 @@ impl Writes {
     pub(super) fn new(identity: &Identity) -> Self {
         Self {
             acknowledgements: Acknowledgements::new(identity.node, identity.durability),
+            extension: ExtensionInLog::default(),
             ending: EndingSessions::default(),
             idle: IdleSessions::default(),
         }
@@ -51,14 +56,15 @@ impl Writes {
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
         if let Some(known) = self.known_in_session(turn, options, write) {
-            requester.tell(known, effects);
+            let known = known?;
+            requester.tell_written(known, turn.base.storage.store.found(write, known.1), effects);
             return Ok(());
         }
         let changes_users = changes_users(write);
         if changes_users && turn.replica.leads_quorum(turn.now) {
             turn.base.access.check_change(requester.client, write, turn.replica, &turn.base.members)?;
         }
-        let (index, ack_level) = self.append(turn, options, write)?;
+        let (index, ack_level) = self.append(turn, options, write, effects)?;
         if changes_users {
             turn.base.access.change_appended(requester.client, turn.replica.term(), index);
         }
@@ -78,6 +84,7 @@ impl Writes {
         turn: &mut Turn<'_>,
         options: &WriteOptions,
         write: &Write<'_>,
+        effects: &impl Effects,
     ) -> Result<(Index, AckLevel), Refusal> {
         check(options, write)?;
         // Only the leader surely knows the present members and quorum. So any other node only says who leads,
@@ -89,10 +96,16 @@ impl Writes {
             WriteOptions { acks: Acks::Quorum, progress: false, .. } => AckLevel::COMMIT,
             _ => ack_level(options, write, turn.replica.quorums())?,
         };
-        check_disk(turn)?;
+        turn.base.check_disk(turn.now, turn.replica)?;
         let is_in_session = options.session.is_some();
-        let growth = growth(write, is_in_session);
         let storage = &mut turn.base.storage;
+        if storage.store.renews_too_much(write) {
+            return Err(Refusal::BadRequest(format!(
+                "one write can change the deadlines of at most {} MiB of keys and values: change fewer at once",
+                History::ENTRY_BYTES_MAX >> 20
+            )));
+        }
+        let growth = growth(write, is_in_session, &storage.store);
         if !storage.memory.admits(turn.now, &storage.store, growth, is_in_session) {
             return Err(Obstacle::MemoryFull.into());
         }
@@ -105,7 +118,7 @@ impl Writes {
                 }
             }
         }
-        let index = turn.propose(&Payload::Write { session: options.session, write: write.clone() })?;
+        let index = self.extension.propose(turn, options.session, write, effects)?;
         turn.base.storage.memory.appended(index, growth);
         if let Some(at) = &options.session
             && ack_level != AckLevel::COMMIT
@@ -123,15 +136,17 @@ impl Writes {
         replica: &Replica,
         entry: &Entry<'_>,
         applied: Applied,
+        found: Option<&[u8]>,
         effects: &mut impl Effects,
     ) {
-        self.acknowledgements.answer(now, replica, entry, applied, effects);
+        self.acknowledgements.answer(now, replica, entry, applied, found, effects);
         self.ending.applied(entry.index);
     }
 
     /// Gives up the entries up to `through`, because a checkpoint has replaced them.
     pub(super) fn skipped(&mut self, through: Index, effects: &mut impl Effects) {
         self.acknowledgements.answer_skipped(through, effects);
+        self.extension.skipped(through);
         self.ending.applied(through);
     }
 
@@ -140,6 +155,7 @@ impl Writes {
         if !is_on(Mutant::EndOfSessionsKept) {
             self.ending.truncated(after); // A truncated entry ends no sessions.
         }
+        self.extension.truncated(after);
         self.acknowledgements.answer_truncated(after, effects);
     }
 }
@@ -156,15 +172,4 @@ pub(super) fn check(options: &WriteOptions, write: &Write<'_>) -> Result<(), Ref
         ))),
         _ => Ok(()),
     }
-}
-
-/// Refuses a request if the disk of this leader cannot take entries. The refusal is temporary if another
-/// replica is about to take over the leadership.
-#[inline]
-fn check_disk(turn: &Turn<'_>) -> Result<(), Refusal> {
-    let Some(obstacle) = turn.base.storage.disk.obstacle() else { return Ok(()) };
-    Err(match turn.replica.can_be_done_without(turn.now) {
-        true => Refusal::NotReady(format!("{obstacle}; another node is about to lead, so try again")),
-        false => obstacle.into(),
-    })
 }

@@ -22,12 +22,13 @@
 use std::collections::VecDeque;
 
 use quorate_protocol::entry::{EndedSession, Payload};
-use quorate_protocol::request::{SessionSequence, Write, WriteOptions};
-use quorate_protocol::response::{Outcome, Refusal, SessionError};
+use quorate_protocol::extension::{Write, WriteResult};
+use quorate_protocol::request::{SessionSequence, WriteOptions};
+use quorate_protocol::response::{Receipt, Refusal, SessionError};
 use quorate_protocol::{Index, SessionId, Term, limits};
 
+use super::Writes;
 use super::ack_level::{AckLevel, ack_level};
-use super::{Writes, check_disk};
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
 use crate::node::requester::Requester;
@@ -115,12 +116,12 @@ impl Writes {
         turn: &Turn<'_>,
         options: &WriteOptions,
         write: &Write<'_>,
-    ) -> Option<Outcome<'static>> {
+    ) -> Option<Result<(Receipt, WriteResult), Refusal>> {
         let replica = &*turn.replica;
         let at = options.session.as_ref().filter(|_| replica.is_leader())?;
         let done = match turn.base.storage.store.known(at, write)? {
             Ok(done) => done,
-            Err(error) => return Some(Outcome::Refused(error.into())),
+            Err(error) => return Some(Err(error.into())),
         };
         // The client has sent this write before. The members or the quorum may have changed since. If the
         // quorum has risen, too few replicas may hold the entry of the first attempt. If members were
@@ -217,9 +218,7 @@ impl Writes {
 }
 
 fn propose(turn: &mut Turn<'_>, payload: &Payload<'_>) -> Result<Index, Refusal> {
-    if turn.replica.is_leader() {
-        check_disk(turn)?;
-    }
+    turn.base.check_disk(turn.now, turn.replica)?;
     turn.propose(payload)
 }
 

@@ -126,7 +126,7 @@ impl Check<'_> {
         let inspected = inspect(self.disk, &directory, base, may_be_absent, |seen| match seen {
             LogItem::Problem(error) => problems.push((error, of_damage)),
             LogItem::ObsoleteProblem(error) => problems.push((error, OBSOLETE)),
-            LogItem::Entry { entry, .. } if entry.index > newest => {
+            LogItem::Entry(entry) if entry.index > newest => {
                 if let Some(members) = &mut members {
                     members.set(entry.index, entry.membership_change());
                 }
@@ -136,7 +136,7 @@ impl Check<'_> {
                     members.truncate(after);
                 }
             }
-            LogItem::Segment { .. } | LogItem::Batch(_) | LogItem::Entry { .. } => {}
+            LogItem::Segment { .. } | LogItem::Batch(_) | LogItem::Entry(_) => {}
         });
         for (error, act) in problems {
             self.log_problem(error, act);

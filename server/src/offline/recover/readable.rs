@@ -58,7 +58,7 @@ pub(super) fn read(
             has_ended |= has_begun && last > base;
             damage.get_or_insert(error);
         }
-        LogItem::Entry { entry, .. } if entry.index > last && entry.term >= term => {
+        LogItem::Entry(entry) if entry.index > last && entry.term >= term => {
             has_ended |= entry.index > last + 1;
             if !has_ended && passed.is_ok() {
                 last = entry.index;
@@ -71,7 +71,7 @@ pub(super) fn read(
                 passed = on(Step::Truncate(last));
             }
         }
-        LogItem::Entry { .. } | LogItem::Batch(_) | LogItem::ObsoleteProblem(_) => {}
+        LogItem::Entry(_) | LogItem::Batch(_) | LogItem::ObsoleteProblem(_) => {}
     });
     let inspected = match inspected {
         Err(LogError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {

@@ -60,7 +60,15 @@ fn append(log: &mut Log, term: Term, index: Index, value: &str, commit: Index) {
 fn add_checkpoint(directory: &TempDir, identity: &Identity, term: Term, index: Index) -> PathBuf {
     let cluster = identity.cluster_id().unwrap();
     let terms = vec![(1, term)];
-    let header = CheckpointHeader { index, term, cluster, terms, members: Vec::new(), configuration: None };
+    let header = CheckpointHeader {
+        index,
+        term,
+        cluster,
+        terms,
+        members: Vec::new(),
+        configuration: None,
+        is_extended: false,
+    };
     let checkpoints = checkpoints_of(&directory.path().join("data"));
     CheckpointWriter::create(Arc::new(RealDisk), &checkpoints, &header).unwrap().finish().unwrap();
     checkpoint::path(&checkpoints, index)
@@ -98,8 +106,8 @@ fn recover(found: &Survivor) -> (Identity, Vec<String>) {
     let index = restored.checkpoint.index;
     let mut values = Vec::new();
     read_intact(&RealDisk, &checkpoint::path(&checkpoints_of(&found.to), index), index, |item| {
-        if let Item::Record(record) = item.unwrap() {
-            values.push(String::from_utf8_lossy(record.value).into_owned());
+        if let Item::Record(item) = item.unwrap() {
+            values.push(String::from_utf8_lossy(item.record.value).into_owned());
         }
     });
     (restored.identity, values)

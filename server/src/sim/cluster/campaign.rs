@@ -40,9 +40,9 @@ pub(super) fn setting(name: &str) -> Option<u64> {
     Some(value.parse().unwrap_or_else(|_| panic!("{name} is no number: {value}")))
 }
 
-/// Runs the cluster that `seed` determines. An error contains everything that is needed to find its cause.
-pub(super) fn run(seed: u64, seconds: u64, prints: bool) -> Result<Ran, String> {
-    let plan = Plan::new(seed);
+/// Runs the cluster of a plan. An error contains everything that is needed to find its cause.
+pub(super) fn run(plan: Plan, seconds: u64, prints: bool) -> Result<Ran, String> {
+    let seed = plan.seed;
     let mut cluster = Cluster::new(plan, prints);
     let faulty = (seconds * SECOND).saturating_sub(HEALING).max(SECOND);
     catch_unwind(AssertUnwindSafe(|| cluster.run(faulty))).map_err(|panic| {
@@ -99,7 +99,7 @@ fn campaign(first: u64, seeds: u64, seconds: u64) -> Sum {
                     if seed >= first + seeds {
                         return;
                     }
-                    let ran = run(seed, seconds, false);
+                    let ran = run(Plan::new(seed), seconds, false);
                     let is_failed = ran.is_err();
                     sum.lock().unwrap().add(seed, ran);
                     if is_failed {
@@ -117,7 +117,7 @@ fn many_clusters_keep_the_rules_whatever_goes_wrong() {
     let (seeds, seconds) = if is_exhaustive() { EVERYTHING } else { SAMPLE };
     let seconds = setting("QUORATE_SIM_SECONDS").unwrap_or(seconds);
     if let Some(seed) = setting("QUORATE_SEED") {
-        let ran = run(seed, seconds, true).unwrap_or_else(|failure| panic!("{failure}"));
+        let ran = run(Plan::new(seed), seconds, true).unwrap_or_else(|failure| panic!("{failure}"));
         return println!("trace {:016x}\n{}", ran.hash, ran.counts);
     }
     let began = Instant::now();
@@ -150,7 +150,7 @@ fn many_clusters_keep_the_rules_whatever_goes_wrong() {
 fn the_same_seed_is_the_same_run() {
     for seed in sample(0..12, 1) {
         let [one, other] =
-            [(); 2].map(|()| run(seed, 4, false).unwrap_or_else(|failure| panic!("{failure}")));
+            [(); 2].map(|()| run(Plan::new(seed), 4, false).unwrap_or_else(|failure| panic!("{failure}")));
         assert_eq!(one.hash, other.hash, "seed {seed}");
         assert!(one.counts.of(Happened::Commits) > 0, "seed {seed}");
     }

@@ -63,7 +63,7 @@ impl Cluster {
         let Some(pause) = self.plan.changes.filter(|_| self.is_faulty) else { return };
         let pause = self.changes.random.below(2 * pause + 1);
         self.schedule.after(pause, Happening::Change);
-        if self.plan.older.is_some_and(|(_, until)| self.schedule.now >= until) {
+        if self.plan.older.is_some_and(|older| self.schedule.now >= older.until) {
             self.upgrade();
         }
         self.ask_for_change();
@@ -104,7 +104,7 @@ impl Cluster {
             _ => leader,
         };
         // The previous release does not know such requests.
-        let Some(life) = self.members[asked].life.as_ref().filter(|life| !life.is_older) else { return };
+        let Some(life) = self.members[asked].life.as_ref().filter(|life| !life.is_older()) else { return };
         let life = life.number;
         self.changes.requests += 1;
         let request = self.changes.requests;

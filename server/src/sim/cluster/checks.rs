@@ -11,7 +11,10 @@ use super::holdings::Mark;
 use super::machine::{Machine, place_of};
 use super::schedule::Place;
 use super::trace::Happened;
+use crate::checkpoint;
 use crate::sim::node::node_id;
+use crate::sim::process::CHECKPOINTS;
+use crate::store::Store;
 
 impl Cluster {
     /// Checks the last committed entry: it must be on the disks of a quorum (R3), and every leader of this or
@@ -231,6 +234,7 @@ impl Cluster {
             self.check_beliefs(place);
         }
         self.check_bounds(place);
+        self.shut_out_older(place);
         self.notice_whole(place);
         if steps_down {
             self.counts.add(Happened::StepDowns);
@@ -303,13 +307,19 @@ impl Cluster {
         );
     }
 
+    /// Checks the content of a checkpoint that a node has just written.
+    pub(super) fn check_checkpoint(&self, place: Place, index: Index) {
+        let (path, mut store) = (checkpoint::path(CHECKPOINTS.as_ref(), index), Store::default());
+        checkpoint::read_intact(&self.members[place].disk, &path, index, |item| {
+            item.expect("a new checkpoint can be read").restore(&mut store);
+        });
+        store.restored(index);
+        self.oracle.check_store(index, &store, &format!("the checkpoint of node {}", place + 1));
+    }
+
     pub(super) fn check_store(&self, place: Place, applied: Index) {
         let Some(life) = &self.members[place].life else { return };
-        let everything =
-            quorate_protocol::request::Range { start: b"", end: quorate_protocol::request::RangeEnd::Open };
-        let items = life.process.node.store().scan(&everything);
         let what = format!("the store of node {}", place + 1);
-        self.oracle.check_store(applied, b"", items, &what);
-        self.oracle.check_sessions(applied, life.process.node.store(), &what);
+        self.oracle.check_store(applied, life.process.node.store(), &what);
     }
 }

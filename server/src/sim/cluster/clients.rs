@@ -1,4 +1,4 @@
-//! The clients, and the checks of every answer to them.
+//! The clients, and what they do with their answers.
 //!
 //! A client has several calls under way, and does not wait for a call that is being retried. Most of its
 //! writes are in its session. The code that applications use, `quorate_client::retry`, numbers and retries
@@ -10,26 +10,22 @@ use std::collections::BTreeMap;
 
 use quorate_client::retry::{Attempts, RetryDecision, RetryPolicy, Sequences, TryFailure, WriteId};
 use quorate_client::{Appended, Error};
-use quorate_protocol::entry::{Entry, Payload};
-use quorate_protocol::request::{
-    Acks, Consistency, Expected, Mutation, Operation, Range, RangeEnd, Request, SessionSequence, Token,
-    Write, WriteOptions,
-};
-use quorate_protocol::response::{
-    Item, Obstacle, Outcome, Receipt, Refusal, Response, SessionError, WriteResult,
-};
-use quorate_protocol::{Index, SessionId, parse};
+use quorate_protocol::extension::{self, WriteResult};
+use quorate_protocol::request::{Acks, Consistency, Expected, Token};
+use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, Response, SessionError};
+use quorate_protocol::{Index, parse, parse_prefix};
 
 use super::Cluster;
+use super::answers::{Answer, Read, Written};
 use super::changes::CHANGER;
+use super::deeds::{Deed, OperationKind, Paging};
 use super::machine::place_of;
-use super::oracle::{Came, count_of, value_of, value_of_count};
+use super::oracle::{count_of, value_of, value_of_count};
+use super::plan::key;
 use super::repeats::OTHER_PAYLOAD;
 use super::schedule::{Happening, MILLISECOND, Moment, Place, SECOND};
 use super::trace::{Happened, Line};
-
-/// The prefix of all keys except the counters.
-const PREFIX: &[u8] = b"key ";
+use crate::sim::effects::encoded;
 
 /// The client number of the operator, who requests leadership transfers and admissions, and does not wait for
 /// the answers.
@@ -64,21 +60,6 @@ pub(super) struct Client {
     wakes: Moment,
 }
 
-/// The content of a call.
-#[derive(Clone)]
-pub(super) struct Deed {
-    /// The number of the call, which is unique.
-    pub(super) number: u64,
-    what: OperationKind,
-    /// The acknowledgement that a write asks for.
-    pub(super) options: WriteOptions,
-    pub(super) key: Vec<u8>,
-    other: Vec<u8>,
-    pub(super) value: Vec<u8>,
-    /// The call's place in the client's session.
-    pub(super) slot: Option<WriteId>,
-}
-
 /// A call under way.
 struct Call {
     deed: Deed,
@@ -92,6 +73,9 @@ struct Call {
     floor: Index,
     tried: Index,
     tried_at: Moment,
+    /// When the first attempt began, and when the last one arrived at its node.
+    began: Moment,
+    arrived: Moment,
     /// The deadline, after which there is no further attempt.
     ends: Moment,
     /// Whether the client makes no other call until this one has ended.
@@ -99,87 +83,6 @@ struct Call {
     /// Whether the call has left an ended session and waits for a new one.
     waits_for_session: bool,
     is_sent_again: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum OperationKind {
-    Set,
-    Delete,
-    CompareAndSet(Expected),
-    /// Sets one key and deletes another.
-    Batch,
-    /// Increments a counter, based on the value that the client has read.
-    Count(Expected),
-    Get(Consistency),
-    Scan(Consistency),
-    OpenSession,
-    CloseSession(SessionId),
-}
-
-impl Deed {
-    /// The same call with another value.
-    pub(super) fn with_value(&self, value: Vec<u8>) -> Self {
-        Self { value, ..self.clone() }
-    }
-
-    pub(super) fn write(&self) -> Option<Write<'_>> {
-        let Self { key, other, value, .. } = self;
-        let set = Mutation::Set { key, value };
-        Some(match self.what {
-            OperationKind::Set => Write::One(set),
-            OperationKind::Delete => Write::One(Mutation::Delete { key }),
-            OperationKind::CompareAndSet(expected) | OperationKind::Count(expected) => {
-                Write::One(Mutation::CompareAndSet { key, expected, value })
-            }
-            OperationKind::Batch => Write::Batch(vec![set, Mutation::Delete { key: other }]),
-            OperationKind::Get(_)
-            | OperationKind::Scan(_)
-            | OperationKind::OpenSession
-            | OperationKind::CloseSession(_) => return None,
-        })
-    }
-
-    /// The operation as the client sends it now. `session` is the present session and sequence number of the
-    /// call, if it is a write in a session.
-    pub(super) fn operation(&self, session: Option<SessionSequence>) -> Operation<'_> {
-        let range = Range { start: PREFIX, end: RangeEnd::Prefix(PREFIX) };
-        match self.what {
-            OperationKind::Get(consistency) => Operation::Get { consistency, key: &self.key },
-            OperationKind::Scan(consistency) => Operation::Scan { consistency, range, items_max: 100 },
-            OperationKind::OpenSession => Operation::OpenSession,
-            OperationKind::CloseSession(session) => Operation::CloseSession { session },
-            _ => Operation::Write {
-                options: WriteOptions { session, ..self.options },
-                write: self.write().expect("the rest are writes"),
-            },
-        }
-    }
-
-    /// Whether the call writes a unique value.
-    pub(super) fn is_marked(&self) -> bool {
-        matches!(
-            self.what,
-            OperationKind::Set
-                | OperationKind::CompareAndSet(_)
-                | OperationKind::Batch
-                | OperationKind::Count(_)
-        )
-    }
-
-    /// Whether the call increments a counter.
-    pub(super) fn counts(&self) -> bool {
-        matches!(self.what, OperationKind::Count(_))
-    }
-
-    fn is_read(&self) -> bool {
-        matches!(self.what, OperationKind::Get(_) | OperationKind::Scan(_))
-    }
-
-    /// Whether only a leader answers the call.
-    fn is_for_leader(&self) -> bool {
-        use Consistency::{Local, Session};
-        !matches!(self.what, OperationKind::Get(Local | Session(_)) | OperationKind::Scan(Local | Session(_)))
-    }
 }
 
 impl Cluster {
@@ -224,9 +127,7 @@ impl Cluster {
         if deed.slot.is_some() {
             self.counts.add(Happened::SessionWrites);
         }
-        if deed.counts() {
-            self.counters.begins(&deed);
-        }
+        self.counters.begins(&deed);
         let number = deed.number;
         let call = Call {
             attempts: Attempts::new(repeat),
@@ -236,6 +137,8 @@ impl Cluster {
             floor,
             tried: floor,
             tried_at: now,
+            began: now,
+            arrived: now,
             ends: now + tries * plan.deadline,
             is_awaited: !matches!(deed.what, OperationKind::OpenSession | OperationKind::CloseSession(_)),
             waits_for_session: false,
@@ -260,9 +163,7 @@ impl Cluster {
         (call.tried, call.tried_at) = (tried, now);
         let stamp = call.deed.slot.map(|slot| sequences.stamp(slot));
         let id = number * TRIES + call.tries;
-        let operation = call.deed.operation(stamp);
-        let request = Request { id, deadline_ms: plan.deadline_ms(), operation };
-        let message = postcard::to_stdvec(&request).unwrap().into();
+        let message = call.deed.request(id, plan.deadline_ms(), stamp).into();
         let (to, deed) = (call.node, call.deed.clone());
         let delay = self.plan.network.delay + self.random.below(MILLISECOND);
         self.schedule.after(delay, Happening::Request { client, to, message });
@@ -282,8 +183,7 @@ impl Cluster {
         let (number, plan) = (self.calls, self.plan.clients);
         let quorums = self.oracle.configurations.newest().quorums();
         let random = &mut self.random;
-        let mut key = || [PREFIX, random.below(plan.keys).to_string().as_bytes()].concat();
-        let (mut key, other) = (key(), key());
+        let (mut key, other) = (plan.key(random), plan.key(random));
         let is_write = random.below(100) < plan.writes_in_100;
         let counter = format!("count {}", random.below(2)).into_bytes();
         let Client { token, revisions, .. } = &self.clients[client];
@@ -306,28 +206,30 @@ impl Cluster {
                 OperationKind::Count(expected)
             }
             (true, _) => OperationKind::Set,
-            (false, 0) => OperationKind::Scan(Consistency::Linearizable),
-            (false, 1) => OperationKind::Scan(Consistency::Local),
+            (false, 0) => OperationKind::Scan(Consistency::Linearizable, Paging::ALL),
+            (false, 1) => OperationKind::Scan(Consistency::Local, Paging::ALL),
             (false, 2) => OperationKind::Get(Consistency::Local),
             (false, 3..8) => OperationKind::Get(Consistency::Session(*token)),
-            (false, 8) => OperationKind::Scan(Consistency::Session(*token)),
+            (false, 8) => OperationKind::Scan(Consistency::Session(*token), Paging::ALL),
             (false, 10..14) => {
                 key = counter;
                 OperationKind::Get(Consistency::Linearizable)
             }
             (false, _) => OperationKind::Get(Consistency::Linearizable),
         };
-        let is_conditional = matches!(what, OperationKind::CompareAndSet(_) | OperationKind::Count(_));
-        let options = super::copies::choose(is_conditional, quorums, random);
-        let mut deed = Deed { number, what, options, key, other, value, slot: None };
+        let mut deed = Deed { key, other, value, ..Deed::new(number, what) };
+        self.extend(&mut deed);
+        let is_conditional = deed.write().is_some_and(|write| write.is_conditional());
+        deed.options = super::copies::choose(is_conditional, quorums, &mut self.random);
         let is_in_session =
             deed.write().is_some() && self.random.below(100) < self.plan.sessions.writes_in_100;
         // A counter's write must be in a session. Outside of a session, a client without an answer would have
         // to guess whether the counter has changed.
-        if is_in_session || deed.counts() {
+        let counts = matches!(deed.what, OperationKind::Count(_));
+        if is_in_session || counts {
             deed.slot = self.slot(client);
-            if deed.slot.is_none() && deed.counts() {
-                deed.what = OperationKind::Get(Consistency::Linearizable);
+            if deed.slot.is_none() && counts {
+                (deed.what, deed.is_extension) = (OperationKind::Get(Consistency::Linearizable), false);
             }
         }
         deed
@@ -361,9 +263,7 @@ impl Cluster {
     /// Makes a call in addition to the others.
     fn call_beside(&mut self, client: usize, what: OperationKind) {
         self.calls += 1;
-        let (number, options, nothing) = (self.calls, WriteOptions::default(), Vec::new);
-        let (key, other, value) = (nothing(), nothing(), nothing());
-        self.call(client, Deed { number, what, options, key, other, value, slot: None });
+        self.call(client, Deed::new(self.calls, what));
     }
 
     /// Tries a call again, if its deadline allows it.
@@ -431,7 +331,7 @@ impl Cluster {
     /// Handles an attempt without a result.
     fn failed(&mut self, client: usize, number: u64, failed: TryFailure) {
         let Some(call) = self.clients[client].calls.get_mut(&number) else { return };
-        if call.deed.is_read() {
+        if call.deed.consistency().is_some() {
             return self.ended(client, number, None);
         }
         call.is_under_way = false; // A later answer to this attempt is ignored.
@@ -489,45 +389,45 @@ impl Cluster {
             CHANGER => return self.change_answered(from, message),
             _ => {}
         }
-        let response: Response<'_> = parse(message).expect("what a node answers can be read");
-        if !response.outcome.is_last() {
+        let (id, answer) = Answer::parse(message);
+        if matches!(&answer, Answer::Released(outcome) if !outcome.is_last()) {
             return; // The answer was checked when the node sent it, and more answers follow.
         }
-        let (number, a_try) = (response.id / TRIES, response.id % TRIES);
+        let (number, a_try) = (id / TRIES, id % TRIES);
         if a_try >= COPY {
-            return self.copy_answered(number, a_try == OTHER_PAYLOAD, from, &response.outcome);
+            return self.copy_answered(number, a_try == OTHER_PAYLOAD, from, &answer);
         }
-        let call = self.clients[client].calls.get(&number).filter(|call| call.waits_for(response.id));
-        let Some(Call { deed, floor, tried, tried_at, .. }) = call else { return };
-        let (deed, floor, tried, tried_at) = (deed.clone(), *floor, *tried, *tried_at);
-        match &response.outcome {
-            Outcome::Written { receipt, result } => {
-                assert!(
-                    receipt.index > floor,
-                    "entry {} was committed before it was asked for",
-                    receipt.index
-                );
-                self.check_written(&deed, receipt, result);
-                self.check_wish(deed.options, tried_at, from, receipt);
-                if receipt.index <= tried {
-                    self.count_repeat(from, receipt.index);
-                }
-                self.written(client, number, receipt, result);
+        let call = self.clients[client].calls.get(&number).filter(|call| call.waits_for(id));
+        let Some(&Call { ref deed, floor, tried, tried_at, began, arrived, .. }) = call else { return };
+        let deed = deed.clone();
+        let has_its_form = matches!(answer, Answer::Extension(_)) == deed.is_extension;
+        if let Some(written @ Written { receipt, result, .. }) = answer.written().filter(|_| has_its_form) {
+            assert!(receipt.index > floor, "entry {} was committed before it was asked for", receipt.index);
+            if let Some(write) = deed.write() {
+                self.check_conditions(began, receipt.index, &write, result);
             }
-            Outcome::Value { token, value } => {
-                self.has_read(client, &deed, floor, from, *token);
-                self.oracle.check_read(&deed.key, *token, *value);
-                let seen = value.map(|value| (value.revision, count_of(value.value)));
+            self.check_written(&deed, written);
+            self.check_wish(deed.options, tried_at, from, &receipt);
+            if receipt.index <= tried {
+                self.count_repeat(from, written);
+            }
+            return self.written(client, number, &receipt, result);
+        }
+        if let Some(read) = answer.read(&deed).filter(|_| has_its_form) {
+            self.has_read(client, &deed, floor, from, read.token);
+            if deed.is_for_leader() {
+                let covers = self.covered(&deed, &read);
+                self.check_linearizable((began, arrived), (from, read.token.index), &covers, &read.items);
+            }
+            self.check_read(&deed, &read);
+            if let OperationKind::Get(_) = deed.what {
+                let seen = read.items.first().map(|its| (its.record.revision, count_of(its.record.value)));
                 self.clients[client].knows(&deed.key, seen);
-                self.ended(client, number, None);
             }
-            Outcome::Page { token, items, more } => {
-                self.has_read(client, &deed, floor, from, *token);
-                assert!(!more, "there are fewer keys");
-                let items = items.iter().map(|Item { key, versioned }| Item { key, versioned: *versioned });
-                self.oracle.check_store(token.index, PREFIX, items, "a page");
-                self.ended(client, number, None);
-            }
+            return self.ended(client, number, None);
+        }
+        let Answer::Released(outcome) = &answer else { panic!("{answer:?} is no answer to what was asked") };
+        match outcome {
             Outcome::Stored { receipt } => {
                 self.stored(deed.options, receipt);
                 self.ended(client, number, None);
@@ -544,36 +444,16 @@ impl Cluster {
         }
     }
 
-    /// Checks an acknowledged write: it must be committed at the index in its receipt, with the effect in its
-    /// result.
-    pub(super) fn check_written(&self, deed: &Deed, receipt: &Receipt, result: &WriteResult) {
-        let index = receipt.index;
-        let entry = self.oracle.committed(index);
-        let entry = entry.unwrap_or_else(|| panic!("entry {index} is acknowledged, but not committed"));
-        let payload = Entry::parse(&entry.bytes).unwrap().payload().unwrap();
-        match (&payload, deed.what) {
-            (Payload::OpenSession, OperationKind::OpenSession) => {}
-            (Payload::EndSessions(ended), OperationKind::CloseSession(session)) => {
-                assert_eq!(ended.iter().map(|ended| ended.session).collect::<Vec<_>>(), [session]);
-            }
-            (Payload::Write { session, write }, _) => {
-                let slot =
-                    session.map(|SessionSequence { session, sequence, .. }| WriteId { session, sequence });
-                assert_eq!((slot, Some(write)), (deed.slot, deed.write().as_ref()), "entry {index}");
-            }
-            other => panic!("entry {index} is acknowledged: {other:?}"),
-        }
-        assert_eq!(receipt.term, entry.term, "the term of the receipt of entry {index}");
-        assert_eq!(Came::To(*result), entry.came, "what entry {index} did");
-        let mark = self.oracle.mark(index);
-        for holder in receipt.holders.iter() {
-            let held = self.members[place_of(holder)].has_ever_held(index, mark);
-            assert!(held, "node {holder} is said to hold entry {index}");
+    /// The keys that a read shows if they are there.
+    fn covered(&self, deed: &Deed, read: &Read<'_>) -> Vec<Vec<u8>> {
+        match deed.what {
+            OperationKind::Scan(..) if !read.more => (0..self.plan.clients.keys).map(key).collect(),
+            _ => deed.keys().into_iter().map(Vec::from).collect(),
         }
     }
 
     /// Ends a call with its result.
-    fn written(&mut self, client: usize, number: u64, receipt: &Receipt, result: &WriteResult) {
+    fn written(&mut self, client: usize, number: u64, receipt: &Receipt, result: WriteResult) {
         let (Receipt { term, index, .. }, lingers) = (*receipt, self.random.below(4) == 0);
         let Client { calls, sequences, .. } = &mut self.clients[client];
         let Some(Call { deed, tried, tried_at, is_awaited, .. }) = calls.remove(&number) else { return };
@@ -607,9 +487,7 @@ impl Cluster {
     }
 
     fn has_read(&mut self, client: usize, deed: &Deed, floor: Index, from: Place, token: Token) {
-        let (OperationKind::Get(consistency) | OperationKind::Scan(consistency)) = deed.what else {
-            panic!("what was written is answered as a read");
-        };
+        let consistency = deed.consistency().expect("what was written is not answered as a read");
         self.oracle.check_token(token);
         match consistency {
             Consistency::Linearizable => assert!(
@@ -644,6 +522,10 @@ impl Cluster {
             Refusal::BadRequest(_) if has_copies && self.plan.changes.is_some() => {}
             Refusal::NotLeader { leader: Some(hint) } => self.clients[client].leader = place_of(hint.node),
             Refusal::TokenLost => panic!("what client {client} has seen is lost"),
+            // A leader knows of an upgrade only when that node has connected again.
+            Refusal::Unsupported(_) if deed.is_extension && self.older.has_run => {
+                self.counts.add(Happened::RefusedForOlder);
+            }
             Refusal::BadRequest(_) | Refusal::Unsupported(_) | Refusal::BadFrame(_) => {
                 panic!("a good request is refused: {refusal}");
             }
@@ -666,14 +548,23 @@ impl Cluster {
     }
 
     pub(super) fn request_arrives(&mut self, client: usize, to: Place, message: std::rc::Rc<[u8]>) {
+        let request = parse_prefix::<u64>(&message).expect("a request begins with its id");
         let Some(life) = &mut self.members[to].life else {
             // A node that is down refuses the connection.
             if ![OPERATOR, CHANGER].contains(&client) {
-                let request = parse::<Request<'_>>(&message).expect("a client sent it").id;
                 self.schedule.after(MILLISECOND, Happening::Unsent { client, request });
             }
             return;
         };
+        if life.is_older() && parse::<extension::Request<'_>>(&message).is_ok() {
+            let outcome = Outcome::Refused(Refusal::Unsupported("this release does not know that".into()));
+            let message = encoded(&Response { id: request, outcome }).into();
+            return self.schedule.after(MILLISECOND, Happening::Response { client, from: to, message });
+        }
+        let call = self.clients.get_mut(client).and_then(|its| its.calls.get_mut(&(request / TRIES)));
+        if let Some(call) = call.filter(|call| call.waits_for(request)) {
+            call.arrived = self.schedule.now;
+        }
         let arrived = super::machine::Arrived::Request { client: client as u64, message: message.clone() };
         life.inbox.push_back(arrived);
         self.trace.note(self.schedule.now, Line::Asked { client, to, message });

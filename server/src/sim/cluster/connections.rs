@@ -7,15 +7,10 @@
 //!
 //! An address may lead to another node than the wanted one: for a while, or for good if a learner was added
 //! under another name of a member. Such an attempt must change nothing (R26).
-//!
-//! In some runs, one node begins with the previous release, which does not know entries that set a
-//! configuration. No other node sends it such an entry. A node whose log has one does not connect to the
-//! older node until that node is upgraded. Its links carry no postscripts, and their hellos name no node.
 
-use quorate_protocol::entry::{self, Entry, MembershipChange};
 use quorate_protocol::handshake::ReplicaIdentity;
-use quorate_protocol::peer::PeerMessage;
-use quorate_protocol::{Member, NodeSet, REPLICA_VERSION, VERSION, parse};
+use quorate_protocol::peer::POSTSCRIPT_VERSION;
+use quorate_protocol::{Member, NodeSet};
 
 use super::Cluster;
 use super::machine::Arrived;
@@ -88,7 +83,7 @@ impl Cluster {
     /// Lets the node `to` handle a hello that was sent for `wanted`. Returns whether it accepts the connection.
     fn accepts(&mut self, from: Place, wanted: Place, to: Place, identity: &ReplicaIdentity) -> bool {
         let version = self.version(from).min(self.version(to));
-        let named = (version == REPLICA_VERSION).then(|| node_id(wanted as u8 + 1));
+        let named = (version >= POSTSCRIPT_VERSION).then(|| node_id(wanted as u8 + 1));
         let is_wanted = self.members[to].life.as_ref().is_some_and(|life| life.process.node.is_wanted(named));
         if !is_wanted || self.network.is_cut(to, from) || self.is_too_old(from, to) {
             return false;
@@ -111,7 +106,7 @@ impl Cluster {
         if self.accepts(from, wanted, to, identity) {
             self.hang_up(from, to);
         }
-        let is_older = self.version(from).min(self.version(to)) < REPLICA_VERSION;
+        let is_older = self.version(from).min(self.version(to)) < POSTSCRIPT_VERSION;
         assert!(
             is_older || self.network.link(from, to).connection == good,
             "node {} has lost its connection to node {} by a hello for node {}",
@@ -181,50 +176,10 @@ impl Cluster {
         }
     }
 
-    fn hang_up(&mut self, from: Place, to: Place) {
+    pub(super) fn hang_up(&mut self, from: Place, to: Place) {
         let connection = self.network.link(from, to).connection;
         if let Some(connection) = connection {
             self.break_connection(from, to, connection);
-        }
-    }
-
-    /// The protocol version that a node speaks with other replicas.
-    fn version(&self, place: Place) -> u16 {
-        let is_older = self.members[place].life.as_ref().is_some_and(|life| life.is_older);
-        if is_older { VERSION } else { REPLICA_VERSION }
-    }
-
-    /// Whether one of two nodes runs a release that cannot read all entries in the other node's log.
-    fn is_too_old(&self, one: Place, other: Place) -> bool {
-        let refuses = |place: Place| {
-            let life = self.members[place].life.as_ref();
-            life.is_some_and(|life| life.process.node.refuses_older_replicas())
-        };
-        self.version(one) != self.version(other) && (refuses(one) || refuses(other))
-    }
-
-    /// Checks that a node with the previous release receives nothing that the previous release cannot read.
-    pub(super) fn check_older(&self, to: Place, message: &[u8]) {
-        if self.version(to) == REPLICA_VERSION {
-            return;
-        }
-        let message = parse(message).expect("the previous release reads no postscript");
-        let PeerMessage::Append(append) = message else { return };
-        let is_unknown = |entry: &Entry<'_>| {
-            let change = entry.membership_change();
-            matches!(change, Some(MembershipChange::Configure(_) | MembershipChange::Settle))
-        };
-        let unknown = entry::iterate(append.entries).flatten().find(is_unknown);
-        let unknown = unknown.map(|entry| entry.index);
-        assert_eq!(unknown, None, "node {} receives an entry that its release does not know", to + 1);
-    }
-
-    /// Upgrades the node that runs the previous release. Its process is stopped, and starts again later.
-    pub(super) fn upgrade(&mut self) {
-        let Some((place, _)) = self.plan.older.take() else { return };
-        self.counts.add(Happened::Upgrades);
-        if self.members[place].life.is_some() {
-            self.stopped(place, "is upgraded", false);
         }
     }
 }

@@ -2,11 +2,11 @@
 //! options, and checks the receipts.
 
 use quorate_protocol::Quorums;
-use quorate_protocol::parse;
 use quorate_protocol::request::{Acks, WriteOptions};
-use quorate_protocol::response::{Outcome, Receipt, Response};
+use quorate_protocol::response::{Outcome, Receipt};
 
 use super::Cluster;
+use super::answers::Answer;
 use super::machine::place_of;
 use super::schedule::{Moment, Place};
 use super::trace::Happened;
@@ -40,17 +40,17 @@ impl Cluster {
     /// Checks the replicas that an answer names as holders of an entry, at the time when the answer is sent.
     /// Each of them must have the entry on its disk, unless it has heard of a later leader, which may have
     /// replaced the entry.
-    pub(super) fn check_copies(&mut self, message: &[u8]) {
-        let response: Response<'_> = parse(message).expect("what a node answers can be read");
-        let receipt = match &response.outcome {
-            Outcome::Progress { receipt } => {
+    pub(super) fn check_copies(&mut self, answer: &Answer<'_>) {
+        let receipt = match (answer, answer.written()) {
+            (Answer::Released(Outcome::Progress { receipt }), _) => {
                 self.counts.add(Happened::Progresses);
-                receipt
+                *receipt
             }
-            Outcome::Stored { receipt } | Outcome::Written { receipt, .. } => receipt,
+            (Answer::Released(Outcome::Stored { receipt }), _) => *receipt,
+            (_, Some(written)) => written.receipt,
             _ => return,
         };
-        let Receipt { term, index, survives_failover, survivable_losses, .. } = *receipt;
+        let Receipt { term, index, survives_failover, survivable_losses, .. } = receipt;
         for holder in receipt.holders.iter() {
             let member = &self.members[place_of(holder)];
             let holds = member.promise.term > term || member.has_ever_had(index, term);

@@ -115,6 +115,7 @@ impl Cluster {
     /// lead.
     fn come_to_rest(&mut self) {
         self.is_quiet = true;
+        self.check_sweeps();
         let is_at_rest = |cluster: &Self| {
             let last = cluster.oracle.last();
             let members = cluster.oracle.configurations.newest();
@@ -140,7 +141,7 @@ impl Cluster {
         LIVENESS_BOUND + 100 * self.plan.disk.promise_sync
     }
 
-    fn wait(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
+    pub(super) fn wait(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
         let bound = self.liveness_bound();
         let until = self.schedule.now + bound;
         while !done(self) {

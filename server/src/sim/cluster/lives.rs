@@ -54,6 +54,7 @@ impl Cluster {
         }
         self.check_store(place, found.applied);
         self.counts.add(Happened::Restarts);
+        self.count_deadlines(found.applied, Happened::RestartsWithDeadlines);
         self.node_note(place, || format!("starts, has applied {}, promised {promise:?}", found.applied));
         self.want_turn(place);
         self.later(place, MILLISECOND, Doing::Tick);

@@ -7,10 +7,12 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::peer::POSTSCRIPT_VERSION;
-use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, Term, parse};
+use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, REPLICA_VERSION, Term, parse};
 
+use super::clocks::WallClock;
 use super::directories::Unused;
 use super::harm::Harm;
 use super::holdings::{Holdings, Mark};
@@ -54,8 +56,8 @@ pub(super) fn place_of(node: NodeId) -> Place {
 pub(super) struct Life {
     pub(super) number: LifeNumber,
     pub(super) process: Process,
-    /// Whether the node runs the previous release.
-    pub(super) is_older: bool,
+    /// The protocol version that the node speaks with other replicas.
+    pub(super) version: u16,
     /// The nodes to which this one connects. The set may contain this node, too.
     pub(super) peers: NodeSet,
     /// The speed of the disk, and the random part of it, for the small files that a turn waits for.
@@ -68,6 +70,8 @@ pub(super) struct Life {
     began: Moment,
     /// How much too fast the node's clock runs, in parts per million. A slow clock has a negative value.
     drift: i64,
+    /// What the wall clock has shown in each turn.
+    pub(super) wall_times: Vec<Timestamp>,
     /// The node's last turn of the event loop lasts until this time.
     pub(super) busy_until: Moment,
     pub(super) inbox: VecDeque<Arrived>,
@@ -91,6 +95,11 @@ pub(super) struct Life {
 }
 
 impl Life {
+    /// Whether the node runs an earlier release.
+    pub(super) fn is_older(&self) -> bool {
+        self.version < REPLICA_VERSION
+    }
+
     /// Records the protocol version of a new connection to another node.
     pub(super) fn sends_with(&mut self, to: NodeId, version: u16) {
         match version < POSTSCRIPT_VERSION {
@@ -119,6 +128,7 @@ pub(super) struct Machine {
     pub(super) place: Place,
     pub(super) disk: SimDisk,
     pub(super) holdings: Holdings,
+    pub(super) clock: WallClock,
     pub(super) lives: LifeNumber,
     pub(super) life: Option<Life>,
     /// The term and vote on the node's disk, and those that the node was storing when its process ended.
@@ -154,6 +164,7 @@ impl Machine {
             place,
             disk: SimDisk::default(),
             holdings: Holdings::default(),
+            clock: WallClock::default(),
             lives: 0,
             life: None,
             promise: Promise::default(),
@@ -217,7 +228,10 @@ impl Machine {
         self.lives += 1;
         self.life = Some(Life {
             number: self.lives,
-            is_older: plan.older.is_some_and(|(place, _)| place == self.place),
+            version: plan
+                .older
+                .filter(|its| its.place == self.place)
+                .map_or(REPLICA_VERSION, |its| its.version),
             peers: process.node.member_addresses().keys().copied().collect(),
             process,
             disk: plan.disk,
@@ -226,6 +240,7 @@ impl Machine {
             installed: 0,
             began: now,
             drift: random.below(20_001) as i64 - 10_000,
+            wall_times: Vec::new(),
             busy_until: now,
             inbox: VecDeque::new(),
             is_turn_due: false,
@@ -287,6 +302,8 @@ impl Machine {
         self.find_room(now);
         let Some(life) = &mut self.life else { return (Vec::new(), Ok(())) };
         life.is_turn_due = false;
+        life.process.effects.wall_clock = self.clock.at(now);
+        life.wall_times.push(life.process.effects.wall_clock);
         let time = life.time(now);
         for arrived in std::mem::take(&mut life.inbox) {
             life.take(time, arrived);
@@ -511,9 +528,10 @@ impl Life {
             Arrived::Message { from, ref message } => {
                 Event::message(from, message).expect("what a node sends can be read")
             }
-            Arrived::Request { client, ref message } => {
-                Event::Request { client, request: parse(message).expect("what a client sends can be read") }
-            }
+            Arrived::Request { client, ref message } => match parse(message) {
+                Ok(request) => Event::Request { client, request },
+                Err(_) => Event::Extension { client, request: parse(message).expect("a client sent it") },
+            },
             Arrived::ClientClosed(client) => Event::ClientClosed(client),
             Arrived::Log(event) => Event::Log(event),
             Arrived::LogRead { to, read } => Event::LogRead { to, read },

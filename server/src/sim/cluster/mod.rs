@@ -8,11 +8,14 @@
 //! - `plan`: the parts of a run that are fixed at its start: m and n, sizes, timeouts, possible faults.
 //! - `schedule`: simulated time.
 //! - `machine`: a node with its disk and its successive processes. `lives`: their start and end.
+//!   `clocks`: its wall clock. `older`: a node of an earlier release.
 //! - `holdings`: the entries that a node's disk must hold. `harm`: disks that lose data. `directories`: disks
 //!   that are replaced, and come back.
 //! - `network`, `connections`, `clients` (with `copies` for acknowledgements, and `repeats` for repeated
 //!   writes), `watchers`, `departed` (clients that disconnect at once), `changes` (a client that changes the
 //!   members and the quorum), `reads` (the work of other threads) and `faults`: everything around the nodes.
+//! - `deeds`: what a call asks for. `steps`: the choice of deadlines, conditions and increments. `answers`: what
+//!   the result of a call must be. `expiry` and `increments`: what these two promise. `keys`: their model.
 //! - `oracle`: the committed entries, the rules, and the reason why the checks prove linearizability.
 //!   `configurations`: the members at each index. `checks`: the rules for nodes and their messages. `rounds`
 //!   and `bounds`: the rules for heartbeats and queues. `divergence`: the nodes' own comparisons.
@@ -43,26 +46,33 @@
 //! - The parts of the event loop around a node: sockets, buffers, threads.
 
 mod absence;
+mod answers;
 mod bounds;
 mod campaign;
 mod changes;
 mod checks;
 mod clients;
+mod clocks;
 mod configurations;
 mod connections;
 mod copies;
+mod deeds;
 mod departed;
 mod directories;
 mod divergence;
+mod expiry;
 mod faults;
 mod few;
 mod harm;
 mod healing;
 mod holdings;
+mod increments;
+mod keys;
 mod lives;
 mod machine;
 mod mutants;
 mod network;
+mod older;
 mod oracle;
 mod plan;
 mod reads;
@@ -70,6 +80,7 @@ mod repeats;
 mod returns;
 mod rounds;
 mod schedule;
+mod steps;
 mod text;
 mod trace;
 mod watchers;
@@ -81,7 +92,7 @@ use std::time::Instant;
 
 use quorate_client::retry::TryFailure;
 use quorate_protocol::Index;
-use quorate_protocol::entry::{Entry, Payload};
+use quorate_protocol::entry::{self, Entry, Payload};
 use quorate_protocol::peer::PeerMessage;
 
 use crate::checkpoint::CheckpointEvent;
@@ -89,15 +100,20 @@ use crate::log::{Durable, LogCommand, LogError, LogEvent};
 use crate::node::NodeError;
 use crate::sim::Random;
 use crate::sim::effects::{Effect, Stored};
+use crate::sim::history::checksum_of;
 
+use answers::Answer;
 use changes::{CHANGER, Changes};
-use clients::{Client, Deed};
+use clients::Client;
+use deeds::Deed;
 use directories::Shuffle;
+use expiry::Gone;
 use faults::Repair;
 use machine::{Arrived, Machine, place_of};
 use network::Network;
+use older::Older;
 use oracle::Oracle;
-use plan::Plan;
+use plan::{Plan, random_of};
 use repeats::Counters;
 use returns::Return;
 use rounds::Rounds;
@@ -119,6 +135,8 @@ struct Ran {
 struct Cluster {
     plan: Plan,
     random: Random,
+    /// The random numbers for steps and wall clocks, so that a run without them does not depend on them.
+    step_random: Random,
     schedule: Schedule,
     members: Vec<Machine>,
     network: Network,
@@ -133,7 +151,9 @@ struct Cluster {
     /// Calls made so far.
     calls: u64,
     counters: Counters,
+    gone: Gone,
     changes: Changes,
+    older: Older,
     /// The calls that were sent again, by number.
     repeated: BTreeMap<u64, Deed>,
     /// The writes whose results the clients have, but whose sequence numbers the clients still keep in use,
@@ -158,6 +178,7 @@ impl Cluster {
         let members = plan.members();
         Self {
             random: Random::new(plan.seed ^ 0x5eed),
+            step_random: random_of(plan.seed ^ 0xc10c),
             schedule: Schedule::default(),
             members: (0..members).map(|place| Machine::new(place, epoch)).collect(),
             network: Network::new(plan.network, plan.alias() + 1),
@@ -169,7 +190,9 @@ impl Cluster {
             connections: 0,
             calls: 0,
             counters: Counters::default(),
+            gone: Gone::default(),
             changes: Changes::new(plan.seed),
+            older: Older::new(&plan),
             repeated: BTreeMap::new(),
             lingering: BTreeMap::new(),
             oracle: Oracle::new(plan.sessions.timeout, plan.quorums()),
@@ -190,6 +213,7 @@ impl Cluster {
         for place in 0..self.plan.members() {
             self.start(place);
         }
+        self.start_clocks();
         self.add_clients();
         self.add_watchers();
         self.schedule.at(self.plan.first_fault, Happening::Fault);
@@ -198,6 +222,8 @@ impl Cluster {
         }
         if self.plan.changes.is_some() {
             self.schedule.at(self.plan.first_fault, Happening::Change);
+        } else if let Some(older) = self.plan.older {
+            self.schedule.at(older.until, Happening::Upgrade);
         }
         self.run_until(faulty);
         let healed_after = self.heal();
@@ -263,6 +289,8 @@ impl Cluster {
             Happening::EndLinger { client, number } => self.end_linger(client, number),
             Happening::Operator => self.operator_looks(),
             Happening::Change => self.change_configuration(),
+            Happening::Upgrade => self.upgrade(),
+            Happening::ClockJump => self.jump_clock(),
             Happening::Fault => self.fault(),
             Happening::Repair(repair) => self.repair(repair),
         }
@@ -342,11 +370,15 @@ impl Cluster {
 
     fn turn(&mut self, place: Place) {
         let (effects, done) = self.members[place].turn(self.schedule.now);
+        let installs = effects.iter().any(|(_, effect)| matches!(effect, Effect::Discard { .. }));
         self.carry_out(place, effects);
         if let Err(error) = done {
             return self.node_stops(place, error);
         }
         self.check_state(place);
+        if installs {
+            self.check_store(place, self.applied(place));
+        }
         self.drive_log(place);
     }
 
@@ -440,23 +472,29 @@ impl Cluster {
         for (client, answer) in answers {
             match client as usize {
                 CHANGER => self.check_done(place, &answer),
-                _ => self.check_copies(&answer),
+                _ => {
+                    let (_, answer) = Answer::parse(&answer);
+                    self.check_copies(&answer);
+                    self.check_time_of_answer(place, &answer);
+                }
             }
         }
     }
 
     fn ask_log(&mut self, place: Place, at: Moment, command: LogCommand) {
-        let member = &mut self.members[place];
         if let LogCommand::Append { first, entries, .. } = &command {
-            let previous = member.holdings.given_term(first - 1);
+            let previous = self.members[place].holdings.given_term(first - 1);
             let mut previous = previous.unwrap_or_else(|| panic!("entry {first} leaves a gap in the log"));
-            for (index, mark) in (*first..).zip(holdings::marks(entries)) {
-                self.oracle.made(index, mark, previous);
-                previous = mark.0;
+            for entry in entry::iterate(entries).map(|entry| entry.expect("an entry for the log is whole")) {
+                if self.oracle.made(entry.index, (entry.term, checksum_of(entry.bytes)), previous) {
+                    self.check_time_of_entry(place, &entry);
+                    self.check_entry_for_older(&entry);
+                }
+                previous = entry.term;
             }
             self.oracle.appended(entries);
         }
-        member.ask_log(at, command);
+        self.members[place].ask_log(at, command);
     }
 
     fn apply(&mut self, place: Place, index: Index, bytes: &[u8]) {
@@ -468,6 +506,7 @@ impl Cluster {
         if self.oracle.applied(&entry, by, self.schedule.now) {
             self.counts.add(Happened::Commits);
             self.count_sessions(&entry);
+            self.count_expiries(&entry);
             if let Some(change) = entry.membership_change() {
                 self.check_change(index, &change);
             }
@@ -494,6 +533,7 @@ impl Cluster {
             life.applied = life.installed;
             let index = life.installed;
             self.counts.add(Happened::Installs);
+            self.count_deadlines(index, Happened::InstallsWithDeadlines);
             self.node_note(place, || format!("goes on after checkpoint {index}"));
         }
     }
@@ -585,7 +625,9 @@ impl Cluster {
             Some(event) => {
                 if let CheckpointEvent::Written(info) = &event {
                     self.counts.add(Happened::Checkpoints);
-                    self.oracle.checkpoint(place, info.index, info.hash);
+                    if self.oracle.checkpoint(place, info.index, info.hash) {
+                        self.check_checkpoint(place, info.index);
+                    }
                     self.trace.note(now, Line::Reached(place, "checkpoint at", info.index));
                 }
                 self.arrives(place, Arrived::Checkpoint(event));

@@ -27,6 +27,7 @@
 //! - `PartsUnheard`: messages arrive whole here (`replica/tests/slow_lines.rs`).
 
 use super::campaign::{run, setting};
+use super::plan::Plan;
 use crate::mutant::{Mutant, with};
 use crate::sim::is_exhaustive;
 
@@ -38,12 +39,15 @@ const SECONDS: u64 = 10;
 
 /// The sample: mutants that many seeds find, each with such a seed. Any change of a node may change what a
 /// seed does. The search then goes on with the next seeds, and the table shows which one to write here.
-const SAMPLE: [(Mutant, u64); 5] = [
+const SAMPLE: [(Mutant, u64); 8] = [
     (Mutant::AckBeforeSync, 0),
     (Mutant::ElectionWithoutMajority, 7),
     (Mutant::FollowerAppliesAboveCommit, 4),
     (Mutant::TokenIgnored, 4),
     (Mutant::DoneAgain, 0),
+    (Mutant::DeadlinesNotInCheckpoint, 0),
+    (Mutant::BusyKeyNeverExpires, 0),
+    (Mutant::VersionsIgnored, 18),
 ];
 
 const MUTANTS: [Mutant; 35] = [
@@ -84,10 +88,21 @@ const MUTANTS: [Mutant; 35] = [
     Mutant::PassingDiskCounted,
 ];
 
+/// The mutants that need steps. The others are looked for in runs without steps, like a third of a campaign.
+const OF_STEPS: [Mutant; 7] = [
+    Mutant::AppliedWithOwnClock,
+    Mutant::DueKeyShown,
+    Mutant::DueKeyOnlyHidden,
+    Mutant::DeadlinesNotInCheckpoint,
+    Mutant::BusyKeyNeverExpires,
+    Mutant::IncrementNotRemembered,
+    Mutant::VersionsIgnored,
+];
+
 /// The mutants to look for, each with its first seed.
 fn wanted() -> Vec<(Mutant, u64)> {
     let first = setting("QUORATE_SIM_FIRST").unwrap_or(0);
-    let all = MUTANTS.into_iter().map(|mutant| (mutant, first));
+    let all = MUTANTS.into_iter().chain(OF_STEPS).map(|mutant| (mutant, first));
     match std::env::var("QUORATE_SIM_MUTANTS") {
         Ok(names) => {
             all.filter(|(mutant, _)| names.split(',').any(|name| name == format!("{mutant:?}"))).collect()
@@ -102,7 +117,8 @@ fn known_bugs_are_found() {
     let seeds = setting("QUORATE_SIM_SEEDS").unwrap_or(SEEDS);
     let mut missed = Vec::new();
     for (mutant, first) in wanted() {
-        let failure = |seed| run(seed, SECONDS, false).err();
+        let plan = if OF_STEPS.contains(&mutant) { Plan::new } else { Plan::without_steps };
+        let failure = |seed| run(plan(seed), SECONDS, false).err();
         match with(mutant, || (first..first + seeds).find_map(failure)) {
             Some(failure) => println!("{:<28} {}", format!("{mutant:?}"), failure.lines().next().unwrap()),
             None => missed.push(mutant),

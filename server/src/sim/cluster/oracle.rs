@@ -21,14 +21,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_protocol::entry::{self, EndedSession, Entry, MembershipChange, Payload};
-use quorate_protocol::request::{Expected, Mutation, SessionSequence, Token, Write};
-use quorate_protocol::response::{Change, Item, NewValue, SessionError, Versioned, WriteResult};
-use quorate_protocol::{Incarnation, Index, Member, NodeId, Quorums, SequenceNumber, SessionId, Term};
+use quorate_protocol::extension::{self, Action, Timestamp, Write, WriteResult};
+use quorate_protocol::request::{Range, RangeEnd, SessionSequence, Token};
+use quorate_protocol::response::SessionError;
+use quorate_protocol::{Incarnation, Index, Member, NodeId, Quorums, SequenceNumber, SessionId, Term, parse};
 
 use super::configurations::{Configurations, Roster};
 use super::holdings::Mark;
+use super::increments::Increments;
+use super::keys::Keys;
 use super::schedule::{Moment, Place};
-use super::text::{Text, shown_payload};
+use super::text::{shown_items, shown_payload};
 use crate::replica::Promise;
 use crate::sim::history::checksum_of;
 use crate::sim::node::node_id;
@@ -58,20 +61,15 @@ pub(super) enum Came {
     ToNothing,
 }
 
-/// A key's value from an index on; none if the key was deleted there.
-type Version = (Index, Option<Vec<u8>>);
-
 /// The facts about the whole cluster.
 #[derive(Default)]
 pub(super) struct Oracle {
     committed: Vec<Committed>,
-    /// The values of each key, oldest first.
-    versions: BTreeMap<Vec<u8>, Vec<Version>>,
+    pub(super) keys: Keys,
+    pub(super) increments: Increments,
     /// Every entry that a leader has ever created, by index: its term, its checksum, and the term of the
     /// previous entry.
     made: Vec<Vec<(Term, u32, Term)>>,
-    /// The effects of the committed entries on keys, in order.
-    effects: Vec<(Index, Vec<u8>, Option<Vec<u8>>)>,
     leaders: BTreeMap<Term, Member>,
     /// The terms whose leaders were seen to begin. Their first appends are recorded earlier, in `leaders`.
     won: BTreeSet<Term>,
@@ -106,16 +104,31 @@ pub(super) fn value_of_count(operation: u64, count: u64) -> Vec<u8> {
     format!("{operation} {count}").into()
 }
 
-/// The count in a value; 0 if it has none.
+/// The count at the end of a value; 0 if it has none.
 pub(super) fn count_of(value: &[u8]) -> u64 {
-    let count = value.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
+    let count = value.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
     str::from_utf8(count).ok().and_then(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
-/// The number of the operation that has written a value.
-fn operation_of(value: &[u8]) -> u64 {
-    let digits = value.split(|byte| *byte == b' ').next().unwrap_or_default();
-    str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).expect("a value begins with a number")
+/// The number of the operation that a write belongs to. Its values begin with it, and its amount has it in the
+/// lower half of its bits. `None` if it has neither.
+pub(super) fn operation_of(write: &Write<'_>) -> Option<u64> {
+    write.steps().find_map(|step| match step.action {
+        Action::Put { value, .. } => {
+            let digits = value.split(|byte| *byte == b' ').next().unwrap_or_default();
+            Some(String::from_utf8_lossy(digits).parse().expect("a value begins with a number"))
+        }
+        Action::Add { amount, .. } => Some(amount.unsigned_abs() % (1 << 32)),
+        _ => None,
+    })
+}
+
+/// The leader's time in an entry, if it has one.
+pub(super) fn time_of(entry: &Entry<'_>) -> Option<Timestamp> {
+    match entry.extension()?.expect("what a leader appends can be read") {
+        extension::Payload::Write { now, .. } | extension::Payload::Expire { now, .. } => Some(now),
+        other => panic!("the oracle does not know {other:?}"),
+    }
 }
 
 impl Oracle {
@@ -127,6 +140,11 @@ impl Oracle {
     /// The last entry that any node has applied.
     pub(super) fn last(&self) -> Index {
         self.committed.len() as Index
+    }
+
+    /// The last entry that any node had applied before a moment.
+    pub(super) fn last_at(&self, moment: Moment) -> Index {
+        self.committed.partition_point(|entry| entry.at < moment) as Index
     }
 
     pub(super) fn committed(&self, index: Index) -> Option<&Committed> {
@@ -157,7 +175,25 @@ impl Oracle {
         }
         assert_eq!(index, self.last() + 1, "an entry is applied before the one before it");
         assert!(term >= self.term(index - 1), "entry {index} is of an older term than the one before it");
-        let came = match entry.payload().expect("an entry that is applied can be read") {
+        let came = self.apply(entry, at);
+        let (bytes, sessions) = (Bytes::copy_from_slice(bytes), self.sessions.digest());
+        self.committed.push(Committed { term, by, bytes, came, sessions, at });
+        true
+    }
+
+    fn apply(&mut self, entry: &Entry<'_>, at: Moment) -> Came {
+        let index = entry.index;
+        if let Some((now, session, write)) = entry.any_write() {
+            return match session {
+                None => Came::To(self.execute(index, now, write)),
+                Some(place) => self.apply_in_session(index, now, place, write),
+            };
+        }
+        if let Some(Ok(extension::Payload::Expire { now, keys })) = entry.extension() {
+            keys.0.iter().for_each(|key| self.keys.expire(index, now, key));
+            return Came::ToNothing;
+        }
+        match entry.payload().expect("an entry that is applied can be read") {
             Payload::Noop => Came::ToNothing,
             Payload::Admit(member) => {
                 self.configurations.admit(index, member);
@@ -171,8 +207,7 @@ impl Oracle {
                 self.configurations.settle(index);
                 Came::ToNothing
             }
-            Payload::Write { session: None, write } => Came::To(self.apply(index, &write)),
-            Payload::Write { session: Some(place), write } => self.apply_in_session(index, place, &write),
+            Payload::Write { .. } => unreachable!("writes are handled above"),
             Payload::OpenSession => {
                 self.sessions.open(index);
                 Came::To(WriteResult::Applied { existed: 0 })
@@ -181,22 +216,24 @@ impl Oracle {
                 self.check_expiry(&ended, at);
                 Came::To(WriteResult::Applied { existed: self.sessions.end(&ended) })
             }
-        };
-        let (bytes, sessions) = (Bytes::copy_from_slice(bytes), self.sessions.digest());
-        self.committed.push(Committed { term, by, bytes, came, sessions, at });
-        true
+        }
     }
 
-    fn apply_in_session(&mut self, index: Index, place: SessionSequence, write: &Write<'_>) -> Came {
-        let bytes = postcard::to_stdvec(write).unwrap();
-        if self.sessions.judge(index, place, &bytes) != Verdict::Do {
+    fn apply_in_session(
+        &mut self,
+        index: Index,
+        now: Timestamp,
+        place: SessionSequence,
+        write: &[u8],
+    ) -> Came {
+        if self.sessions.judge(index, place, write) != Verdict::Do {
             return Came::ToNothing;
         }
         let SessionSequence { session, sequence, .. } = place;
         let first = self.firsts.insert((session, sequence), index);
         assert_eq!(first, None, "number {sequence} of session {session} is done for the second time");
-        let result = self.apply(index, write);
-        self.sessions.done(place, First { index, write: bytes, result });
+        let result = self.execute(index, now, write);
+        self.sessions.done(place, First { index, write: write.to_vec(), result });
         Came::To(result)
     }
 
@@ -237,86 +274,35 @@ impl Oracle {
         self.changed.contains(&operation)
     }
 
-    fn apply(&mut self, index: Index, write: &Write<'_>) -> WriteResult {
-        for (at, mutation) in (0..).zip(write.mutations()) {
-            if let Mutation::Set { value, .. } | Mutation::CompareAndSet { value, .. } = mutation {
-                let operation = operation_of(value);
-                assert!(
-                    self.done.insert(operation),
-                    "operation {operation} is committed for the second time"
-                );
-                assert!(
-                    !self.refused.contains(&operation),
-                    "operation {operation} is committed, but was refused"
-                );
-            }
-            let Mutation::CompareAndSet { key, expected, .. } = mutation else { continue };
-            let revision = self.value(key, index).map(|(revision, _)| revision);
-            let holds = match expected {
-                Expected::Absent => revision.is_none(),
-                Expected::Revision(wanted) => revision == Some(*wanted),
-            };
-            if !holds {
-                return WriteResult::ConditionFailed { mutation: at, revision };
+    fn execute(&mut self, index: Index, now: Timestamp, write: &[u8]) -> WriteResult {
+        let write = parse(write).expect("a write that is applied can be read");
+        let result = self.keys.write(index, now, &write);
+        self.increments.executed(index, now, &write);
+        if let Some(operation) = operation_of(&write) {
+            assert!(self.done.insert(operation), "operation {operation} is committed for the second time");
+            assert!(
+                !self.refused.contains(&operation),
+                "operation {operation} is committed, but was refused"
+            );
+            if matches!(result, WriteResult::Applied { .. } | WriteResult::Counted(_)) {
+                self.changed.insert(operation);
             }
         }
-        let mut existed = 0;
-        for mutation in write.mutations() {
-            let is_there = self.value(mutation.key(), index).is_some();
-            existed += u32::from(is_there);
-            let value = match mutation {
-                Mutation::Set { value, .. } | Mutation::CompareAndSet { value, .. } => Some(value.to_vec()),
-                Mutation::Delete { .. } => None,
-            };
-            self.changed.extend(value.as_deref().map(operation_of));
-            if is_there || value.is_some() {
-                self.effects.push((index, mutation.key().to_vec(), value.clone()));
-            }
-            self.versions.entry(mutation.key().to_vec()).or_default().push((index, value));
-        }
-        WriteResult::Applied { existed }
+        result
     }
 
-    /// A key's revision and value after an entry.
-    pub(super) fn value(&self, key: &[u8], index: Index) -> Option<(Index, &[u8])> {
-        let versions = self.versions.get(key)?;
-        let known = versions.partition_point(|(revision, _)| *revision <= index);
-        let (revision, value) = versions.get(known.checked_sub(1)?)?;
-        Some((*revision, value.as_deref()?))
-    }
-
-    /// The effects on keys of the entries after `after`, up to `through`.
-    pub(super) fn effects(&self, after: Index, through: Index) -> impl Iterator<Item = Change<'_>> {
-        let [first, end] = [after, through].map(|at| self.effects.partition_point(|effect| effect.0 <= at));
-        self.effects[first..end].iter().map(|(index, key, value)| Change {
-            index: *index,
-            key,
-            value: value.as_deref().map(NewValue),
-        })
-    }
-
-    /// Checks that a store, or the part of it with this prefix, has exactly the items that the entries up to
-    /// `index` produce.
-    pub(super) fn check_store<'a>(
-        &self,
-        index: Index,
-        prefix: &[u8],
-        items: impl Iterator<Item = Item<'a>>,
-        what: &str,
-    ) {
-        let here = self.versions.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(prefix));
-        let wanted = here.filter_map(|(key, _)| Some((&**key, self.value(key, index)?)));
-        let wanted = wanted.map(|(key, (revision, value))| (Text(key), (revision, Text(value))));
-        let found = items.map(|item| (Text(item.key), (item.versioned.revision, Text(item.versioned.value))));
-        let differs =
-            wanted.map(Some).chain(std::iter::once(None)).zip(found.map(Some).chain(std::iter::once(None)));
-        for (wanted, found) in differs {
-            assert_eq!(found, wanted, "{what} is not what the entries up to {index} make of it");
-        }
-    }
-
-    /// Checks that a store has exactly the sessions that the entries up to `index` produce.
-    pub(super) fn check_sessions(&self, index: Index, store: &Store, what: &str) {
+    /// Checks that a store has exactly the keys and the sessions that the entries up to `index` produce.
+    pub(super) fn check_store(&self, index: Index, store: &Store, what: &str) {
+        let found: Vec<_> = store.scan(&Range { start: b"", end: RangeEnd::Open }).collect();
+        let wanted: Vec<_> = self.keys.items(index).collect();
+        assert!(
+            found == wanted,
+            "{what} has [{}], but the entries up to {index} make [{}]",
+            shown_items(&found),
+            shown_items(&wanted)
+        );
+        let expiring = wanted.iter().filter(|item| item.record.deadline.is_some()).count();
+        assert_eq!(store.expiring_keys(), expiring as u64, "the keys with a deadline in {what}");
         let wanted = self.committed(index).map_or(0, |entry| entry.sessions);
         assert_eq!(
             sessions::digest_of(store),
@@ -324,15 +310,6 @@ impl Oracle {
             "{what} has other sessions than the entries up to {index} make: {:?}",
             store.all_sessions()
         );
-    }
-
-    /// Checks the result of a read: it must be the key's value after the entry that the read's token names.
-    pub(super) fn check_read(&self, key: &[u8], token: Token, value: Option<Versioned<'_>>) {
-        let wanted = self.value(key, token.index).map(|(revision, value)| (revision, Text(value)));
-        let found = value.map(|value| (value.revision, Text(value.value)));
-        let key = Text(key);
-        assert_eq!(found, wanted, "a read of {key:?} that saw the entries up to {}", token.index);
-        self.check_token(token);
     }
 
     pub(super) fn check_token(&self, token: Token) {
@@ -347,20 +324,22 @@ impl Oracle {
     }
 
     /// Records an entry that a node has given to its log. `previous` is the term of the entry before it in
-    /// this log. Checks the log matching property.
-    pub(super) fn made(&mut self, index: Index, (term, checksum): Mark, previous: Term) {
+    /// this log. Checks the log matching property. Returns whether the entry is new.
+    pub(super) fn made(&mut self, index: Index, (term, checksum): Mark, previous: Term) -> bool {
         if self.made.len() <= index as usize {
             self.made.resize_with(index as usize + 1, Vec::new);
         }
         let made = &mut self.made[index as usize];
-        match made.iter().find(|(known, ..)| *known == term) {
+        let known = made.iter().find(|(known, ..)| *known == term).copied();
+        match known {
             Some(known) => assert_eq!(
-                *known,
+                known,
                 (term, checksum, previous),
                 "entry {index} of term {term} is not the same everywhere"
             ),
             None => made.push((term, checksum, previous)),
         }
+        known.is_none()
     }
 
     /// The entries that leaders have created at an index, whether they were committed or not.
@@ -435,9 +414,15 @@ impl Oracle {
         self.stands.get(&(term, node)).copied()
     }
 
-    /// Records a checkpoint. All checkpoints of the same index must be equal.
-    pub(super) fn checkpoint(&mut self, place: Place, index: Index, hash: [u8; 32]) {
-        let known = *self.checkpoints.entry(index).or_insert(hash);
-        assert_eq!(known, hash, "the checkpoint of node {} at entry {index} is another one", place + 1);
+    /// Records a checkpoint. All checkpoints of the same index must be equal. Returns whether it is the first.
+    pub(super) fn checkpoint(&mut self, place: Place, index: Index, hash: [u8; 32]) -> bool {
+        let known = self.checkpoints.insert(index, hash);
+        assert_eq!(
+            known.unwrap_or(hash),
+            hash,
+            "the checkpoint of node {} at entry {index} is another one",
+            place + 1
+        );
+        known.is_none()
     }
 }

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, Quorums};
+use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, Quorums, STEPS_VERSION, VERSION};
 
+use super::deeds::PREFIX;
 use super::faults::Fault;
 use super::schedule::{MICROSECOND, MILLISECOND, Moment, Place, SECOND};
 use crate::directory::DirectorySettings;
@@ -83,6 +84,30 @@ pub(super) struct SessionPlan {
     pub(super) length: u64,
 }
 
+/// How clients use the calls that came with steps, and how wrong the wall clocks are.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StepPlan {
+    /// The time of the first such call, and how many of 100 calls are such calls from then on.
+    pub(super) begins: Moment,
+    pub(super) calls_in_100: u64,
+    /// The usual time to live.
+    pub(super) ttl_ms: u64,
+    /// The greatest error of a clock, apart from whole hours.
+    pub(super) skew_ms_max: u64,
+    /// Average time until the next clock jumps.
+    pub(super) jump_pause: Moment,
+}
+
+/// A node that begins with an earlier release.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OlderPlan {
+    pub(super) place: Place,
+    /// The protocol version of that release.
+    pub(super) version: u16,
+    /// The time of the upgrade.
+    pub(super) until: Moment,
+}
+
 /// The plan of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
@@ -113,17 +138,35 @@ pub(super) struct Plan {
     pub(super) settings: NodeSettings,
     /// Average time between two requests to change the configuration; none if there are no such requests.
     pub(super) changes: Option<Moment>,
-    /// The node that begins with the previous release, and the time of its upgrade.
-    pub(super) older: Option<(Place, Moment)>,
+    /// The node that runs an earlier release; none once it is upgraded.
+    pub(super) older: Option<OlderPlan>,
+    pub(super) steps: Option<StepPlan>,
 }
 
 impl Plan {
+    /// The plan of a seed. Two of three have steps.
     pub(super) fn new(seed: u64) -> Self {
-        let mut random = Random::new(seed);
-        for _ in 0..8 {
-            random.next(); // The first random numbers of neighbouring seeds are similar, so they are skipped.
+        let (mut plan, random) = (Self::without_steps(seed), &mut random_of(seed ^ 0x57e9));
+        if random.below(3) == 0 {
+            return plan;
         }
-        let random = &mut random;
+        plan.steps = Some(StepPlan {
+            begins: random.of(&[0, 0, 500, 2000]) * MILLISECOND,
+            calls_in_100: random.of(&[30, 60, 80]),
+            ttl_ms: random.of(&[10, 60, 400]),
+            skew_ms_max: random.of(&[2, 50, 500]),
+            jump_pause: random.of(&[100, 500, 3000]) * MILLISECOND,
+        });
+        if plan.m > 1 && random.below(5) == 0 {
+            let (place, until) = (random.below(plan.m.into()) as Place, random.below(5 * SECOND));
+            plan.older.get_or_insert(OlderPlan { place, version: STEPS_VERSION - 1, until });
+        }
+        plan
+    }
+
+    /// The plan of a seed with only the calls that all releases know.
+    pub(super) fn without_steps(seed: u64) -> Self {
+        let random = &mut random_of(seed);
         let (m, n) = PAIRS[(seed % PAIRS.len() as u64) as usize];
         let leadership = match random.below(8) {
             0 => Leadership::Configured(node_id(1 + random.below(u64::from(m)) as u8)),
@@ -176,6 +219,7 @@ impl Plan {
             },
             changes,
             older,
+            steps: None,
         };
         if seed % 25 == 3 {
             plan.fill_memory();
@@ -261,6 +305,11 @@ impl Plan {
 }
 
 impl ClientPlan {
+    /// One of the keys that all clients use.
+    pub(super) fn key(&self, random: &mut Random) -> Vec<u8> {
+        key(random.below(self.keys))
+    }
+
     pub(super) fn deadline_ms(&self) -> u32 {
         (self.deadline / MILLISECOND) as u32
     }
@@ -278,6 +327,19 @@ impl NetworkPlan {
     }
 }
 
+/// The random numbers of a seed. The first ones of neighbouring seeds are similar, so they are skipped.
+pub(super) fn random_of(seed: u64) -> Random {
+    let mut random = Random::new(seed);
+    for _ in 0..8 {
+        random.next();
+    }
+    random
+}
+
+pub(super) fn key(number: u64) -> Vec<u8> {
+    [PREFIX, number.to_string().as_bytes()].concat()
+}
+
 /// The address at which the other nodes connect to a node. The simulated network does not use it.
 pub(super) fn address(node: NodeId) -> String {
     format!("node-{node}:7500")
@@ -285,13 +347,11 @@ pub(super) fn address(node: NodeId) -> String {
 
 /// The pace at which the configuration changes, and the node with the previous release. In most runs there is
 /// neither. They have their own random numbers, so that the rest of a plan does not depend on them.
-fn changes(seed: u64, m: u8) -> (Option<Moment>, Option<(Place, Moment)>) {
-    let mut random = Random::new(seed ^ 0xc4a9);
-    for _ in 0..8 {
-        random.next();
-    }
+fn changes(seed: u64, m: u8) -> (Option<Moment>, Option<OlderPlan>) {
+    let mut random = random_of(seed ^ 0xc4a9);
     let pause = random.of(&[50, 200, 600]) * MILLISECOND;
-    let older = (random.below(u64::from(m)) as Place, random.below(4 * SECOND));
+    let (place, until) = (random.below(u64::from(m)) as Place, random.below(4 * SECOND));
+    let older = OlderPlan { place, version: VERSION, until };
     let changes = Some(pause).filter(|_| m > 1 && random.below(4) == 0);
     (changes, changes.and(Some(older)).filter(|_| random.below(3) == 0))
 }

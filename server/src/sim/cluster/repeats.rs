@@ -8,18 +8,19 @@
 //!
 //! # Counters
 //!
-//! Some writes increment a counter, based on the value that their client has read. At the end, every counter
-//! must equal the number of increments that took effect: those answered as done, and those with an unknown
-//! outcome that are committed.
+//! Some writes increment a counter, based on the value that their client has read, or with one step. At the end,
+//! every counter that lasts must equal the sum of the increments that took effect: those answered as done, and
+//! those with an unknown outcome that are committed.
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::Index;
-use quorate_protocol::request::Request;
-use quorate_protocol::response::{Outcome, Refusal, WriteResult};
+use quorate_protocol::extension::WriteResult;
+use quorate_protocol::response::{Outcome, Refusal};
 
 use super::Cluster;
-use super::clients::{COPY, Deed, TRIES};
+use super::answers::{Answer, Written};
+use super::clients::{COPY, TRIES};
+use super::deeds::Deed;
 use super::oracle::{count_of, value_of};
 use super::schedule::{Happening, MILLISECOND, Moment, Place, SECOND};
 use super::trace::Happened;
@@ -33,18 +34,21 @@ pub(super) struct Counters(BTreeMap<u64, Counting>);
 
 struct Counting {
     key: Vec<u8>,
+    amount: u64,
     /// Whether the client was told that its increment took effect; `None` without an answer.
     told: Option<bool>,
 }
 
 impl Counters {
     pub(super) fn begins(&mut self, deed: &Deed) {
-        self.0.insert(deed.number, Counting { key: deed.key.clone(), told: None });
+        if let Some(amount) = deed.counts() {
+            self.0.insert(deed.number, Counting { key: deed.key.clone(), amount, told: None });
+        }
     }
 
-    pub(super) fn told(&mut self, deed: &Deed, result: &WriteResult) {
+    pub(super) fn told(&mut self, deed: &Deed, result: WriteResult) {
         if let Some(counting) = self.0.get_mut(&deed.number) {
-            counting.told = Some(matches!(result, WriteResult::Applied { .. }));
+            counting.told = Some(matches!(result, WriteResult::Applied { .. } | WriteResult::Counted(_)));
         }
     }
 }
@@ -58,9 +62,7 @@ impl Cluster {
 
     fn send_aside(&mut self, client: usize, deed: &Deed, id: u64, delay_max: Moment) {
         let session = deed.slot.map(|slot| self.clients[client].sequences.stamp(slot));
-        let request =
-            Request { id, deadline_ms: self.plan.clients.deadline_ms(), operation: deed.operation(session) };
-        let message = postcard::to_stdvec(&request).unwrap().into();
+        let message = deed.request(id, self.plan.clients.deadline_ms(), session).into();
         let to = match self.random.below(3) {
             0 => self.random.below(self.plan.members() as u64) as Place,
             _ => self.clients[client].leader,
@@ -95,15 +97,16 @@ impl Cluster {
     }
 
     /// Checks the answer to a copy, for which no client waits.
-    pub(super) fn copy_answered(&mut self, number: u64, is_other: bool, from: Place, outcome: &Outcome<'_>) {
+    pub(super) fn copy_answered(&mut self, number: u64, is_other: bool, from: Place, answer: &Answer<'_>) {
         let deed = self.repeated.get(&number).cloned().expect("a copy of it was sent");
         let slot = deed.slot.expect("only writes of sessions are copied");
+        if let Some(written) = answer.written() {
+            assert!(!is_other, "number {slot:?} is answered although it is another write");
+            self.check_written(&deed, written);
+            return self.count_repeat(from, written);
+        }
+        let Answer::Released(outcome) = answer else { panic!("{answer:?} is no answer to a write") };
         match outcome {
-            Outcome::Written { receipt, result } => {
-                assert!(!is_other, "number {slot:?} is answered although it is another write");
-                self.check_written(&deed, receipt, result);
-                self.count_repeat(from, receipt.index);
-            }
             Outcome::Refused(Refusal::Session(error)) => {
                 self.oracle.check_session_error(slot.session, slot.sequence, *error);
                 self.counts.add(match is_other {
@@ -120,8 +123,12 @@ impl Cluster {
     }
 
     /// Counts an answer to a write that was done before.
-    pub(super) fn count_repeat(&mut self, from: Place, index: Index) {
+    pub(super) fn count_repeat(&mut self, from: Place, written: Written<'_>) {
         self.counts.add(Happened::Repeats);
+        if matches!(written.result, WriteResult::Counted(_)) {
+            self.counts.add(Happened::RepeatedIncrements);
+        }
+        let index = written.receipt.index;
         let Some(life) = &self.members[from].life else { return };
         if life.term > self.oracle.term(index) {
             self.counts.add(Happened::RepeatsAfterFailover);
@@ -131,17 +138,17 @@ impl Cluster {
         }
     }
 
-    /// Checks that every counter equals the number of successful increments.
+    /// Checks that every counter equals the sum of the successful increments.
     pub(super) fn check_counters(&mut self) {
         let last = self.oracle.last();
         let mut sums: BTreeMap<&[u8], u64> = BTreeMap::new();
         for (number, counting) in &self.counters.0 {
             // Without an answer, either outcome is correct.
             let has_counted = counting.told.unwrap_or_else(|| self.oracle.has_changed(*number));
-            *sums.entry(&counting.key).or_default() += u64::from(has_counted);
+            *sums.entry(&counting.key).or_default() += u64::from(has_counted) * counting.amount;
         }
         for (key, sum) in sums {
-            let stands = self.oracle.value(key, last).map_or(0, |(_, value)| count_of(value));
+            let stands = self.oracle.keys.get(key, last).map_or(0, |record| count_of(record.value));
             assert_eq!(
                 stands,
                 sum,

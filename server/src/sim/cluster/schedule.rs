@@ -87,6 +87,10 @@ pub(super) enum Happening {
     Operator,
     /// A client asks for another configuration.
     Change,
+    /// The node of an earlier release is upgraded.
+    Upgrade,
+    /// A wall clock jumps.
+    ClockJump,
     /// The next fault occurs.
     Fault,
     /// A fault ends.

@@ -4,11 +4,13 @@
 use std::fmt::{self, Debug, Write as _};
 
 use quorate_protocol::entry::{self, Entry, Payload};
+use quorate_protocol::extension::{self, Change, Event, Item, Record, Write};
 use quorate_protocol::parse;
 use quorate_protocol::peer::{Append, CheckpointChunk, PeerMessage};
-use quorate_protocol::request::{Operation, Range, RangeEnd, Request, SessionSequence, Write};
-use quorate_protocol::response::{Item, Outcome, Response, Versioned};
+use quorate_protocol::request::{Operation, Range, RangeEnd, Request, SessionSequence};
+use quorate_protocol::response::{self, Outcome, Versioned};
 
+use super::answers::Answer;
 use crate::store::mutation::describe;
 
 /// Bytes of a key or a value that are shown.
@@ -33,40 +35,100 @@ impl Debug for Text<'_> {
 }
 
 pub(super) fn shown_request(message: &[u8]) -> String {
-    let Ok(Request { id, deadline_ms, operation }) = parse(message) else { return "not a request".into() };
+    let Ok(Request { id, deadline_ms, operation }) = parse(message) else { return shown_extension(message) };
     let operation = match &operation {
         Operation::Get { consistency, key } => format!("get {:?}, {consistency:?}", Text(key)),
         Operation::Scan { consistency, range, items_max } => {
             format!("scan {}, at most {items_max}, {consistency:?}", shown_range(range))
         }
-        Operation::Write { options, write } => shown_in_session(options.session, write),
+        Operation::Write { options, write } => shown_in_session(options.session, &write.clone().into()),
         other => format!("{other:?}"),
     };
     shortened(&format!("request {id}, {deadline_ms} ms: {operation}"))
 }
 
-pub(super) fn shown_response(message: &[u8]) -> String {
-    let Ok(Response { id, outcome }) = parse(message) else { return "not a response".into() };
-    let versioned =
-        |versioned: &Versioned<'_>| format!("{:?} of {}", Text(versioned.value), versioned.revision);
-    let outcome = match &outcome {
-        Outcome::Value { token, value: None } => format!("absent, {token:?}"),
-        Outcome::Value { token, value: Some(value) } => format!("{}, {token:?}", versioned(value)),
-        Outcome::Page { token, items, .. } => {
-            let items = items
-                .iter()
-                .map(|Item { key, versioned: value }| format!("{:?}: {}", Text(key), versioned(value)));
-            format!("page, {token:?}: {}", items.collect::<Vec<_>>().join(", "))
+fn shown_extension(message: &[u8]) -> String {
+    use extension::Operation::{GetMany, Scan, Write};
+    let Ok(extension::Request { id, deadline_ms, operation, .. }) = parse(message) else {
+        return "not a request".into();
+    };
+    let operation = match &operation {
+        GetMany { consistency, keys, .. } => format!("get {}, {consistency:?}", shown_keys(&keys.0)),
+        Scan { consistency, range, items_max, reverse, .. } => {
+            format!("scan {}, at most {items_max}, reverse: {reverse}, {consistency:?}", shown_range(range))
         }
+        Write { options, write } => shown_in_session(options.session, write),
         other => format!("{other:?}"),
+    };
+    shortened(&format!("extension {id}, {deadline_ms} ms: {operation}"))
+}
+
+pub(super) fn shown_response(message: &[u8]) -> String {
+    use extension::Outcome::{Changes, Page, Records};
+    let (id, answer) = Answer::parse(message);
+    let versioned = |its: &Versioned<'_>| shown_record(&Record::plain(its.revision, its.value));
+    let outcome = match &answer {
+        Answer::Released(Outcome::Value { token, value }) => {
+            format!("{}, {token:?}", value.as_ref().map_or("absent".into(), versioned))
+        }
+        Answer::Released(Outcome::Page { token, items, .. }) => {
+            let shown =
+                |its: &response::Item<'_>| format!("{:?}: {}", Text(its.key), versioned(&its.versioned));
+            format!("page, {token:?}: {}", listed(items, shown))
+        }
+        Answer::Extension(Records { token, now, records }) => {
+            let records = listed(records, |its| its.as_ref().map_or("absent".into(), shown_record));
+            format!("at {now}, {token:?}: {records}")
+        }
+        Answer::Extension(Page { token, now, items, .. }) => {
+            format!("page at {now}, {token:?}: {}", shown_items(items))
+        }
+        Answer::Extension(Changes { through, changes }) => format!("{through:?}: {}", shown_changes(changes)),
+        Answer::Released(other) => format!("{other:?}"),
+        Answer::Extension(other) => format!("{other:?}"),
     };
     shortened(&format!("response {id}: {outcome}"))
 }
 
+pub(super) fn shown_items(items: &[Item<'_>]) -> String {
+    listed(items, |item| format!("{:?}: {}", Text(item.key), shown_record(&item.record)))
+}
+
+pub(super) fn shown_changes(changes: &[Change<'_>]) -> String {
+    listed(changes, |&Change { index, key, event }| match event {
+        Event::Set { kind, deadline, value } => {
+            shown_items(&[Item { key, record: Record { revision: index, kind, deadline, value } }])
+        }
+        other => format!("{:?}: {other:?} by {index}", Text(key)),
+    })
+}
+
+fn shown_record(record: &Record<'_>) -> String {
+    let Record { revision, kind, deadline, value } = *record;
+    match record.is_plain() {
+        true => format!("{:?} of {revision}", Text(value)),
+        false => format!("{:?} of {revision} (kind {}, until {deadline:?})", Text(value), kind.0),
+    }
+}
+
+fn shown_keys(keys: &[&[u8]]) -> String {
+    listed(keys, |key| format!("{:?}", Text(key)))
+}
+
+fn listed<T>(these: impl IntoIterator<Item = T>, shown: impl Fn(T) -> String) -> String {
+    these.into_iter().map(shown).collect::<Vec<_>>().join(", ")
+}
+
 pub(super) fn shown_payload(entry: &Entry<'_>) -> String {
-    match entry.payload() {
-        Ok(Payload::Write { session, write }) => shown_in_session(session, &write),
-        other => format!("{other:?}"),
+    match (entry.extension(), entry.payload()) {
+        (Some(Ok(extension::Payload::Write { now, session, write })), _) => {
+            format!("at {now}, {}", shown_in_session(session, &write))
+        }
+        (Some(Ok(extension::Payload::Expire { now, keys })), _) => {
+            format!("at {now}, expire {}", shown_keys(&keys.0))
+        }
+        (_, Ok(Payload::Write { session, write })) => shown_in_session(session, &write.into()),
+        (_, other) => format!("{other:?}"),
     }
 }
 
@@ -113,8 +175,9 @@ fn shown_in_session(session: Option<SessionSequence>, write: &Write<'_>) -> Stri
 }
 
 fn shown_write(write: &Write<'_>) -> String {
-    let mutations = write.mutations().iter().map(|it| describe(it, |bytes| format!("{:?}", Text(bytes))));
-    mutations.collect::<Vec<_>>().join(", ")
+    listed(write.steps(), |step| {
+        describe(&step, |bytes| format!("{:?}", Text(bytes)), |time| time.to_string())
+    })
 }
 
 fn shortened(text: &str) -> String {

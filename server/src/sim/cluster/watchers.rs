@@ -8,15 +8,19 @@
 
 use std::rc::Rc;
 
-use quorate_protocol::parse;
+use quorate_protocol::extension::{self, Change, Event, ValueKind};
 use quorate_protocol::request::{Operation, Range, RangeEnd, Request, Token};
-use quorate_protocol::response::{Change, NewValue, Outcome, Refusal, Response};
+use quorate_protocol::response::{self, NewValue, Outcome, Refusal};
 
 use super::Cluster;
+use super::answers::Answer;
+use super::deeds::extension_request;
+use super::expiry::WatchedDeadlines;
 use super::machine::Arrived;
 use super::schedule::{Happening, MICROSECOND, MILLISECOND, Moment, Place};
-use super::text::Text;
+use super::text::shown_changes;
 use super::trace::{Happened, Line};
+use crate::sim::effects::encoded;
 
 /// The client numbers from here on belong to connections of watchers. Each connection has its own number.
 pub(super) const FIRST_CONNECTION: usize = 1_000;
@@ -32,11 +36,14 @@ pub(super) struct Watcher {
     connection: Option<Connection>,
     /// The replica that has answered last.
     last_told_by: Option<Place>,
+    pub(super) deadlines: WatchedDeadlines,
 }
 
 struct Connection {
     client: usize,
     node: Place,
+    /// Whether the watch is told kinds, deadlines and expiries.
+    is_extension: bool,
     /// Whether the watch has been confirmed.
     has_begun: bool,
     reads_slowly: bool,
@@ -85,12 +92,22 @@ impl Cluster {
         let client = FIRST_CONNECTION + self.connections;
         let node = self.random.below(self.plan.members() as u64) as Place;
         let range = Range { start: b"", end: RangeEnd::Open };
-        let operation = Operation::Watch { range, after: self.watchers[watcher].through };
-        let request = Request { id: client as u64, deadline_ms: PATIENCE_MS, operation };
-        let message = postcard::to_stdvec(&request).unwrap().into();
+        let (id, after) = (client as u64, self.watchers[watcher].through);
+        // A node that runs this release never goes back to an older one.
+        let is_older = self.plan.older.is_some_and(|older| older.place == node);
+        let is_extension = self.plan.steps.is_some() && !is_older && self.step_random.below(3) > 0;
+        let message = match is_extension {
+            true => extension_request(id, PATIENCE_MS, extension::Operation::Watch { range, after }),
+            false => encoded(&Request {
+                id,
+                deadline_ms: PATIENCE_MS,
+                operation: Operation::Watch { range, after },
+            }),
+        };
         let delay = self.plan.network.delay + self.random.below(MILLISECOND);
-        self.schedule.after(delay, Happening::Request { client, to: node, message });
-        let connection = Connection { client, node, has_begun: false, reads_slowly: false, arrives: 0 };
+        self.schedule.after(delay, Happening::Request { client, to: node, message: message.into() });
+        let connection =
+            Connection { client, node, is_extension, has_begun: false, reads_slowly: false, arrives: 0 };
         self.watchers[watcher].connection = Some(connection);
     }
 
@@ -128,11 +145,20 @@ impl Cluster {
     }
 
     pub(super) fn watcher_is_told(&mut self, client: usize, from: Place, message: &[u8]) {
-        let Some((number, _)) = self.watcher_of(client) else { return };
-        let response: Response<'_> = parse(message).expect("what a node answers can be read");
-        match &response.outcome {
-            Outcome::Changes { through, changes } => self.changed(number, from, *through, changes),
-            Outcome::Refused(refusal) => {
+        let Some((number, watcher)) = self.watcher_of(client) else { return };
+        let is_extension = watcher.connection.as_ref().is_some_and(|its| its.is_extension);
+        match &Answer::parse(message).1 {
+            Answer::Extension(extension::Outcome::Changes { through, changes }) if is_extension => {
+                self.oracle.check_token(*through);
+                changes.iter().for_each(|change| self.check_watched(number, *change));
+                self.changed(number, from, *through, changes);
+            }
+            Answer::Released(Outcome::Changes { through, changes }) if !is_extension => {
+                watcher.deadlines = WatchedDeadlines::default();
+                self.oracle.check_token(*through);
+                self.changed(number, from, *through, &changes.iter().copied().map(plain).collect::<Vec<_>>());
+            }
+            Answer::Released(Outcome::Refused(refusal)) => {
                 self.watch_ended(number, refusal);
                 self.leave(number);
             }
@@ -141,10 +167,10 @@ impl Cluster {
     }
 
     fn changed(&mut self, number: usize, from: Place, through: Token, changes: &[Change<'_>]) {
-        self.oracle.check_token(through);
         let watcher = &mut self.watchers[number];
         let Some(connection) = &mut watcher.connection else { return };
         let begins = !std::mem::replace(&mut connection.has_begun, true);
+        let is_extension = connection.is_extension;
         let before = *watcher.through.get_or_insert(through);
         if begins {
             assert_eq!((through, changes), (before, &[][..]), "watcher {number} begins somewhere else");
@@ -156,13 +182,14 @@ impl Cluster {
         }
         let is_of_term = |change: &Change<'_>| self.oracle.term(change.index) == through.term;
         assert!(changes.iter().all(is_of_term), "watcher {number} is told of another term than {through:?}");
-        let shown = |change: &Change<'_>| {
-            let value = change.value.map(|NewValue(value)| Text(value));
-            format!("{} {:?} {value:?}", change.index, Text(change.key))
-        };
-        let told: Vec<_> = changes.iter().map(shown).collect();
-        let wanted: Vec<_> = self.oracle.effects(before.index, through.index).map(|it| shown(&it)).collect();
-        assert_eq!(told, wanted, "what watcher {number} is told of {before:?} to {through:?}");
+        let wanted = self.oracle.keys.changes(before.index, through.index);
+        let wanted: Vec<_> = wanted.map(|its| if is_extension { its } else { plain(its.into()) }).collect();
+        assert!(
+            changes == wanted,
+            "watcher {number} is told [{}] of {before:?} to {through:?}, not [{}]",
+            shown_changes(changes),
+            shown_changes(&wanted)
+        );
         (watcher.through, watcher.last_told_by) = (Some(through), Some(from));
         if !changes.is_empty() {
             self.counts.add(Happened::WatchedPages);
@@ -175,6 +202,7 @@ impl Cluster {
             Refusal::HistoryLost { after, oldest } => {
                 let known = watcher.through.take().map_or(0, |through| through.index);
                 assert!(*after == known && oldest > after, "watcher {number} knows {known}: {refusal}");
+                watcher.deadlines = WatchedDeadlines::default();
                 self.counts.add(Happened::HistoriesLost);
             }
             Refusal::Behind { applied } => {
@@ -191,4 +219,10 @@ impl Cluster {
         let last = self.oracle.last();
         self.watchers.iter().all(|watcher| watcher.through.is_some_and(|through| through.index == last))
     }
+}
+
+/// A change in the older form, which has no kinds and no deadlines, and in which an expiry is a deletion.
+fn plain(response::Change { index, key, value }: response::Change<'_>) -> Change<'_> {
+    let set = |NewValue(value)| Event::Set { kind: ValueKind::STRING, deadline: None, value };
+    Change { index, key, event: value.map_or(Event::Deleted, set) }
 }

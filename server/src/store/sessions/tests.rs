@@ -85,7 +85,7 @@ fn a_condition_that_did_not_hold_is_not_looked_at_again() {
     let expected = quorate_protocol::request::Expected::Revision(7);
     let cas = Write::One(Mutation::CompareAndSet { key: b"key", expected, value: b"new" });
     let write = Payload::Write { session: Some(at(session, 1, 1)), write: cas };
-    let failed = WriteResult::ConditionFailed { mutation: 0, revision: None };
+    let failed = WriteResult::ConditionFailed { step: 0, revision: None };
     assert_eq!(log.apply(&write), Applied::Written(failed));
     log.index = 6;
     log.apply(&Payload::Write { session: None, write: set("now it would hold") });
@@ -189,7 +189,8 @@ fn what_is_known_without_an_entry_is_what_an_entry_would_say() {
     log.write(at(session, 1, 1), "one");
     log.write(at(session, 5, 4), "five");
     log.end(closed, Index::MAX);
-    let known = |at, value| log.store.known(&at, &set(value)).map(|known| known.map(|done| done.index));
+    let known =
+        |at, value| log.store.known(&at, &set(value).into()).map(|known| known.map(|done| done.index));
     assert_eq!(known(at(session, 5, 4), "five"), Some(Ok(4)));
     assert_eq!(known(at(session, 5, 4), "other"), Some(Err(SessionError::SequenceReused)));
     assert_eq!(known(at(session, 1, 1), "one"), Some(Err(SessionError::SequencePassed)));
@@ -311,7 +312,7 @@ proptest! {
                 }
                 Step::Write { session, sequence, lowest, value } => {
                     let place = at(id(session), sequence, lowest);
-                    let known = log.store.known(&place, &set(&value.to_string()));
+                    let known = log.store.known(&place, &set(&value.to_string()).into());
                     let said = match log.write(place, &value.to_string()) {
                         Applied::Written(_) => Said::Done,
                         Applied::Repeated(done) => Said::Before(done.index),

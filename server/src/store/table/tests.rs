@@ -1,11 +1,12 @@
 //! A table that grows while it is used.
 
+use quorate_protocol::extension::Record;
 use std::collections::BTreeMap;
 
 use super::*;
 
 fn stored(revision: u64) -> Stored {
-    Stored { revision, value: Box::default() }
+    Stored::new(Record::plain(revision, &[]))
 }
 
 /// The number of slots in all parts.
@@ -30,14 +31,14 @@ fn a_write_moves_few_keys_when_the_table_grows_and_all_are_found_meanwhile() {
         let bytes = key.to_be_bytes();
         let hash = table.hash(&bytes);
         assert_eq!(
-            table.get(hash, &bytes).map(|found| found.revision),
+            table.get(hash, &bytes).map(|found| found.record().revision),
             model.get(&key).copied(),
             "step {step}"
         );
         if random.is_multiple_of(5) {
-            assert_eq!(table.remove(hash, &bytes).map(|found| found.revision), model.remove(&key));
+            assert_eq!(table.remove(hash, &bytes).map(|found| found.record().revision), model.remove(&key));
         } else if let Some(found) = table.get_mut(hash, &bytes) {
-            found.revision = step;
+            *found = stored(step);
             model.insert(key, step);
         } else {
             table.insert(hash, Key::from_slice(&bytes), stored(step));
@@ -48,7 +49,8 @@ fn a_write_moves_few_keys_when_the_table_grows_and_all_are_found_meanwhile() {
         assert_eq!(table.len(), model.len());
     }
     assert!(table.parts.len() > 50, "nothing was shown");
-    let found: BTreeMap<_, _> = table.iter().map(|(key, stored)| (key.to_vec(), stored.revision)).collect();
+    let found: BTreeMap<_, _> =
+        table.iter().map(|(key, stored)| (key.to_vec(), stored.record().revision)).collect();
     assert!(
         found.into_iter().eq(model.into_iter().map(|(key, revision)| (key.to_be_bytes().to_vec(), revision)))
     );
@@ -76,7 +78,7 @@ fn a_table_whose_room_deleted_keys_take_stays_as_large_as_it_is() {
     // The number of keys is constant, but the keys change.
     for key in keys..20 * keys {
         let oldest = (key - keys).to_be_bytes();
-        assert_eq!(table.remove(table.hash(&oldest), &oldest).unwrap().revision, key - keys);
+        assert_eq!(table.remove(table.hash(&oldest), &oldest).unwrap().record().revision, key - keys);
         insert_new(&mut table, key);
     }
     assert!(places(&table) <= before * 5 / 4, "{} places, and {before} before", places(&table));

@@ -106,7 +106,15 @@ fn a_leader_begins_no_older_checkpoint_than_one_that_was_just_installed() {
     let replica = world.machine(leader).node.replica().unwrap();
     let (index, term) = (replica.applied() + 100, replica.term());
     let (cluster, terms) = (checkpoint::NO_CLUSTER, vec![(1, term)]);
-    let header = CheckpointHeader { index, term, cluster, terms, members: Vec::new(), configuration: None };
+    let header = CheckpointHeader {
+        index,
+        term,
+        cluster,
+        terms,
+        members: Vec::new(),
+        configuration: None,
+        is_extended: false,
+    };
     let info = checkpoint::CheckpointInfo { index, term, sessions: 0, keys: 0, bytes: 0, hash: [0; 32] };
     let mut store = Store::default();
     store.restored(index);

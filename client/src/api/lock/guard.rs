@@ -1,0 +1,164 @@
+//! [`LockGuard`]: a lock that is held, and the task that keeps it.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_io::Timer;
+use futures_lite::future;
+
+use super::claim::{Claim, Lease};
+use super::{Holder, Holders, Terms};
+use crate::cluster::changes::Changes;
+use crate::cluster::deadline::within;
+use crate::model::lock;
+use crate::{Condition, Error};
+
+/// The longest time between two looks at a lease. Timers stand still while the machine is suspended.
+const LOOK_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// A lock that you hold. Dropping the guard releases it in the background, which
+/// [`Client::close`](crate::Client::close) waits for.
+///
+/// The client's [`Driver`](crate::Driver) renews the lock. By default it has a thread of its own, so your code
+/// may block.
+///
+/// **A lock can be lost at any moment**, also right after [`is_held`](Self::is_held). Stop your work when
+/// [`lost`](Self::lost) ends, and protect what it changes with [`token`](Self::token) or
+/// [`condition`](Self::condition).
+#[must_use = "dropping the guard releases the lock"]
+pub struct LockGuard {
+    tenure: Tenure,
+    claim: Claim,
+}
+
+impl LockGuard {
+    pub(super) fn new(claim: Claim) -> Self {
+        let state = Arc::new(State { lease: Mutex::new(Some(claim.lease)), ended: Changes::default() });
+        let keeping = Tenure(state.clone()).keep(claim.terms.clone(), claim.lease);
+        claim.terms.client.handle.shared.spawn(keeping);
+        Self { tenure: Tenure(state), claim }
+    }
+
+    /// The key of the lock.
+    pub fn name(&self) -> &[u8] {
+        &self.claim.terms.key
+    }
+
+    /// The fencing token. It is higher than those of all earlier holders, and renewals do not change it. Send it
+    /// with each request to a resource, which refuses the request if it has seen a higher token.
+    pub fn token(&self) -> u64 {
+        self.claim.token
+    }
+
+    /// The condition that fences a write to Quorate itself: `.only_if(guard.name(), guard.condition())`. It holds
+    /// until the lock expires or is released, and then never again.
+    pub fn condition(&self) -> Condition<'static> {
+        Condition::value(self.claim.terms.value.clone())
+    }
+
+    /// Whether the lock is certainly still yours. Once this is false, it stays false.
+    pub fn is_held(&self) -> bool {
+        !self.time_left().is_zero()
+    }
+
+    /// How long the lock stays yours if no further renewal succeeds; zero once it may be lost.
+    pub fn time_left(&self) -> Duration {
+        self.tenure.left()
+    }
+
+    /// Waits until the lock may be lost. If renewals fail, that is before the lock can expire. It also ends soon
+    /// after the key was deleted or overwritten, or the client was closed.
+    pub async fn lost(&self) {
+        self.tenure.ended().await;
+    }
+
+    /// Releases the lock. Returns false if it had expired or was removed, so that another may have held it. After
+    /// an error the lock expires by itself.
+    pub async fn release(self) -> Result<bool, Error> {
+        drop(self.tenure);
+        self.claim.release().await
+    }
+}
+
+impl fmt::Debug for LockGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockGuard").field("token", &self.token()).finish_non_exhaustive()
+    }
+}
+
+/// The time for which a lock is held. The guard and the task that keeps the lock have one each, and dropping
+/// either ends both.
+struct Tenure(Arc<State>);
+
+struct State {
+    /// The lease of the last write that has succeeded; none once the tenure has ended.
+    lease: Mutex<Option<Lease>>,
+    ended: Changes,
+}
+
+impl Drop for Tenure {
+    fn drop(&mut self) {
+        *lock(&self.0.lease) = None;
+        self.0.ended.tell_all();
+    }
+}
+
+impl Tenure {
+    fn left(&self) -> Duration {
+        let mut lease = lock(&self.0.lease);
+        // The end is recorded, because the wall clock may be set back.
+        let left = lease.map_or(Duration::ZERO, |lease| lease.left());
+        lease.take_if(|_| left.is_zero());
+        left
+    }
+
+    async fn ended(&self) {
+        loop {
+            let ended = self.0.ended.listen();
+            match self.left() {
+                Duration::ZERO => return,
+                left => _ = within(Timer::after(left.min(LOOK_PAUSE_MAX)), ended).await,
+            }
+        }
+    }
+
+    /// Keeps the lock for as long as it can. It does not release a lock that may be lost: the holder may need the
+    /// rest of the time to live to stop its work.
+    async fn keep(self, terms: Terms, lease: Lease) {
+        future::or(self.ended(), future::or(self.renew(&terms, lease), displaced(&terms))).await;
+    }
+
+    /// Renews the lock until it turns out to be gone.
+    async fn renew(&self, terms: &Terms, first: Lease) {
+        let Terms { client, key, value, ttl } = terms;
+        let (mut pause, mut backoff) = (first.until_renewal(), terms.backoff());
+        loop {
+            Timer::after(pause).await;
+            let (next, deadline) = (Lease::begin(*ttl), client.deadline.min(self.left()));
+            pause = match client.expire(key, *ttl).deadline(deadline).if_value(value).await {
+                Ok(Ok(_)) => {
+                    lock(&self.0.lease).iter_mut().for_each(|lease| *lease = next);
+                    backoff.reset();
+                    next.until_renewal()
+                }
+                Ok(Err(_)) | Err(Error::Closed) => return,
+                // Whatever became of this renewal, the last lease still holds.
+                Err(_) => backoff.next_pause(),
+            };
+        }
+    }
+}
+
+/// Waits until the key is no longer that of this holder. If it cannot be watched, the next renewal finds out.
+async fn displaced(terms: &Terms) {
+    let (own, mut holders, mut backoff) = (Holder::of(&terms.value), Holders::fresh(terms), terms.backoff());
+    while let Some(holder) = holders.next().await {
+        match holder {
+            Ok(Some(holder)) if holder == own => backoff.reset(),
+            Ok(_) | Err(Error::Closed) => return,
+            Err(_) => _ = Timer::after(backoff.next_pause()).await,
+        }
+    }
+    future::pending().await
+}

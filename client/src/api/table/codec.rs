@@ -1,0 +1,54 @@
+//! [`Codec`]: how the values of a table become bytes.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Reason;
+use super::finite::Finite;
+
+/// Converts the values of a [`Table`](super::Table) to bytes and back: see
+/// [`Client::table_with`](crate::Client::table_with). The table decodes each value before it writes it, and
+/// refuses the write if that fails.
+pub trait Codec<V>: Send + Sync {
+    /// Returns the bytes to store.
+    fn encode(&self, value: &V) -> Result<Vec<u8>, Reason>;
+
+    /// Returns the value that stored bytes stand for.
+    fn decode(&self, bytes: &[u8]) -> Result<V, Reason>;
+}
+
+/// Values as JSON, the default. Fields are stored with their names, so a type can gain fields that have
+/// `#[serde(default)]`, and lose fields. JSON has no NaN and no infinity, so a value with one is refused.
+#[derive(Clone, Copy, Debug)]
+pub struct Json;
+
+impl<V: Serialize + DeserializeOwned> Codec<V> for Json {
+    fn encode(&self, value: &V) -> Result<Vec<u8>, Reason> {
+        value.serialize(Finite)?;
+        Ok(serde_json::to_vec(value)?)
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<V, Reason> {
+        Ok(serde_json::from_slice(bytes)?)
+    }
+}
+
+/// Values as [postcard](https://postcard.jamesmunns.com/wire-format), which is smaller than JSON. It stores
+/// neither names nor types, so **the type must not change**, except by new variants at the end of an enum.
+/// It cannot read `serde_json::Value`, or types with the serde attributes `tag`, `untagged`, `flatten` or
+/// `skip_serializing_if`.
+#[derive(Clone, Copy, Debug)]
+pub struct Postcard;
+
+impl<V: Serialize + DeserializeOwned> Codec<V> for Postcard {
+    fn encode(&self, value: &V) -> Result<Vec<u8>, Reason> {
+        Ok(postcard::to_stdvec(value)?)
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<V, Reason> {
+        match postcard::take_from_bytes(bytes)? {
+            (value, []) => Ok(value),
+            (_, rest) => Err(format!("{} bytes are left over", rest.len()).into()),
+        }
+    }
+}

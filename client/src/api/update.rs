@@ -1,0 +1,122 @@
+//! Changes that the client makes with several calls: updating a value, and deleting a range.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use quorate_protocol::{limits, user};
+
+use super::Data;
+use crate::cluster::backoff::Backoff;
+use crate::{Client, Condition, Consistency, Error, KeyRange, Value};
+
+/// The longest pause of an update. With longer ones, an update that has lost often would seldom get a turn.
+const UPDATE_PAUSE_MAX: Duration = Duration::from_millis(32);
+
+/// The most keys that one batch of [`Client::delete_range`] removes. A page of a scan is such a batch.
+const DELETES_MAX: usize = 1000;
+
+const _: () = assert!(DELETES_MAX <= limits::BATCH_MUTATIONS_MAX);
+const _: () = assert!(
+    limits::SCAN_PAGE_BYTES_MAX + limits::KEY_BYTES_MAX + DELETES_MAX * 32 < limits::REQUEST_BYTES_MAX
+);
+
+impl Client {
+    /// Replaces the value of a key by what `change` makes of it, and returns the new value. For both, none means
+    /// that the key is absent. The key keeps its time to live. If the value stays the same, nothing is written.
+    ///
+    /// If another write comes in between, `change` is called again with the newer value. At most one of its
+    /// results is written. If others win or `change` runs until the client's deadline, the call ends with
+    /// [`Error::Deadline`]. The new value has the [kind](crate::WriteCall::kind) of plain bytes.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// client.update("visitors", |old| Some([old.unwrap_or_default(), b"Ada\n"].concat())).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn update<'a, V: AsRef<[u8]>>(
+        &self,
+        key: impl Into<Data<'a>>,
+        mut change: impl FnMut(Option<&[u8]>) -> Option<V>,
+    ) -> Result<Option<V>, Error> {
+        self.try_update(key, |old| Ok(change(old))).await
+    }
+
+    /// Like [`update`](Self::update), but `change` may fail. The call then ends with its error, and writes nothing.
+    pub async fn try_update<'a, V: AsRef<[u8]>, E: From<Error>>(
+        &self,
+        key: impl Into<Data<'a>>,
+        mut change: impl FnMut(Option<&[u8]>) -> Result<Option<V>, E>,
+    ) -> Result<Option<V>, E> {
+        let (key, began) = (key.into().0, Instant::now());
+        let left = || self.deadline.saturating_sub(began.elapsed());
+        // A write that the deadline cuts short has an unknown outcome, so none begins just before it.
+        let check_time = |pause| (left() > pause + self.deadline / 10).then_some(()).ok_or(Error::Deadline);
+        let mut backoff = Backoff::new(UPDATE_PAUSE_MAX);
+        // What a failed condition has told of the key, which saves a read.
+        let mut told = None;
+        loop {
+            let was_told = told.is_some();
+            let old = match told.take() {
+                Some(old) => old,
+                None => self.get(&key).consistency(Consistency::Linearizable).deadline(left()).await?.value,
+            };
+            let old_value = old.as_ref().map(|old| &*old.value);
+            let new = change(old_value)?;
+            let write = match new.as_ref().map(V::as_ref) {
+                same if same == old_value => return Ok(new),
+                Some(value) => self.set(&key, value).keep_ttl(),
+                None => self.delete(&key),
+            };
+            check_time(Duration::ZERO)?;
+            let Err(unmet) = write.only_if(&key, Condition::of(&old)).deadline(left()).await? else {
+                return Ok(new);
+            };
+            // What was told is old after a pause. So every second try follows at once, and the others read.
+            told = match (unmet.revision, unmet.value) {
+                _ if was_told => None,
+                (None, _) => Some(None),
+                (Some(revision), value) => value.map(|value| Some(Value { revision, value })),
+            };
+            let pause = if told.is_some() { Duration::ZERO } else { backoff.next_pause() };
+            check_time(pause)?;
+            if !pause.is_zero() {
+                Timer::after(pause).await;
+            }
+        }
+    }
+
+    /// Removes the keys that begin with `prefix`, as [`delete_range`](Self::delete_range) does. An empty prefix
+    /// is refused, as it is usually a mistake.
+    pub async fn delete_prefix<'a>(&self, prefix: impl Into<Data<'a>>) -> Result<u64, Error> {
+        let prefix = prefix.into().0;
+        if prefix.is_empty() {
+            return Err(Error::bad_request(
+                "an empty prefix would delete all keys: if you mean that, call `delete_range(..)`",
+            ));
+        }
+        self.delete_range(crate::prefix(&prefix)).await
+    }
+
+    /// Removes the keys of a range, and returns how many it has removed. Keys that are written meanwhile may stay,
+    /// and the cluster's own keys, such as its users, always stay.
+    ///
+    /// This is not atomic: it reads the keys and removes them in batches, each within the client's deadline. After
+    /// an error of any kind some keys may be gone, and it does no harm to call it again.
+    pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
+        let mut scan =
+            self.scan(range).keys_only().items_per_page(DELETES_MAX).consistency(Consistency::Linearizable);
+        let (mut removed, mut began) = (0, None);
+        while let Some(page) = scan.next_page().await.transpose()? {
+            // Newer keys are passed over. Otherwise writers could keep the call busy for ever.
+            let began = *began.get_or_insert(page.token.0.index);
+            let old =
+                page.items.iter().filter(|item| item.revision <= began && !user::is_reserved(&item.key));
+            let deletes: Vec<_> = old.map(|item| self.delete(&item.key)).collect();
+            if !deletes.is_empty() {
+                removed += u64::from(self.batch_of(deletes).await?.existed().unwrap_or(0));
+            }
+        }
+        Ok(removed)
+    }
+}

@@ -1,0 +1,130 @@
+//! [`Current`]: reports the keys of a range, and then their changes.
+//!
+//! The watch begins first, and its changes wait while the range is read page by page. Each page has seen the log up
+//! to its own token. So a change is reported only if it comes after the token of the page that covers its key.
+//!
+//! When the history is lost, the same happens again with a new watch. Each page is compared with what was reported
+//! before, and only the difference is reported. The first reading is no special case: nothing was reported before.
+//!
+//! # Invariants
+//!
+//! - A page has seen the entry after which the watch begins, and everything that was reported. The watch and the
+//!   pages raise the client's session token, and pages are at least session reads.
+//! - `revisions` has exactly the keys that exist according to the events that were returned or are in `ready`.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::task::{Context, Poll, ready};
+
+use quorate_protocol::Index;
+use quorate_protocol::request::Token;
+
+use super::feed::{Feed, Subject};
+use crate::cluster::call::Detail;
+use crate::model::event::Report;
+use crate::{Consistency, Entries, EntryPage, Error, Event, Refusal};
+
+pub(super) struct Current {
+    /// The revision that was last reported for each key.
+    revisions: BTreeMap<Vec<u8>, Index>,
+    /// The pages that were read since the watch began, in order.
+    pages: Vec<Covered>,
+    scan: Entries,
+    ready: VecDeque<Event>,
+}
+
+/// What a page has covered: the keys after those of the page before it, as they were at `token`.
+struct Covered {
+    /// The last key; none for the last page, which covers the rest of the range.
+    last: Option<Vec<u8>>,
+    token: Token,
+}
+
+impl Current {
+    pub(super) fn new(subject: &Subject) -> Self {
+        Self { revisions: BTreeMap::new(), pages: Vec::new(), scan: scan(subject), ready: VecDeque::new() }
+    }
+
+    pub(super) fn poll_next(
+        &mut self,
+        feed: &mut Feed,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Event, Error>>> {
+        while !feed.is_over() {
+            if let Some(event) = self.ready.pop_front() {
+                return Poll::Ready(Some(Ok(event)));
+            }
+            if !self.has_read_all() {
+                ready!(feed.poll_begin(cx))?;
+                let page = ready!(self.scan.poll_page(cx)).expect("the last page is still to come");
+                self.compare(page.map_err(|error| feed.fail(error))?);
+                continue;
+            }
+            match ready!(feed.poll_next(cx)) {
+                Some(Ok(change)) => self.pass_on(change),
+                Some(Err(Error::Refused(Refusal::HistoryLost { .. }))) => {
+                    *feed = Feed::new(feed.subject.clone(), Detail::Current, None);
+                    (self.scan, self.pages) = (scan(&feed.subject), Vec::new());
+                }
+                other => return Poll::Ready(other).map_ok(Event::from),
+            }
+        }
+        Poll::Ready(None)
+    }
+
+    /// The token after which another watch can continue, if the watch is at `position`. There is none while some
+    /// pages have seen changes that others have not.
+    pub(super) fn token(&self, position: Token) -> Option<Token> {
+        let (first, last) = (self.pages.first()?.token, self.pages.last()?.token);
+        let token = if position.index > first.index { position } else { first };
+        (self.has_read_all() && self.ready.is_empty() && token.index >= last.index).then_some(token)
+    }
+
+    fn has_read_all(&self) -> bool {
+        self.pages.last().is_some_and(|page| page.last.is_none())
+    }
+
+    /// Reports how the next page differs from what was reported about its keys.
+    fn compare(&mut self, EntryPage { token, entries, more, .. }: EntryPage) {
+        let last = entries.last().filter(|_| more).map(|entry| entry.key.clone());
+        let before = self.pages.last().and_then(|page| page.last.as_ref());
+        let covered = (before.map_or(Unbounded, Excluded), last.as_ref().map_or(Unbounded, Included));
+        let known = self.revisions.range::<Vec<u8>, _>(covered).map(|(key, _)| key);
+        let gone = known.filter(|key| entries.binary_search_by(|entry| entry.key.cmp(key)).is_err());
+        for key in gone.cloned().collect::<Vec<_>>() {
+            self.report(Report::Removed { key, index: token.index(), has_expired: false });
+        }
+        for entry in entries {
+            if self.revisions.get(&entry.key) != Some(&entry.revision) {
+                self.report(Report::Set(entry));
+            }
+        }
+        self.ready.extend(last.is_none().then_some(Event::Current));
+        self.pages.push(Covered { last, token: token.0 });
+    }
+
+    /// Reports a change, unless the page of its key has seen it.
+    fn pass_on(&mut self, change: Report) {
+        let is_before = |page: &Covered| page.last.as_deref().is_some_and(|last| last < change.key());
+        if change.index() > self.pages[self.pages.partition_point(is_before)].token.index {
+            self.report(change);
+        }
+    }
+
+    fn report(&mut self, change: Report) {
+        match &change {
+            Report::Set(entry) => self.revisions.insert(entry.key.clone(), entry.revision),
+            Report::Removed { key, .. } => self.revisions.remove(key),
+        };
+        self.ready.push_back(change.into());
+    }
+}
+
+fn scan(Subject { client, range, .. }: &Subject) -> Entries {
+    let consistency = match client.consistency {
+        // A local read could go to a replica that has not applied what was reported already.
+        Consistency::Local => Consistency::Session,
+        fresher => fresher,
+    };
+    client.scan(range.borrowed()).consistency(consistency).entries()
+}

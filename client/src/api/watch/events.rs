@@ -1,0 +1,82 @@
+//! [`Events`]: a watch that says what became of each key, and can begin with the keys that are there.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_lite::{Stream, StreamExt};
+use quorate_protocol::request::Token;
+
+use super::current::Current;
+use super::feed::{Feed, Subject};
+use crate::cluster::call::Detail;
+use crate::{Error, Event, SessionToken};
+
+/// What becomes of the keys of a range: an endless [`Stream`] of [`Event`]s.
+///
+/// [`Watch::events`](crate::Watch::events) and [`Watch::with_current`](crate::Watch::with_current) create it. It
+/// moves between replicas and fails as a [`Watch`](crate::Watch) does: after a [retryable](crate::ErrorKind) error
+/// it can be polled again, and after any other it has ended. `with_current` can also fail as a scan does.
+///
+/// It works with nodes of all releases.
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// use quorate_client::{Event, starting_with};
+///
+/// let mut events = client.watch(starting_with("service/")).with_current();
+/// while let Some(event) = events.next().await {
+///     match event? {
+///         Event::Set(entry) => println!("{} is up", entry.key.escape_ascii()),
+///         Event::Deleted { key, .. } | Event::Expired { key, .. } => println!("{} is gone", key.escape_ascii()),
+///         _ => {}
+///     }
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a watch begins when an event is asked for"]
+pub struct Events {
+    feed: Feed,
+    /// None if only changes are reported.
+    current: Option<Current>,
+}
+
+impl Events {
+    pub(super) fn of_changes(subject: Arc<Subject>, after: Option<Token>) -> Self {
+        Self { feed: Feed::new(subject, Detail::Entries, after), current: None }
+    }
+
+    pub(super) fn with_current(subject: Arc<Subject>) -> Self {
+        Self { current: Some(Current::new(&subject)), feed: Feed::new(subject, Detail::Current, None) }
+    }
+
+    /// Begins the watch now, as [`Watch::begin`](crate::Watch::begin) does.
+    pub async fn begin(&mut self) -> Result<(), Error> {
+        std::future::poll_fn(|cx| self.feed.poll_begin(cx)).await
+    }
+
+    /// Returns the next event. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Option<Result<Event, Error>> {
+        StreamExt::next(self).await
+    }
+
+    /// Returns the token with which another watch can continue, as [`Watch::token`](crate::Watch::token) does.
+    /// With [`with_current`](crate::Watch::with_current) there is none before [`Event::Current`], and none until
+    /// the changes that were made while the keys were read have been reported.
+    pub fn token(&self) -> Option<SessionToken> {
+        let position = self.feed.position.get()?;
+        self.current.as_ref().map_or(Some(position), |current| current.token(position)).map(SessionToken)
+    }
+}
+
+impl Stream for Events {
+    type Item = Result<Event, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        match &mut *self {
+            Self { feed, current: Some(current) } => current.poll_next(feed, cx),
+            Self { feed, current: None } => feed.poll_next(cx).map_ok(Event::from),
+        }
+    }
+}

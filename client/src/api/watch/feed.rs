@@ -1,0 +1,252 @@
+//! [`Feed`]: gets the changes of a range from one replica after the other. Every kind of watch has one.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+
+use async_io::Timer;
+use quorate_protocol::Index;
+use quorate_protocol::request::{InvalidRequest, OwnedRange, Token};
+
+use crate::cluster::call::{Call, Detail, Policy, Target};
+use crate::cluster::deadline::within;
+use crate::cluster::link::{Part, Parts};
+use crate::cluster::position;
+use crate::model::error::passes;
+use crate::model::event::Report;
+use crate::model::lock;
+use crate::model::reply::{Answer, Reply};
+use crate::{Client, Error, ErrorKind, Refusal};
+
+/// A watch checks regularly whether its replica still applies entries. This is the number of checks per
+/// [`nodes_pause`](crate::model::settings::Settings::nodes_pause).
+const CHECKS: u32 = 4;
+
+/// What a watch follows.
+pub(super) struct Subject {
+    /// Keeps the client open while the watch exists. Its deadline says how long the watch may take to begin, or
+    /// to continue at another replica.
+    pub(super) client: Client,
+    pub(super) range: OwnedRange,
+    /// An error if the range or key is not valid.
+    pub(super) is_right: Result<(), InvalidRequest>,
+}
+
+pub(super) struct Feed {
+    pub(super) subject: Arc<Subject>,
+    pub(super) position: Position,
+    /// None while the future in `waiting` runs, because that future owns the state.
+    state: Option<WatchState>,
+    waiting: Option<PageFuture>,
+    has_begun: bool,
+    /// The error with which the watch has ended.
+    end: Option<Error>,
+}
+
+/// Waits for a page of changes, and returns the state that holds them.
+type PageFuture = Pin<Box<dyn Future<Output = (WatchState, Result<(), Error>)> + Send>>;
+
+struct WatchState {
+    subject: Arc<Subject>,
+    detail: Detail,
+    position: Position,
+    /// The log position that the watch will have reached once it has returned all of `changes`.
+    through: Token,
+    changes: VecDeque<Report>,
+    parts: Option<Parts>,
+    /// Ends when it is time to check whether the replica still applies entries.
+    next_check: Timer,
+    /// The leader's commit index as the client knew it when the watch last checked its replica. A silent
+    /// replica that is behind this index is stuck. It is 0 if the index is unknown, or if the silence had
+    /// only just begun. None if the replica has sent something since that check.
+    committed_in_silence: Option<Index>,
+}
+
+/// The last log entry whose changes were all returned to the application; none before the watch has begun.
+/// The value is shared, because the future that waits for the next change also updates it.
+#[derive(Clone, Default)]
+pub(super) struct Position(Arc<Mutex<Option<Token>>>);
+
+impl Position {
+    pub(super) fn get(&self) -> Option<Token> {
+        *lock(&self.0)
+    }
+
+    pub(super) fn set(&self, token: Token) {
+        *lock(&self.0) = Some(token);
+    }
+}
+
+impl Feed {
+    pub(super) fn new(subject: Arc<Subject>, detail: Detail, after: Option<Token>) -> Self {
+        let position = Position(Arc::new(Mutex::new(after)));
+        let state = WatchState {
+            subject: subject.clone(),
+            detail,
+            position: position.clone(),
+            through: Token::default(),
+            changes: VecDeque::new(),
+            parts: None,
+            next_check: Timer::never(),
+            committed_in_silence: None,
+        };
+        Self { subject, position, state: Some(state), waiting: None, has_begun: false, end: None }
+    }
+
+    /// Ready once a replica has accepted the watch.
+    pub(super) fn poll_begin(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        match &self.end {
+            Some(error) => Poll::Ready(Err(error.clone())),
+            None if self.has_begun => Poll::Ready(Ok(())),
+            None => self.poll_page(cx),
+        }
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.end.is_some()
+    }
+
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Report, Error>>> {
+        while !self.is_over() {
+            if let Some(state) = &mut self.state
+                && let Some(change) = state.changes.pop_front()
+            {
+                state.moved(&change);
+                return Poll::Ready(Some(Ok(change)));
+            }
+            ready!(self.poll_page(cx))?;
+        }
+        Poll::Ready(None)
+    }
+
+    /// Ends the watch, unless it can be polled again after this error.
+    pub(super) fn fail(&mut self, error: Error) -> Error {
+        if error.kind() != ErrorKind::Retryable {
+            (self.state, self.waiting, self.end) = (None, None, Some(error.clone()));
+        }
+        error
+    }
+
+    fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        if let Some(mut state) = self.state.take() {
+            self.waiting = Some(Box::pin(async move {
+                let page = state.more().await;
+                (state, page)
+            }));
+        }
+        let waiting = self.waiting.as_mut().expect("either `state` or `waiting` is set until the end");
+        let (state, page) = ready!(waiting.as_mut().poll(cx));
+        (self.state, self.waiting) = (Some(state), None);
+        self.has_begun |= page.is_ok();
+        Poll::Ready(page.map_err(|error| self.fail(error)))
+    }
+}
+
+impl WatchState {
+    /// Notes that a change is being returned to the application. From now on, session reads see this change,
+    /// too.
+    fn moved(&mut self, change: &Report) {
+        // All changes of a page belong to one term.
+        let token = Token { term: self.through.term, index: change.index() };
+        self.subject.client.handle.shared.sessions.saw(token);
+        match self.changes.front() {
+            None => self.goes_on_after(self.through),
+            Some(next) if next.index() > change.index() => self.goes_on_after(token),
+            Some(_) => {}
+        }
+    }
+
+    /// Moves the position of the watch to the log entry `token`. All changes up to this entry must have been
+    /// returned. From now on, the client's session reads see the whole log up to this entry. So an
+    /// application that starts a watch and then reads misses no change.
+    fn goes_on_after(&self, token: Token) {
+        self.subject.client.handle.shared.sessions.saw(token);
+        self.position.set(token);
+    }
+
+    /// Waits for the next page of changes, which may be empty.
+    async fn more(&mut self) -> Result<(), Error> {
+        let Some(parts) = &mut self.parts else { return self.begin(None).await };
+        let part = within(&mut self.next_check, parts.next()).await;
+        match part {
+            Some(Part::Reply(Reply::Changes { through, changes })) => {
+                self.take(through, changes);
+                Ok(())
+            }
+            Some(Part::Reply(_)) => Err(Error::BadAnswer),
+            Some(Part::Last(answer)) => self.ended(answer),
+            None if self.is_stuck() => self.leave().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the replica has stopped applying entries, for example because its disk is full or it is cut
+    /// off. A replica that applies entries sends something about once a second. So a replica is stuck if it
+    /// lacked committed entries at the last check and has sent nothing since.
+    fn is_stuck(&mut self) -> bool {
+        let shared = &self.subject.client.handle.shared;
+        self.next_check.set_after(shared.settings.nodes_pause / CHECKS);
+        let is_stuck = self.committed_in_silence.is_some_and(|committed| committed > self.through.index);
+        self.committed_in_silence = Some(match self.committed_in_silence {
+            Some(_) if !is_stuck => position::committed(shared),
+            _ => 0,
+        });
+        is_stuck
+    }
+
+    /// Moves the watch to another replica, because the current one has stopped applying entries. If no other
+    /// replica accepts the watch now, the watch stays where it is.
+    async fn leave(&mut self) -> Result<(), Error> {
+        let Some(parts) = self.parts.take() else { return Ok(()) };
+        self.subject.client.handle.shared.mark_behind(parts.link());
+        match self.begin(Some(parts.link().at)).await {
+            Err(error) if error.kind() == ErrorKind::Retryable => {
+                self.parts = Some(parts);
+                Ok(())
+            }
+            begun => begun,
+        }
+    }
+
+    fn take(&mut self, through: Token, changes: Vec<Report>) {
+        if changes.is_empty() {
+            self.goes_on_after(through);
+        }
+        self.through = through;
+        self.changes = changes.into();
+        self.committed_in_silence = None;
+    }
+
+    /// Begins the watch, or continues it. If the watch is moving away from a replica that has stopped
+    /// applying entries, `stuck` is that replica.
+    async fn begin(&mut self, stuck: Option<usize>) -> Result<(), Error> {
+        let Subject { client, range, is_right } = &*self.subject;
+        is_right.clone()?;
+        let shared = &client.handle.shared;
+        let open_call = shared.calls.enter(client.deadline)?;
+        let call = Call::new(shared, open_call.deadline, Policy::Harmless(Target::Any));
+        let begun = call.watch(range.borrowed(), self.position.get(), self.detail, stuck).await;
+        drop(open_call);
+        let (parts, first) = begun?;
+        let Reply::Changes { through, changes } = first else { return Err(Error::BadAnswer) };
+        self.parts = Some(parts);
+        self.next_check.set_after(shared.settings.nodes_pause / CHECKS);
+        self.take(through, changes);
+        Ok(())
+    }
+
+    /// Handles the last answer of a replica. The watch continues at another replica, unless the answer is a
+    /// permanent refusal.
+    fn ended(&mut self, answer: Answer) -> Result<(), Error> {
+        self.parts = None;
+        match answer {
+            // This replica no longer has the changes that the watch needs next, but another replica may have
+            // them. The watch asks the others when it begins again.
+            Answer::Refused(Refusal::HistoryLost { .. }) => Ok(()),
+            Answer::Refused(refusal) if !passes(&refusal) => Err(Error::Refused(refusal)),
+            Answer::Closed => Err(Error::Closed),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! [`Watch`]: follows the changes of a range.
+
+mod current;
+mod events;
+mod feed;
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_lite::{Stream, StreamExt};
+use quorate_protocol::request::{Range, RangeEnd, check_key};
+
+use crate::cluster::call::Detail;
+use crate::{Change, Client, Error, SessionToken};
+pub use events::Events;
+use feed::{Feed, Subject};
+
+/// The changes of a range, in order, without gaps or repetitions: an endless [`Stream`].
+///
+/// The watch reports only committed writes that change something. So it does not report a compare-and-set
+/// whose condition did not hold, or the deletion of an absent key. A write that a client had to send twice is
+/// applied and reported only once.
+///
+/// The watch gets its changes from one replica at a time. It starts again from its current position, at any
+/// replica, when the connection is lost or the replica stops applying entries. It does the same when its
+/// buffer of 4 MiB overflows because the application takes the changes too slowly. The watch makes progress
+/// only while it is polled. It begins at the first [`next`](Self::next), or at [`begin`](Self::begin).
+///
+/// To get the keys that are there and then their changes, use [`with_current`](Self::with_current).
+///
+/// # Errors
+///
+/// After a [retryable](crate::ErrorKind) error, the watch can be polled again. After any other error, it has
+/// ended.
+///
+/// - [`Error::Invalid`]: no key can be in the range.
+/// - [`Refusal::HistoryLost`](crate::Refusal::HistoryLost): replicas keep only the latest changes, and no
+///   reachable replica still has those that come next.
+/// - [`Refusal::Behind`](crate::Refusal::Behind): the watch starts after a token, and no replica has applied
+///   the log up to there within the client's deadline. The deadline applies whenever the watch starts or
+///   moves to another replica.
+/// - [`Error::TooManyWatches`]: each replica accepts 10,000 watches of one client, clones included (64
+///   before release 0.1.2), and none accepts one more. Drop another watch, then poll this one again.
+/// - [`Error::Unreachable`]: a replica cannot be reached, and the others accept no more watches of this
+///   client.
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// let mut watch = client.watch(quorate_client::starting_with("job/"));
+/// while let Some(change) = watch.next().await {
+///     let change = change?;
+///     println!("{} {}", String::from_utf8_lossy(&change.key), if change.value.is_some() { "set" } else { "gone" });
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a watch begins when a change is asked for"]
+pub struct Watch(Feed);
+
+impl Watch {
+    pub(crate) fn new(client: Client, range: Range<'_>) -> Self {
+        Self::of(Subject { client, range: range.into(), is_right: range.check() })
+    }
+
+    pub(crate) fn of_key(client: Client, key: &[u8]) -> Self {
+        let end = [key, &[0]].concat();
+        let range = Range { start: key, end: RangeEnd::Before(&end) };
+        Self::of(Subject { client, range: range.into(), is_right: check_key(key) })
+    }
+
+    fn of(subject: Subject) -> Self {
+        Self(Feed::new(subject.into(), Detail::Values, None))
+    }
+
+    /// Starts the watch after the log position that a token stands for. The token may come from a read, a
+    /// write, or another watch. By default, the watch starts after the last entry that its first replica has
+    /// applied.
+    pub fn after(self, token: SessionToken) -> Self {
+        self.0.position.set(token.0);
+        self
+    }
+
+    /// Turns the watch into one that says more: the deadline and the kind of each value, and whether a key was
+    /// deleted or has expired. It continues after this watch's [`token`](Self::token).
+    pub fn events(self) -> Events {
+        Events::of_changes(self.0.subject, self.0.position.get())
+    }
+
+    /// Turns the watch into one that first reports each key of the range as [`Set`](crate::Event::Set), then
+    /// says [`Current`](crate::Event::Current), and then reports every later change. A position from
+    /// [`after`](Self::after) has no effect.
+    ///
+    /// Nothing is lost or reported twice, and the revisions of a key never fall. If the replicas no longer have
+    /// the changes that come next, the watch does not end. It reads the range again, reports how that differs from
+    /// what it has reported, and says `Current` again. For this it remembers each key and its revision.
+    ///
+    /// The keys are read page by page, with the client's [`Consistency`](crate::Consistency), but at least with
+    /// that of a session. The pages are not a snapshot: a change that was made meanwhile may follow `Current`.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let mut settings = std::collections::BTreeMap::new();
+    /// let mut events = client.watch(quorate_client::starting_with("settings/")).with_current();
+    /// while let Some(event) = events.next().await {
+    ///     event?.apply_to(&mut settings);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn with_current(self) -> Events {
+        Events::with_current(self.0.subject)
+    }
+
+    /// Begins the watch now, and returns when a replica has accepted it. The watch then reports every write that
+    /// is made from now on. Returns at once if the watch has begun before.
+    pub async fn begin(&mut self) -> Result<(), Error> {
+        std::future::poll_fn(|cx| self.0.poll_begin(cx)).await
+    }
+
+    /// Returns the next change. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Option<Result<Change, Error>> {
+        StreamExt::next(self).await
+    }
+
+    /// Returns the token with which another watch can continue without gaps or repetitions. It stands for the
+    /// last log entry whose changes were all returned. It is up to date even while the next change is
+    /// awaited. None before the watch has begun.
+    pub fn token(&self) -> Option<SessionToken> {
+        self.0.position.get().map(SessionToken)
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<Change, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next(cx).map_ok(Change::from)
+    }
+}

@@ -1,0 +1,69 @@
+//! `quorate ttl`, `increment` and `delete --prefix`.
+
+use std::io::Write;
+use std::time::Duration;
+
+use super::arguments::{Acknowledged, Format, TimeToLive};
+use super::exit::{Exit, Failure, absent, exit_of, printed};
+use super::output::{self, Kind};
+use super::signals::unless_interrupted;
+use super::write;
+use crate::{Acks, Client, Error, Refusal, Ttl};
+
+/// Prints the time to live of a key, or changes it to `new`.
+pub(super) async fn ttl(
+    client: &Client,
+    key: &[u8],
+    new: Option<TimeToLive>,
+    format: Format,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let call = match new {
+        Some(TimeToLive(Some(ttl))) => client.expire(key, ttl),
+        Some(TimeToLive(None)) => client.persist(key),
+        None => {
+            let ttl = client.ttl(key).await?;
+            output::ttl(out, format, key, ttl, client.session_token())?;
+            return if ttl == Ttl::Absent { Err(absent()) } else { Ok(()) };
+        }
+    };
+    write::run(client, Kind::Retime, call, None, Acknowledged { acks: Acks::Quorum }, format, out).await
+}
+
+pub(super) async fn increment(
+    client: &Client,
+    key: &[u8],
+    amount: i64,
+    ttl: Option<Duration>,
+    format: Format,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let mut call = client.increment(key, amount);
+    if let Some(ttl) = ttl {
+        call = call.ttl(ttl);
+    }
+    let sum = unless_interrupted(async { Ok(call.await?) }, write::LOOK).await?;
+    printed(output::sum(out, format, key, sum, client.session_token()), out)
+}
+
+pub(super) async fn delete_prefix(
+    client: &Client,
+    prefix: &[u8],
+    format: Format,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    const AGAIN: &str = "some keys may be deleted already: run the command again";
+    if prefix.is_empty() {
+        let message = "the prefix is empty, which would delete all keys: is a variable of the shell not set?";
+        return Err(Failure::new(Exit::WrongUse, message));
+    }
+    let deleted = async {
+        client.delete_prefix(prefix).await.map_err(|error| match error {
+            // A missing right is found before the first batch.
+            Error::Invalid(_) | Error::Refused(Refusal::BadRequest(_)) => error.into(),
+            error => Failure::new(exit_of(&error), format!("{error}; {AGAIN}")),
+        })
+    };
+    let deleted = unless_interrupted(deleted, AGAIN).await?;
+    printed(output::deleted(out, format, deleted, client.session_token()), out)
+}

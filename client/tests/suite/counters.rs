@@ -1,0 +1,158 @@
+//! Tests of `increment` and `update`.
+
+use std::thread;
+use std::time::{Duration, UNIX_EPOCH};
+
+use crate::programs::{cluster_and_client, text_of, wait_for};
+use quorate_client::blocking::Wait;
+use quorate_client::{Acks, Client, Error, ErrorKind, IncrementError, Ttl, ValueKind, limits};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn plus_one(old: Option<&[u8]>) -> Option<String> {
+    let old: i64 = old.map_or(0, |old| str::from_utf8(old).unwrap().parse().unwrap());
+    Some((old + 1).to_string())
+}
+
+#[test]
+fn an_increment_returns_the_sum_and_gives_only_a_new_key_its_time_to_live() {
+    let (_cluster, client) = cluster_and_client();
+    assert_eq!(client.increment("n", 5).ttl(HOUR).wait(), Ok(5));
+    let seen = client.session_token();
+    assert_eq!(client.increment("n", -7).ttl(9 * HOUR).acks(Acks::All).wait(), Ok(-2));
+    assert!(client.session_token().index() > seen.index(), "session reads see it");
+    assert_eq!(text_of(&client, "n").unwrap(), "-2");
+    assert!(matches!(client.ttl("n").wait(), Ok(Ttl::Left(left)) if left <= HOUR));
+}
+
+#[test]
+fn an_increment_that_cannot_count_says_why_and_changes_nothing() {
+    let (_cluster, client) = cluster_and_client();
+    for (value, kind, why) in [
+        ("one", ValueKind::STRING, IncrementError::NotANumber),
+        ("", ValueKind::STRING, IncrementError::NotANumber),
+        ("9223372036854775807", ValueKind::STRING, IncrementError::Overflow),
+        ("1", ValueKind::HASH, IncrementError::WrongKind),
+    ] {
+        client.set("n", value).kind(kind).wait().unwrap();
+        let before = client.get("n").wait().unwrap().value;
+        assert_eq!(client.increment("n", 1).wait(), Err(why.clone()));
+        assert_eq!(client.get("n").wait().unwrap().value, before);
+        let error = Error::from(why.clone());
+        assert_eq!((error.kind(), error.to_string()), (ErrorKind::Refused, why.to_string()));
+    }
+}
+
+/// Lets threads count with `step`, which returns the new count, and kills the leader meanwhile.
+fn each_count_comes_once(steps: i64, step: impl Fn(&Client) -> i64 + Sync) {
+    const THREADS: i64 = 8;
+    let (mut cluster, client) = cluster_and_client();
+    let mut counts: Vec<i64> = thread::scope(|scope| {
+        let count = || (0..steps).map(|_| step(&client)).collect::<Vec<_>>();
+        let threads: Vec<_> = (0..THREADS).map(|_| scope.spawn(count)).collect();
+        wait_for("counting begins", || text_of(&client, "n"));
+        cluster.kill_leader().unwrap();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    counts.sort_unstable();
+    assert_eq!(counts, Vec::from_iter(1..=THREADS * steps));
+    assert_eq!(text_of(&client, "n"), Some((THREADS * steps).to_string()));
+}
+
+#[test]
+fn no_increment_is_lost_or_doubled_when_the_leader_is_killed() {
+    each_count_comes_once(200, |client| client.increment("n", 1).wait().unwrap());
+}
+
+#[test]
+fn no_update_is_lost_or_doubled_when_the_leader_is_killed() {
+    each_count_comes_once(25, |client| {
+        client.update("n", plus_one).wait().unwrap().unwrap().parse().unwrap()
+    });
+}
+
+#[test]
+fn an_update_tells_an_absent_key_from_an_empty_value_and_keeps_the_time_to_live() {
+    let (_cluster, client) = cluster_and_client();
+    let update = |old: Option<&str>, new: Option<&'static str>| {
+        let change = |found: Option<&[u8]>| {
+            assert_eq!(found, old.map(str::as_bytes));
+            new
+        };
+        assert_eq!(client.update("key", change).wait(), Ok(new));
+        assert_eq!(text_of(&client, "key").as_deref(), new);
+        client.get_many(["key"]).wait().unwrap().entries.remove(0)
+    };
+    update(None, None);
+    update(None, Some(""));
+    let late = UNIX_EPOCH + Duration::from_secs(4_000_000_000);
+    client.expire_at("key", late).wait().unwrap();
+    let changed = update(Some(""), Some("a"));
+    assert_eq!(changed.as_ref().unwrap().expires_at, Some(late));
+    assert_eq!(update(Some("a"), Some("a")), changed, "the same value is not written");
+    update(Some("a"), None);
+}
+
+#[test]
+fn an_update_begins_again_with_what_another_write_has_left() {
+    let (_cluster, client) = cluster_and_client();
+    let large = "x".repeat(limits::FOUND_BYTES_MAX + 1);
+    let between = [Some("1"), Some(""), None, Some(&*large), None, Some("2")];
+    let (mut others, mut seen) = (between.into_iter(), Vec::new());
+    let change = |old: Option<&[u8]>| {
+        seen.push(old.map(<[u8]>::to_vec));
+        if let Some(other) = others.next() {
+            other.map_or(client.delete("key"), |value| client.set("key", value)).wait().unwrap();
+        }
+        Some("mine")
+    };
+    client.update("key", change).wait().unwrap();
+    assert_eq!(seen[1..], between.map(|value| value.map(Vec::from)));
+    assert_eq!(text_of(&client, "key").unwrap(), "mine");
+}
+
+#[test]
+fn an_update_that_always_loses_or_whose_change_fails_ends_and_writes_nothing() {
+    let (_cluster, client) = cluster_and_client();
+    let lose = |_: Option<&[u8]>| client.set("key", "other").wait().ok().map(|_| "mine");
+    client.set("key", "other").wait().unwrap();
+    // On a busy machine, the deadline may cut a write short instead.
+    wait_for("it gives up", || {
+        let error = client.with_deadline(Duration::from_millis(300)).update("key", lose).wait().unwrap_err();
+        (error == Error::Deadline).then_some(())
+    });
+    let failed = client.try_update("key", |_| Err::<Option<&str>, _>(Error::BadAnswer)).wait();
+    assert_eq!((failed, text_of(&client, "key")), (Err(Error::BadAnswer), Some("other".into())));
+}
+
+#[test]
+fn an_update_whose_change_uses_up_the_deadline_writes_nothing() {
+    const DEADLINE: Duration = Duration::from_millis(300);
+    let (_cluster, client) = cluster_and_client();
+    client.set("key", "old").wait().unwrap();
+    let slow = |_: Option<&[u8]>| {
+        thread::sleep(DEADLINE);
+        Some("new")
+    };
+    let error = client.with_deadline(DEADLINE).update("key", slow).wait().unwrap_err();
+    assert_eq!((error.kind(), text_of(&client, "key")), (ErrorKind::Retryable, Some("old".into())));
+}
+
+#[test]
+fn calls_can_move_to_other_threads() {
+    let client = Client::connect([crate::fake::nobody()]).unwrap();
+    client.close().wait();
+    let calls = async move {
+        let key = String::from("key");
+        [
+            client.increment(&key, 1).await.map(drop).map_err(Error::from),
+            client.set(&key, "").if_absent().await.map(drop),
+            client.update(&key, |old| old.map(<[u8]>::to_vec)).await.map(drop),
+            client.get_many([&key]).await.map(drop),
+            client.get_many(["a", "b"].iter().map(|name| format!("{key}/{name}"))).await.map(drop),
+            client.ttl(&key).await.map(drop),
+            client.delete_prefix(&key).await.map(drop),
+        ]
+    };
+    assert_eq!(thread::spawn(|| calls.wait()).join().unwrap(), [const { Err(Error::Closed) }; 7]);
+}

@@ -1,0 +1,131 @@
+//! A network between one client and a cluster, which a test can pause and cut.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+
+use quorate_protocol::handshake::{NodeAddress, Reply};
+use quorate_protocol::response::{Outcome, Refusal, Response};
+use quorate_protocol::{frame, parse};
+use quorate_server::testing::TestCluster;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Network {
+    #[default]
+    Whole,
+    /// Requests and answers wait, and arrive when the network is whole again.
+    Paused,
+    /// Requests arrive, but answers wait.
+    AnswersPaused,
+    /// A connection ends as soon as it carries something.
+    Cut,
+}
+
+/// Has a port for each node. Answers name these ports, so that the client finds no way around them.
+pub(crate) struct Proxy(Arc<Shared>);
+
+struct Shared {
+    /// The address of each node's port at the proxy, in the order of the nodes.
+    addresses: Vec<String>,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    network: Network,
+    requests: Vec<Vec<u8>>,
+    is_dropped: bool,
+}
+
+impl Proxy {
+    pub(crate) fn to(cluster: &TestCluster) -> Self {
+        let listeners: Vec<_> = cluster.nodes().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let addresses = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
+        let shared = Arc::new(Shared { addresses, state: Mutex::default(), changed: Condvar::new() });
+        for (listener, node) in listeners.into_iter().zip(cluster.addresses()) {
+            let shared = shared.clone();
+            thread::spawn(move || shared.accept(&listener, &node));
+        }
+        Self(shared)
+    }
+
+    pub(crate) fn addresses(&self) -> &[String] {
+        &self.0.addresses
+    }
+
+    pub(crate) fn set(&self, network: Network) {
+        self.0.state.lock().unwrap().network = network;
+        self.0.changed.notify_all();
+    }
+
+    /// Returns the number of requests so far that contain this text.
+    pub(crate) fn requests_with(&self, text: &str) -> usize {
+        let state = self.0.state.lock().unwrap();
+        state.requests.iter().filter(|request| String::from_utf8_lossy(request).contains(text)).count()
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.0.state.lock().unwrap().is_dropped = true;
+        self.set(Network::Cut);
+        // A thread that waits for a connection ends only when it gets one.
+        self.addresses().iter().for_each(|address| drop(TcpStream::connect(address)));
+    }
+}
+
+impl Shared {
+    fn accept(self: Arc<Self>, listener: &TcpListener, node: &str) {
+        for client in listener.incoming().flatten().take_while(|_| !self.state.lock().unwrap().is_dropped) {
+            let Ok(node) = TcpStream::connect(node) else { continue };
+            for (from, to, are_answers) in [(&client, &node, false), (&node, &client, true)] {
+                let (shared, from, to) = (self.clone(), from.try_clone().unwrap(), to.try_clone().unwrap());
+                thread::spawn(move || {
+                    let _ = shared.relay(&from, &to, are_answers);
+                    let _ = to.shutdown(Shutdown::Both);
+                });
+            }
+        }
+    }
+
+    fn relay(&self, mut from: &TcpStream, mut to: &TcpStream, are_answers: bool) -> io::Result<()> {
+        to.set_nodelay(true)?;
+        loop {
+            let mut bytes = vec![0; frame::HEADER_BYTES];
+            from.read_exact(&mut bytes)?;
+            bytes.resize(frame::HEADER_BYTES + u32::from_le_bytes(*bytes.first_chunk().unwrap()) as usize, 0);
+            from.read_exact(&mut bytes[frame::HEADER_BYTES..])?;
+            let waits = |state: &mut State| {
+                state.network == Network::Paused || are_answers && state.network == Network::AnswersPaused
+            };
+            let mut state = self.changed.wait_while(self.state.lock().unwrap(), waits).unwrap();
+            match (state.network, are_answers) {
+                (Network::Cut, _) => return Ok(()),
+                (_, true) => bytes = self.readdressed(&bytes[frame::HEADER_BYTES..]).unwrap_or(bytes),
+                (_, false) => state.requests.push(bytes.clone()),
+            }
+            drop(state);
+            to.write_all(&bytes)?;
+        }
+    }
+
+    /// Returns the frame to send instead of an answer that names nodes.
+    fn readdressed(&self, body: &[u8]) -> Option<Vec<u8>> {
+        let readdress = |node: &mut NodeAddress| {
+            node.address.clone_from(&self.addresses[usize::from(u8::from(node.node)) - 1]);
+        };
+        let mut bytes = Vec::new();
+        if let Ok(Reply::Welcome(mut welcome)) = parse(body) {
+            welcome.nodes.iter_mut().chain(&mut welcome.leader).for_each(readdress);
+            frame::encode(&Reply::Welcome(welcome), &mut bytes);
+        } else {
+            let mut response: Response<'_> = parse(body).ok()?;
+            let Outcome::Refused(Refusal::NotLeader { leader }) = &mut response.outcome else { return None };
+            leader.iter_mut().for_each(readdress);
+            frame::encode(&response, &mut bytes);
+        }
+        Some(bytes)
+    }
+}

@@ -1,0 +1,75 @@
+//! The leader's part in expiry: it appends the entries that remove keys past their deadline (R32).
+//!
+//! Such an entry has the leader's time and some keys. Applying it removes those whose deadline is before that
+//! time. So it does no harm if a key is renewed meanwhile or named twice, and a key that is written all the time
+//! still expires.
+
+use quorate_protocol::extension::{Keys, Payload, Timestamp};
+use quorate_protocol::response::Refusal;
+use quorate_protocol::{Index, Term};
+
+use super::base::{Base, Turn};
+use super::effects::Effects;
+use crate::replica::{Replica, Time};
+
+/// The most keys in one entry.
+const KEYS_MAX: usize = 1024;
+
+/// An entry ends with the key that brings its keys to this size in bytes.
+const ENTRY_BYTES: usize = 64 << 10;
+
+/// The most entries that one tick appends.
+const ENTRIES_MAX: usize = 16;
+
+/// Removes the due keys that no client asks for: one entry of them for each tick.
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// The last entry that was appended. Until it is applied, the store would name the same keys again.
+    last: (Term, Index),
+    /// The ticks since then. The next entries make up for them.
+    ticks: usize,
+}
+
+impl Expiry {
+    pub(super) fn tick(&mut self, Turn { now, replica, base }: &mut Turn<'_>, effects: &impl Effects) {
+        if !replica.is_leader() || base.storage.store.expiring_keys() == 0 {
+            return;
+        }
+        self.ticks = ENTRIES_MAX.min(self.ticks + 1);
+        if self.last > (replica.term(), replica.applied()) {
+            return;
+        }
+        let time = effects.wall_clock();
+        let mut due = base.storage.store.due(time);
+        for _ in 0..std::mem::take(&mut self.ticks) {
+            // After a refusal, a later tick tries again.
+            let Ok(Some(index)) = remove(*now, replica, base, time, &mut due) else { break };
+            self.last = (replica.term(), index);
+        }
+    }
+}
+
+/// Appends an entry that removes the next of the keys that are `due` at `time`. Returns its index; none if there
+/// is no such key.
+pub(super) fn remove<'a>(
+    now: Time,
+    replica: &mut Replica,
+    base: &Base,
+    time: Timestamp,
+    due: &mut impl Iterator<Item = &'a [u8]>,
+) -> Result<Option<Index>, Refusal> {
+    let (mut keys, mut bytes) = (Vec::new(), 0);
+    while keys.len() < KEYS_MAX
+        && bytes < ENTRY_BYTES
+        && let Some(key) = due.next()
+    {
+        bytes += key.len();
+        keys.push(key);
+    }
+    if keys.is_empty() {
+        return Ok(None);
+    }
+    base.check_disk(now, replica)?;
+    let proposed = replica.propose_extension(now, &Payload::Expire { now: time, keys: Keys(keys) });
+    proposed.map(Some).map_err(|error| base.refusal(replica, error))
+}

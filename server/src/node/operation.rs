@@ -1,0 +1,98 @@
+//! The requests of clients in one form, whichever of the protocol's two forms they came in.
+
+use quorate_protocol::extension::{self, Keys, Write};
+use quorate_protocol::request::{self, Consistency, Range, Token, WriteOptions};
+use quorate_protocol::{ConfigurationChange, NodeId, SessionId};
+
+/// What a client asks for. [`request::Operation`] and [`extension::Operation`] explain the variants.
+#[derive(Clone, Debug)]
+pub(super) enum Operation<'a> {
+    Read { consistency: Consistency, query: Query<'a> },
+    Write { options: WriteOptions, write: Write<'a> },
+    Watch { range: Range<'a>, after: Option<Token> },
+    Cancel { request: u64 },
+    OpenSession,
+    CloseSession { session: SessionId },
+    Ping,
+    Status { histograms: bool },
+    Warnings,
+    Health,
+    Members,
+    Admit { node: NodeId },
+    HandOver { to: Option<NodeId> },
+    Configure(ConfigurationChange),
+}
+
+/// What a read asks for.
+#[derive(Clone, Debug)]
+pub(super) enum Query<'a> {
+    Key(&'a [u8]),
+    Keys { keys: Vec<&'a [u8]>, values: bool },
+    Range(Range<'a>, Paging),
+}
+
+/// Which keys of a range are on a page, and whether it has their values.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Paging {
+    pub(super) items_max: u32,
+    pub(super) reverse: bool,
+    pub(super) values: bool,
+}
+
+/// One request.
+pub(super) struct Request<'a> {
+    pub(super) id: u64,
+    /// 0 stands for no deadline.
+    pub(super) deadline_ms: u32,
+    /// Whether the request came as an [`extension`], so that its result has to be one, too.
+    pub(super) is_extension: bool,
+    pub(super) operation: Operation<'a>,
+}
+
+impl<'a> From<request::Request<'a>> for Request<'a> {
+    #[inline]
+    fn from(request::Request { id, deadline_ms, operation }: request::Request<'a>) -> Self {
+        use request::Operation as Sent;
+        let operation = match operation {
+            Sent::Get { consistency, key } => Operation::Read { consistency, query: Query::Key(key) },
+            Sent::Scan { consistency, range, items_max } => {
+                let query = Query::Range(range, Paging { items_max, reverse: false, values: true });
+                Operation::Read { consistency, query }
+            }
+            Sent::Write { options, write } => Operation::Write { options, write: write.into() },
+            Sent::Watch { range, after } => Operation::Watch { range, after },
+            Sent::Cancel { request } => Operation::Cancel { request },
+            Sent::OpenSession => Operation::OpenSession,
+            Sent::CloseSession { session } => Operation::CloseSession { session },
+            Sent::Ping => Operation::Ping,
+            Sent::Status { histograms } => Operation::Status { histograms },
+            Sent::Warnings => Operation::Warnings,
+            Sent::Members => Operation::Members,
+            Sent::Admit { node } => Operation::Admit { node },
+            Sent::HandOver { to } => Operation::HandOver { to },
+            Sent::Configure(change) => Operation::Configure(change),
+        };
+        Self { id, deadline_ms, is_extension: false, operation }
+    }
+}
+
+impl<'a> From<extension::Request<'a>> for Request<'a> {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn from(extension::Request { id, deadline_ms, operation, .. }: extension::Request<'a>) -> Self {
+        use extension::Operation as Sent;
+        let operation = match operation {
+            Sent::Health => Operation::Health,
+            Sent::Write { options, write } => Operation::Write { options, write },
+            Sent::GetMany { consistency, keys: Keys(keys), values } => {
+                Operation::Read { consistency, query: Query::Keys { keys, values } }
+            }
+            Sent::Scan { consistency, range, items_max, reverse, values } => Operation::Read {
+                consistency,
+                query: Query::Range(range, Paging { items_max, reverse, values }),
+            },
+            Sent::Watch { range, after } => Operation::Watch { range, after },
+            _ => unreachable!("the server is built with the same version of the protocol's crate"),
+        };
+        Self { id, deadline_ms, is_extension: true, operation }
+    }
+}

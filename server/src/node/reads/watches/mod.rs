@@ -1,0 +1,182 @@
+//! Watches, with which clients receive every change in a range of keys, in order, from any replica.
+//!
+//! A watch consists of a range of keys, and a position in the history of changes that the store keeps. The
+//! node buffers no changes for it. If the client reads too slowly, the history drops changes that it has not
+//! received. The watch then ends with an error that says so.
+//!
+//! Every page tells the client the position of its watch. If nothing changes in the range, the node sends the
+//! position about once a second. The client can continue from this position at any replica. The position is a
+//! log index, and only committed entries are applied, so the later changes are the same everywhere.
+//!
+//! # How watches share the work
+//!
+//! Watches do not read the history by themselves. At the end of each turn of the event loop, a [`Reader`] reads the
+//! next changes once, and looks their keys up among the prefixes of the ranges. Only the watches that it finds
+//! are visited. The others move with the reader, at no cost.
+//!
+//! ```text
+//! Waiting ──► Live ◄────────────┐ the second reader has reached the first
+//!    │         │ no room        │
+//!    │         ▼       room     │
+//!    └─────► Parked ◄───────► CatchingUp
+//!     begins          no room
+//!     in the past
+//! ```
+//!
+//! One reader follows the end of the history. A watch that cannot be sent its page leaves that reader, and is
+//! parked at its position. A second reader takes all parked watches whose clients have room, begins at the
+//! earliest of their positions, and brings them back to the first. So when thousands of watches come from a lost
+//! replica, the history is not read once for each.
+//!
+//! # Invariants
+//!
+//! - A watch receives every change after the position at which it began, exactly once, in log order.
+//! - All changes of an entry are in one page. All changes of a page are from entries of one term.
+//! - In a turn, each reader reads a bounded part of the history, and sends a bounded number of bytes. The watches
+//!   that it does not reach are parked, and the earliest of them are served first.
+
+mod prefixes;
+mod reader;
+mod round;
+mod table;
+
+use quorate_protocol::limits;
+use quorate_protocol::request::{Range, Token};
+use quorate_protocol::response::Refusal;
+
+use super::freshness::Freshness;
+use super::range;
+use crate::node::base::Turn;
+use crate::node::effects::{ClientId, Effects};
+use crate::node::operation::Operation;
+use crate::node::requester::Requester;
+use crate::store::History;
+use reader::Reader;
+use round::Round;
+use table::{Table, Watch};
+
+#[cfg(test)]
+pub(crate) use table::WORK;
+
+/// The greatest number of watches of all clients together.
+const WATCHES_MAX: usize = 100_000;
+
+/// The most bytes that the ranges of all watches may take, with the copies of their prefixes.
+const RANGES_BYTES_MAX: usize = 128 << 20;
+
+// One connection can have all its watches, however long their ranges are.
+const _: () = assert!(RANGES_BYTES_MAX > limits::WATCHES_MAX * 3 * (limits::KEY_BYTES_MAX + 1));
+
+/// The watches of all clients.
+#[derive(Debug, Default)]
+pub(crate) struct Watches {
+    table: Table,
+    /// Reads for the watches that are [live](table::Stage::Live).
+    live: Reader,
+    /// Reads for the watches that are [catching up](table::Stage::CatchingUp). It never passes `live`.
+    catching_up: Reader,
+}
+
+impl Watches {
+    pub(crate) fn count(&self) -> usize {
+        self.table.len()
+    }
+
+    /// Drops the watches of a client that has disconnected.
+    pub(crate) fn forget(&mut self, client: ClientId) {
+        for id in self.table.ids((client, 0)..=(client, u64::MAX)) {
+            self.table.remove(id);
+        }
+    }
+
+    /// Cancels the watch that a client has begun with this request.
+    pub(crate) fn cancel(&mut self, client: ClientId, request: u64) {
+        self.table.remove((client, request));
+    }
+
+    /// Ends the watches of ranges that their users may not read any more.
+    pub(crate) fn end_forbidden(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+        for id in self.table.ids(..) {
+            let watch = Operation::Watch { range: self.table.get(id).range.borrowed(), after: None };
+            if let Err(refusal) = turn.check_rights(id.0, &watch) {
+                self.table.end(id, refusal, effects);
+            }
+        }
+    }
+
+    /// Forgets where the history holds the next changes, because the store was replaced and has a new
+    /// history.
+    pub(crate) fn store_replaced(&mut self) {
+        self.live = Reader::after(self.live.through());
+        self.catching_up = Reader::after(self.catching_up.through());
+    }
+
+    fn check_bounds(&self, watch: &Watch) -> Result<(), Refusal> {
+        let (client, request) = watch.id();
+        if self.table.contains(watch.id()) {
+            return Err(Refusal::BadRequest(format!(
+                "request {request} of this connection is a watch already: give each request its own id"
+            )));
+        }
+        let why = if self.table.count_of(client) >= limits::WATCHES_MAX {
+            // Clients read the number from this sentence.
+            format!("a connection can have {} watches at most: cancel one", limits::WATCHES_MAX)
+        } else if self.table.len() >= WATCHES_MAX {
+            format!(
+                "the node that answered already serves {WATCHES_MAX} watches, its limit: ask another replica"
+            )
+        } else if self.table.bytes() + watch.bytes() > RANGES_BYTES_MAX {
+            let mib = RANGES_BYTES_MAX >> 20;
+            format!("the node that answered has {mib} MiB of watched ranges, its limit: ask another replica")
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::Overloaded(why))
+    }
+
+    /// Registers a watch. Its first answer comes at the end of this turn of the event loop, if the watch can
+    /// begin then.
+    pub(crate) fn begin(
+        &mut self,
+        history: &History,
+        requester: Requester,
+        range: &Range<'_>,
+        after: Option<Token>,
+    ) -> Result<(), Refusal> {
+        range::check(range).map_err(|error| Refusal::BadRequest(error.to_string()))?;
+        if !history.is_kept() {
+            return Err(Refusal::Unsupported(
+                "it keeps no changes for watches; ask another replica, or restart it with a --watch-history-mib \
+                 above 0"
+                    .into(),
+            ));
+        }
+        let watch = Watch::new(requester, range::bounded_copy(range), after);
+        self.check_bounds(&watch)?;
+        self.table.insert(watch);
+        Ok(())
+    }
+
+    /// Sends every watch the changes that it has not received.
+    pub(super) fn tell(&mut self, turn: &Turn<'_>, freshness: &Freshness, effects: &mut impl Effects) {
+        let Turn { now, replica, base } = turn;
+        if self.table.len() == 0 {
+            self.live = Reader::after(replica.applied());
+            return;
+        }
+        let may_serve = match base.is_stopping || base.members.is_left_behind(replica) {
+            true => Err(Refusal::Stopping),
+            false => freshness.check_complete(turn),
+        };
+        match may_serve {
+            Ok(()) => {
+                Round { watches: self, now: *now, replica, history: base.storage.store.history(), effects }
+                    .run();
+            }
+            // The clients must continue at another node.
+            Err(refusal) => {
+                self.table.ids(..).into_iter().for_each(|id| self.table.end(id, refusal.clone(), effects));
+            }
+        }
+    }
+}

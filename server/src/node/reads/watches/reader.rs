@@ -1,0 +1,116 @@
+//! [`Reader`]: reads the history of changes once for many watches.
+
+use std::cell::OnceCell;
+
+use quorate_protocol::extension::{Change, Event};
+use quorate_protocol::request::OwnedRange;
+use quorate_protocol::{Index, limits, user};
+
+use super::table::count_work;
+use crate::node::reads::range;
+use crate::store::{Cursor, History};
+
+/// The limit of bytes of history that a reader reads in one look. The last entry that is read may go beyond the
+/// limit.
+pub(super) const LOOK_BYTES: usize = 256 << 10;
+
+/// Once a look has this number of changes, later entries are left to the next one. So all its changes fit into one
+/// page. Each step of a write can make two changes: its key expires, and is set again.
+const LOOK_CHANGES: usize = limits::SCAN_ITEMS_MAX - 2 * limits::BATCH_MUTATIONS_MAX;
+
+const _: () =
+    assert!(limits::RESPONSE_BYTES_MAX > LOOK_BYTES + History::ENTRY_BYTES_MAX + limits::SCAN_ITEMS_MAX * 32);
+
+/// A position in the log, and in the history of changes.
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    /// All changes up to this entry have been read.
+    through: Index,
+    /// Where the history holds the next change; `None` if the history must be searched for it.
+    cursor: Option<Cursor>,
+}
+
+/// The changes that a reader has read in one go.
+pub(super) struct Look<'a> {
+    /// The reader's position before the look, and after it.
+    pub(super) after: Index,
+    pub(super) through: Index,
+    changes: Vec<Change<'a>>,
+    /// The sum of [`bytes_of`] the changes.
+    pub(super) bytes: usize,
+    /// The places in `changes`, in the order of their keys. Most looks concern no watch, and need not sort.
+    by_key: OnceCell<Vec<usize>>,
+}
+
+impl Reader {
+    pub(super) fn after(through: Index) -> Self {
+        Self { through, cursor: None }
+    }
+
+    pub(super) fn through(&self) -> Index {
+        self.through
+    }
+
+    /// Reads the changes of a limited number of whole entries, at most up to the entry `end`. The history must
+    /// still have them.
+    pub(super) fn look<'a>(&mut self, history: &'a History, end: Index) -> Look<'a> {
+        let known = self.cursor.filter(|cursor| history.has(*cursor));
+        let mut cursor = known.or_else(|| history.seek(self.through)).expect("the history has these changes");
+        let after = self.through;
+        let (mut changes, mut bytes, mut entry) = (Vec::new(), 0, after);
+        self.through = loop {
+            let Some((change, next)) = history.read(cursor).filter(|(change, _)| change.index <= end) else {
+                break end;
+            };
+            if change.index > entry {
+                // All changes of the previous entry have been read, so a page may end here.
+                if bytes >= LOOK_BYTES || changes.len() >= LOOK_CHANGES {
+                    break entry;
+                }
+                entry = change.index;
+            }
+            count_work();
+            bytes += bytes_of(&change);
+            changes.push(change);
+            cursor = next;
+        };
+        self.cursor = Some(cursor);
+        Look { after, through: self.through, changes, bytes, by_key: OnceCell::new() }
+    }
+}
+
+impl<'a> Look<'a> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &'a [u8]> {
+        self.changes.iter().map(|change| change.key)
+    }
+
+    /// The places of the changes in a range that come after the entry `after`, in the order of their keys.
+    pub(super) fn find(&self, range: &OwnedRange, after: Index) -> impl Iterator<Item = usize> {
+        let by_key = self.by_key.get_or_init(|| {
+            let mut places: Vec<_> = (0..self.changes.len()).collect();
+            places.sort_unstable_by_key(|at| self.changes[*at].key);
+            places
+        });
+        let bounds = range.borrowed();
+        let lowest = bounds.start.max(user::common_prefix(&bounds));
+        let from_lowest = &by_key[by_key.partition_point(|at| self.changes[*at].key < lowest)..];
+        let within =
+            from_lowest.iter().copied().take_while(move |at| bounds.end.includes(self.changes[*at].key));
+        within.filter(move |at| {
+            self.changes[*at].index > after && range::includes(range, self.changes[*at].key)
+        })
+    }
+
+    /// The same changes, in log order.
+    pub(super) fn page(&self, range: &OwnedRange, after: Index) -> Vec<Change<'a>> {
+        let mut places: Vec<_> = self.find(range, after).collect();
+        places.sort_unstable();
+        places.into_iter().map(|at| self.changes[at]).collect()
+    }
+}
+
+/// What a change counts towards the limits of a turn.
+pub(super) fn bytes_of(change: &Change<'_>) -> usize {
+    let value = if let Event::Set { value, .. } = change.event { value.len() } else { 0 };
+    size_of::<Change<'_>>() + change.key.len() + value
+}

@@ -1,0 +1,203 @@
+//! [`Round`]: what the watches are sent at the end of a turn of the event loop.
+
+use std::time::Duration;
+
+use quorate_protocol::Index;
+use quorate_protocol::extension::{Change, Outcome};
+use quorate_protocol::request::Token;
+use quorate_protocol::response::Refusal;
+
+use super::Watches;
+use super::reader::{LOOK_BYTES, Look, Reader, bytes_of};
+use super::table::{Stage, WatchId};
+use crate::node::effects::Effects;
+use crate::replica::{Replica, Time};
+use crate::store::History;
+
+/// The limit of bytes of changes that a reader sends in a turn, and that the first reader reads. The last page and
+/// the last look may go beyond the limit.
+const TURN_BYTES: usize = 1 << 20;
+
+/// How often a client is told the position of its watch while nothing changes in the range.
+const SILENCE: Duration = Duration::from_secs(1);
+
+/// The most alarms that a turn handles. The positions of watches that began together are so spread over several
+/// turns, and stay spread.
+const TURN_ALARMS: usize = 1024;
+
+pub(super) struct Round<'a, E> {
+    pub(super) watches: &'a mut Watches,
+    pub(super) now: Time,
+    pub(super) replica: &'a Replica,
+    pub(super) history: &'a History,
+    pub(super) effects: &'a mut E,
+}
+
+impl<E: Effects> Round<'_, E> {
+    pub(super) fn run(mut self) {
+        self.end_lost();
+        for (_, id) in self.watches.table.all_in_stage(Stage::Waiting, self.replica.applied()) {
+            self.maybe_begin(id);
+        }
+        // The watches that are behind come first, so that they get the room of their clients.
+        self.catch_up();
+        self.read(Stage::Live, self.replica.applied(), TURN_BYTES);
+        for _ in 0..TURN_ALARMS {
+            let Some(id) = self.watches.table.next_alarm(self.now) else { break };
+            self.ring(id);
+        }
+    }
+
+    fn reader(&mut self, stage: Stage) -> Option<&mut Reader> {
+        match stage {
+            Stage::Waiting | Stage::Parked => None,
+            Stage::CatchingUp => Some(&mut self.watches.catching_up),
+            Stage::Live => Some(&mut self.watches.live),
+        }
+    }
+
+    /// The entry up to which the client of a watch that has begun has been sent all changes.
+    fn position(&mut self, id: WatchId) -> Index {
+        let (stage, through) = self.watches.table.get(id).place();
+        self.reader(stage).map_or(through, |reader| through.max(reader.through()))
+    }
+
+    fn move_all(&mut self, from: Stage, to: Stage) {
+        for (_, id) in self.watches.table.all_in_stage(from, Index::MAX) {
+            let position = self.position(id);
+            self.watches.table.put(id, (to, position));
+        }
+    }
+
+    /// Ends the watches whose next changes the history has dropped. A client that reads too slowly must learn
+    /// that, so this does not wait for room.
+    fn end_lost(&mut self) {
+        let oldest = self.history.oldest();
+        let Some(last_lost) = oldest.checked_sub(1) else { return };
+        if self.watches.catching_up.through() < oldest {
+            self.move_all(Stage::CatchingUp, Stage::Parked);
+        }
+        if self.watches.live.through() < oldest {
+            self.move_all(Stage::Live, Stage::Parked);
+            self.watches.live = Reader::after(self.replica.applied());
+        }
+        for (_, id) in self.watches.table.all_in_stage(Stage::Parked, last_lost) {
+            let (after, _) = self.watches.table.get(id).told;
+            self.watches.table.end(id, Refusal::HistoryLost { after, oldest }, self.effects);
+        }
+    }
+
+    /// Begins a watch that waits, refuses it, or lets it wait on.
+    fn maybe_begin(&mut self, id: WatchId) {
+        let (applied, terms) = (self.replica.applied(), self.replica.terms());
+        let table = &mut self.watches.table;
+        let watch = table.get(id);
+        let Token { term, index } = watch.after.unwrap_or_else(|| token(self.replica, applied));
+        let refusal = if index > applied {
+            if terms.rule_out(term, index, applied) {
+                Refusal::TokenLost
+            } else if watch.requester.is_overdue(self.now) {
+                Refusal::Behind { applied }
+            } else {
+                let alarm = watch.requester.deadline.unwrap_or(Time::MAX).min(self.now + SILENCE);
+                table.put(id, (Stage::Waiting, index));
+                return table.set_alarm(id, alarm);
+            }
+        } else if terms.term(index) != Some(term) {
+            Refusal::TokenLost // The client has seen an entry that is lost (R23).
+        } else if index < self.history.oldest() {
+            Refusal::HistoryLost { after: index, oldest: self.history.oldest() }
+        } else {
+            let stage = if index < self.watches.live.through() { Stage::Parked } else { Stage::Live };
+            table.put(id, (stage, index));
+            table.set_alarm(id, self.now + SILENCE);
+            return self.send(id, index, Vec::new());
+        };
+        table.end(id, refusal, self.effects);
+    }
+
+    /// Lets the second reader read. If it has no watches, it first takes the parked ones whose clients have room.
+    fn catch_up(&mut self) {
+        let Watches { table, catching_up, live } = &mut *self.watches;
+        if table.clients(Stage::CatchingUp).next().is_none() {
+            let with_room = table.clients(Stage::Parked).filter(|client| self.effects.has_room(*client));
+            let parked = table.in_stage(Stage::Parked, with_room, Index::MAX);
+            let Some((earliest, _)) = parked.iter().min() else { return };
+            *catching_up = Reader::after(*earliest);
+            parked.into_iter().for_each(|(through, id)| table.put(id, (Stage::CatchingUp, through)));
+        }
+        let end = live.through();
+        self.read(Stage::CatchingUp, end, LOOK_BYTES);
+        if self.watches.catching_up.through() >= end {
+            self.move_all(Stage::CatchingUp, Stage::Live);
+        }
+    }
+
+    /// Lets the reader of a stage read until it reaches the entry `end`, or has read `bytes_max`.
+    fn read(&mut self, stage: Stage, end: Index, bytes_max: usize) {
+        let (history, terms) = (self.history, self.replica.terms());
+        let (mut read, mut sent) = (0, 0);
+        while read < bytes_max
+            && let Some(reader) = self.reader(stage).filter(|reader| reader.through() < end)
+        {
+            // All changes of a page have the same term. So the client knows the token of each change, which is
+            // its term and index.
+            let look = reader.look(history, end.min(terms.last_of_same_term(reader.through() + 1)));
+            read += look.bytes;
+            let mut ids = self.watches.table.concerned(look.keys());
+            if stage == Stage::CatchingUp {
+                // Otherwise the same watches would use up each turn, or the room of their client.
+                ids.sort_by_cached_key(|id| self.watches.table.get(*id).place());
+            }
+            for id in ids {
+                sent += self.serve(id, stage, &look, sent < TURN_BYTES);
+            }
+        }
+    }
+
+    /// Sends a watch its changes among those that the reader of `stage` has just read. Parks the watch if they
+    /// cannot be sent now. Returns the number of bytes sent.
+    fn serve(&mut self, id: WatchId, stage: Stage, look: &Look<'_>, may_send: bool) -> usize {
+        let watch = self.watches.table.get(id);
+        let (its_stage, after) = watch.place();
+        if its_stage != stage || look.find(&watch.range, after).next().is_none() {
+            return 0;
+        }
+        if !may_send || !self.effects.has_room(id.0) {
+            self.watches.table.put(id, (Stage::Parked, after.max(look.after)));
+            return 0;
+        }
+        let page = look.page(&watch.range, after);
+        let bytes = page.iter().map(bytes_of).sum();
+        self.send(id, look.through, page);
+        bytes
+    }
+
+    /// Handles the alarm of a watch: tells the client the position, if it has not been told one for a while.
+    fn ring(&mut self, id: WatchId) {
+        let watch = self.watches.table.get(id);
+        let ((stage, _), (told, told_at)) = (watch.place(), watch.told);
+        if stage == Stage::Waiting {
+            return self.maybe_begin(id);
+        }
+        if self.now < told_at + SILENCE {
+            return self.watches.table.set_alarm(id, told_at + SILENCE);
+        }
+        self.watches.table.set_alarm(id, self.now + SILENCE);
+        let position = self.position(id);
+        if position > told && self.effects.has_room(id.0) {
+            self.send(id, position, Vec::new());
+        }
+    }
+
+    fn send(&mut self, id: WatchId, through: Index, changes: Vec<Change<'_>>) {
+        let watch = self.watches.table.get(id);
+        watch.told = (through, self.now);
+        let through = token(self.replica, through);
+        watch.requester.tell_result(Outcome::Changes { through, changes }, self.effects);
+    }
+}
+
+fn token(replica: &Replica, index: Index) -> Token {
+    Token { term: replica.terms().term(index).unwrap_or(0), index }
+}

@@ -1,0 +1,206 @@
+//! [`Table`]: holds the watches, and finds those that have something to do without looking at the others.
+//!
+//! All its maps are ordered, so the order of the answers never depends on a hash.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
+
+use quorate_protocol::request::{OwnedRange, Token};
+use quorate_protocol::response::Refusal;
+use quorate_protocol::{Index, user};
+
+use super::prefixes::Prefixes;
+use crate::node::effects::{ClientId, Effects};
+use crate::node::reads::range;
+use crate::node::requester::Requester;
+use crate::replica::Time;
+
+/// A client, and its request that has begun the watch.
+pub(super) type WatchId = (ClientId, u64);
+
+/// A range of keys that a client watches.
+#[derive(Debug)]
+pub(super) struct Watch {
+    pub(super) requester: Requester,
+    pub(super) range: OwnedRange,
+    /// The entry after which the client wants to begin. `None` stands for the last entry that is applied when
+    /// the turn of the request ends.
+    pub(super) after: Option<Token>,
+    /// The last position that the client was told, and when.
+    pub(super) told: (Index, Time),
+    place: Place,
+    /// When the watch is visited next, even if nothing changes in its range.
+    alarm: Time,
+}
+
+/// The stage of a watch, with an entry whose meaning depends on the stage.
+pub(super) type Place = (Stage, Index);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Stage {
+    /// The watch has not begun. It tries again once the entry is applied.
+    Waiting,
+    /// The client has been sent all changes up to the entry. No reader reads for the watch.
+    Parked,
+    /// The client has been sent all changes up to the entry, and up to the position of the second reader.
+    CatchingUp,
+    /// The same, with the reader at the end of the history.
+    Live,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    watches: BTreeMap<WatchId, Watch>,
+    counts: BTreeMap<ClientId, usize>,
+    /// The sum of [`Watch::bytes`].
+    bytes: usize,
+    prefixes: Prefixes,
+    places: BTreeSet<(Stage, ClientId, Index, u64)>,
+    alarms: BTreeSet<(Time, WatchId)>,
+}
+
+impl Watch {
+    pub(super) fn new(requester: Requester, range: OwnedRange, after: Option<Token>) -> Self {
+        Self { requester, range, after, told: (0, Time::ZERO), place: (Stage::Waiting, 0), alarm: Time::MAX }
+    }
+
+    pub(super) fn id(&self) -> WatchId {
+        (self.requester.client, self.requester.request)
+    }
+
+    pub(super) fn place(&self) -> Place {
+        self.place
+    }
+
+    /// The memory that the range and the copy of its prefix take.
+    pub(super) fn bytes(&self) -> usize {
+        range::bytes(&self.range) + self.prefix().len()
+    }
+
+    fn prefix(&self) -> &[u8] {
+        user::common_prefix(&self.range.borrowed())
+    }
+
+    fn key_in_places(&self) -> (Stage, ClientId, Index, u64) {
+        (self.place.0, self.requester.client, self.place.1, self.requester.request)
+    }
+}
+
+impl Table {
+    pub(super) fn len(&self) -> usize {
+        self.watches.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn count_of(&self, client: ClientId) -> usize {
+        self.counts.get(&client).copied().unwrap_or(0)
+    }
+
+    pub(super) fn contains(&self, id: WatchId) -> bool {
+        self.watches.contains_key(&id)
+    }
+
+    pub(super) fn ids(&self, ids: impl RangeBounds<WatchId>) -> Vec<WatchId> {
+        self.watches.range(ids).map(|(id, _)| *id).inspect(|_| count_work()).collect()
+    }
+
+    pub(super) fn get(&mut self, id: WatchId) -> &mut Watch {
+        count_work();
+        self.watches.get_mut(&id).expect("a watch that ends is taken out of every map")
+    }
+
+    pub(super) fn insert(&mut self, watch: Watch) {
+        let id = watch.id();
+        *self.counts.entry(id.0).or_default() += 1;
+        self.bytes += watch.bytes();
+        self.prefixes.insert(watch.prefix(), id);
+        self.places.insert(watch.key_in_places());
+        self.watches.insert(id, watch);
+    }
+
+    pub(super) fn remove(&mut self, id: WatchId) -> Option<Watch> {
+        let watch = self.watches.remove(&id)?;
+        match self.count_of(id.0) {
+            1 => self.counts.remove(&id.0),
+            count => self.counts.insert(id.0, count - 1),
+        };
+        self.bytes -= watch.bytes();
+        self.prefixes.remove(watch.prefix(), id);
+        self.places.remove(&watch.key_in_places());
+        self.alarms.remove(&(watch.alarm, id));
+        Some(watch)
+    }
+
+    /// Removes a watch, and sends its last answer.
+    pub(super) fn end(&mut self, id: WatchId, refusal: Refusal, effects: &mut impl Effects) {
+        if let Some(watch) = self.remove(id) {
+            watch.requester.refuse(refusal, effects);
+        }
+    }
+
+    pub(super) fn put(&mut self, id: WatchId, place: Place) {
+        let watch = self.get(id);
+        let before = watch.key_in_places();
+        watch.place = place;
+        let after = watch.key_in_places();
+        self.places.remove(&before);
+        self.places.insert(after);
+    }
+
+    pub(super) fn set_alarm(&mut self, id: WatchId, at: Time) {
+        let before = std::mem::replace(&mut self.get(id).alarm, at);
+        self.alarms.remove(&(before, id));
+        self.alarms.insert((at, id));
+    }
+
+    /// The watch whose alarm has been due for the longest time. It stays due until its alarm is set again.
+    pub(super) fn next_alarm(&self, now: Time) -> Option<WatchId> {
+        self.alarms.first().filter(|(at, _)| *at <= now).map(|(_, id)| *id)
+    }
+
+    /// The watches whose ranges may include one of the keys.
+    pub(super) fn concerned<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<WatchId> {
+        self.prefixes.find(keys)
+    }
+
+    /// The clients that have watches in a stage.
+    pub(super) fn clients(&self, stage: Stage) -> impl Iterator<Item = ClientId> {
+        let first_from = move |client| {
+            let (found, client, ..) = self.places.range((stage, client, 0, 0)..).next()?;
+            (*found == stage).then_some(*client)
+        };
+        std::iter::successors(first_from(0), move |client| first_from(client.checked_add(1)?))
+    }
+
+    /// The watches of some clients that are in a stage, with their entries, if these are at most `through`.
+    pub(super) fn in_stage(
+        &self,
+        stage: Stage,
+        clients: impl Iterator<Item = ClientId>,
+        through: Index,
+    ) -> Vec<(Index, WatchId)> {
+        let of = |client| self.places.range((stage, client, 0, 0)..=(stage, client, through, u64::MAX));
+        let found = clients.flat_map(of).inspect(|_| count_work());
+        found.map(|(_, client, index, request)| (*index, (*client, *request))).collect()
+    }
+
+    /// The same, of all clients.
+    pub(super) fn all_in_stage(&self, stage: Stage, through: Index) -> Vec<(Index, WatchId)> {
+        self.in_stage(stage, self.clients(stage), through)
+    }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The number of watches, prefixes and changes that this thread has looked at.
+    pub(crate) static WORK: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+/// Lets tests measure work without a clock.
+pub(super) fn count_work() {
+    #[cfg(test)]
+    WORK.set(WORK.get() + 1);
+}

@@ -1,0 +1,232 @@
+//! Tests of writes that are made of steps: when a leader takes them, and from whom.
+
+use quorate_protocol::extension::{Action, Condition, Expiry, Keys, Step, ValueKind, WriteResult};
+use quorate_protocol::response::Obstacle;
+use quorate_protocol::user::{Right, key_of};
+use quorate_protocol::{REPLICA_VERSION, STEPS_VERSION, VERSION, limits};
+
+use super::users::{APP, ROOT, refused};
+use super::*;
+use crate::mutant::{Mutant, finds};
+
+pub(super) fn steps<'a>(steps: impl IntoIterator<Item = Step<'a>>) -> extension::Operation<'a> {
+    let write = extension::Write::Steps(steps.into_iter().collect());
+    extension::Operation::Write { options: WriteOptions::default(), write }
+}
+
+pub(super) fn put(key: &[u8], expiry: Expiry) -> Step<'_> {
+    step(key, Action::Put { value: b"v", kind: ValueKind::STRING, expiry })
+}
+
+fn step<'a>(key: &'a [u8], action: Action<'a>) -> Step<'a> {
+    Step { key, condition: None, action }
+}
+
+fn add(key: &[u8]) -> Step<'_> {
+    step(key, Action::Add { amount: 1, expiry: Expiry::Never })
+}
+
+fn check(key: &[u8]) -> Step<'_> {
+    Step { key, condition: Some(Condition::Absent), action: Action::Check }
+}
+
+pub(super) fn written(answer: &Answer) -> WriteResult {
+    let extension::Outcome::Written { result, .. } = answer.result() else { panic!("{:?}", answer.result()) };
+    result
+}
+
+#[test]
+fn the_first_steps_wait_for_all_members_and_then_shut_out_older_releases() {
+    let mut world = World::formed(3, 2);
+    let try_steps = |world: &mut World| world.ask_extension(1, 1, steps([add(b"n")]));
+    world.machine(1).node.note_version(node_id(3), STEPS_VERSION - 1);
+    for _ in ["connected", "stopped"] {
+        let refusal = try_steps(&mut world).refusal();
+        assert!(
+            matches!(&refusal, Refusal::Unsupported(why) if why.contains("node 3 runs an older")),
+            "{refusal}"
+        );
+        world.isolate(3);
+    }
+    let meet_node_2 = |world: &mut World| {
+        world.restart(1);
+        world.meet(1, 2).and(world.meet(2, 1)).unwrap();
+        for _ in 0..3 {
+            world.advance(HEARTBEAT);
+            world.settle();
+        }
+    };
+    meet_node_2(&mut world);
+    let refusal = try_steps(&mut world).refusal();
+    assert!(matches!(&refusal, Refusal::NotReady(why) if why.contains("not heard from node 3")), "{refusal}");
+    world.ask(1, set("old", "writes go on")).receipt();
+    assert_eq!(world.machine(1).node.replica_version_min(), VERSION);
+
+    world.machine(1).node.note_version(node_id(3), REPLICA_VERSION);
+    world.request_extension(1, 1, steps([add(b"n")]));
+    assert_eq!(world.machine(1).node.replica_version_min(), STEPS_VERSION, "before the entry is committed");
+    assert_eq!(written(&world.only_answer(1)), WriteResult::Counted(1));
+    meet_node_2(&mut world);
+    assert_eq!(written(&try_steps(&mut world)), WriteResult::Counted(2), "a node may be down from now on");
+}
+
+#[test]
+fn a_leader_that_ignores_the_versions_is_found() {
+    finds(Mutant::VersionsIgnored, the_first_steps_wait_for_all_members_and_then_shut_out_older_releases);
+}
+
+#[test]
+fn a_write_of_an_older_client_is_recognised_although_its_second_entry_has_a_time() {
+    let mut world = World::formed(3, 2);
+    let session = sessions::open_session(&mut world, 1);
+    world.request(1, 1, 1, sessions::write_in(session, 1, "once"));
+    world.request_extension(1, 2, steps([add(b"n")]));
+    world.request(1, 1, 2, sessions::write_in(session, 1, "once"));
+    world.settle();
+    let answers = world.answers(1);
+    assert_eq!(answers[0].receipt().index, answers[2].receipt().index);
+}
+
+#[test]
+fn a_failed_condition_tells_the_value_unless_it_is_large() {
+    let mut world = World::formed(1, 1);
+    for (bytes, is_told) in [(limits::FOUND_BYTES_MAX, true), (limits::FOUND_BYTES_MAX + 1, false)] {
+        let value = "v".repeat(bytes);
+        let revision = Some(world.ask(1, set("k", &value)).receipt().index);
+        let answer = world.ask_extension(1, 1, steps([check(b"other"), check(b"k")]));
+        let extension::Outcome::Written { result, found, .. } = answer.result() else { panic!() };
+        assert_eq!(result, WriteResult::ConditionFailed { step: 1, revision });
+        assert_eq!(found, is_told.then_some(value.as_bytes()));
+    }
+}
+
+#[test]
+fn absurd_steps_and_reads_are_refused_with_their_reason_and_take_no_entry() {
+    let mut world = World::formed(1, 1);
+    world.ask(1, set("large", &"v".repeat(limits::VALUE_BYTES_MAX)));
+    let read = |keys| extension::Operation::GetMany {
+        consistency: Consistency::Local,
+        keys: Keys(keys),
+        values: true,
+    };
+    for (operation, reason) in [
+        (steps([put(b"k", Expiry::After(0))]), "from 1 ms to 100 years"),
+        (steps([step(b"k", Action::Retime(Expiry::After(u64::MAX)))]), "from 1 ms to 100 years"),
+        (steps([put(b"k", Expiry::At(limits::DEADLINE_MAX + 1))]), "1970 to 9999"),
+        (steps([add(b"a"), add(b"b")]), "send it alone"),
+        (steps([]), "at least one"),
+        (read(vec![b""]), "at least one byte"),
+        (read(vec![b"large"; 4]), "read fewer keys"),
+    ] {
+        let why = refused(&world.ask_extension(1, 1, operation));
+        assert!(why.contains(reason), "{why}");
+    }
+    assert_eq!(world.machine(1).node.replica().unwrap().last(), 2);
+}
+
+#[test]
+fn conditions_and_increments_need_the_right_to_read_and_every_write_a_right_to_write() {
+    let mut world = users::with_users(1, 1);
+    let ask = |world: &mut World, operation| world.ask_extension(1, APP, operation);
+    assert!(refused(&ask(&mut world, steps([check(b"a/1")]))).contains("may not write any key"));
+    users::set_users(&mut world, ROOT, &[("app", &[users::read("a/"), Right::Write("w/".into())])]).receipt();
+    let renew = |key| step(key, Action::Retime(Expiry::After(5)));
+    let read = extension::Operation::GetMany {
+        consistency: Consistency::Local,
+        keys: Keys(vec![b"a/1", b"w/1"]),
+        values: false,
+    };
+    for (operation, missing) in [
+        (steps([add(b"w/1")]), "--read w/"),
+        (steps([add(b"a/1")]), "--write a/"),
+        (steps([check(b"w/1")]), "--read w/"),
+        (steps([renew(b"a/1")]), "--write a/"),
+        (read, "--read w/"),
+    ] {
+        let why = refused(&ask(&mut world, operation));
+        assert!(why.contains(missing), "{why}");
+    }
+    let allowed = steps([check(b"a/1"), put(b"w/1", Expiry::Never), renew(b"w/1")]);
+    assert_eq!(written(&ask(&mut world, allowed)), WriteResult::Applied { existed: 1 });
+}
+
+#[test]
+fn a_user_cannot_expire_and_is_still_changed_once_entries_have_a_time() {
+    let mut world = users::with_users(1, 1);
+    let root = key_of("root");
+    for step in [step(&root, Action::Retime(Expiry::After(5))), put(&root, Expiry::At(5)), add(&root)] {
+        assert!(refused(&world.ask_extension(1, ROOT, steps([step]))).contains("cannot expire"));
+    }
+    world.ask_extension(1, ROOT, steps([add(b"n")])).result();
+    users::set_users(&mut world, ROOT, &[("app", &[])]).receipt();
+    refused(&users::ask(&mut world, 1, APP, get(Consistency::Local, "a/1")));
+}
+
+#[test]
+fn at_the_limit_of_memory_a_lock_is_renewed_and_released_and_keys_expire() {
+    let mut world = bounds::with_memory(3, 2, 100_000);
+    world
+        .ask_extension(1, 1, steps([put(b"lock", Expiry::After(1000)), put(b"k", Expiry::After(1000))]))
+        .result();
+    bounds::fill(&mut world);
+    for count in 0.. {
+        if matches!(world.ask(1, set(&count.to_string(), "")).outcome(), Outcome::Refused(_)) {
+            break;
+        }
+    }
+    let renew = Action::Retime(Expiry::After(5000));
+    for step in [add(b"new"), put(b"new", Expiry::After(5)), step(b"key 0", renew)] {
+        assert_eq!(world.ask_extension(1, 1, steps([step])).refusal(), Obstacle::MemoryFull.into());
+    }
+    for action in [renew, Action::Delete] {
+        let step = Step { key: b"lock", condition: Some(Condition::Value(b"v")), action };
+        assert_eq!(written(&world.ask_extension(1, 1, steps([step]))), WriteResult::Applied { existed: 1 });
+    }
+    world.machine(1).effects.wall_clock += 1001;
+    assert_eq!(value(&world.ask(1, get(Consistency::Linearizable, "k"))).1, None);
+}
+
+#[test]
+fn a_write_that_renews_more_than_watches_can_be_told_is_refused() {
+    let mut world = World::formed(1, 1);
+    let keys = ["a", "b", "c"];
+    keys.iter().for_each(|key| _ = world.ask(1, set(key, &"v".repeat(limits::VALUE_BYTES_MAX))).receipt());
+    let renew = keys.map(|key| step(key.as_bytes(), Action::Retime(Expiry::After(5000))));
+    let why = refused(&world.ask_extension(1, 1, steps(renew)));
+    assert!(why.contains("change fewer at once"), "{why}");
+    let answer = world.ask_extension(1, 1, steps(renew.into_iter().take(2)));
+    assert_eq!(written(&answer), WriteResult::Applied { existed: 2 });
+    assert_eq!(world.machine(1).node.store().history().oldest(), 0);
+}
+
+#[test]
+fn first_steps_that_a_checkpoint_replaces_shut_out_no_release() {
+    let mut world = World::led(3, 2, Leadership::Elected, |settings| {
+        (settings.checkpoint_interval_bytes, settings.tail_bytes_max) = (20_000, 0);
+        settings.log_retention_bytes = 0;
+    })
+    .form();
+    let former = world.wait_for_leader();
+    world.advance(HEARTBEAT);
+    world.settle();
+    world.request_extension(former, 1, steps([add(b"n")]));
+    world.ids().for_each(|id| world.machine(id).inbox.clear());
+    world.isolate(former);
+    for _ in 0..100 {
+        world.advance(HEARTBEAT);
+        world.settle();
+    }
+    let heir = world.wait_for_leader();
+    for _ in 0..3 {
+        while world.machine(heir).checkpoints.is_empty() {
+            world.ask(heir, set("key", &"v".repeat(10_000))).receipt();
+        }
+        let header = world.machine(heir).checkpoints.remove(0);
+        disks::take_checkpoint(&mut world, heir, &header);
+        world.settle();
+    }
+    assert_eq!(world.machine(former).node.replica_version_min(), STEPS_VERSION);
+    transfers::catch_up(&mut world);
+    assert!(world.status_without_rest(former).status().log_first > 1, "it has got a checkpoint");
+    assert_eq!(world.machine(former).node.replica_version_min(), VERSION);
+}

@@ -1,0 +1,130 @@
+//! The words in which `dump` prints entries, keys and results. `full` keeps long keys and values whole.
+
+use quorate_protocol::ConfiguredMember;
+use quorate_protocol::entry::{Entry, Payload};
+use quorate_protocol::extension::{self, Item, Keys, Timestamp, ValueKind, Write, WriteResult};
+use quorate_protocol::request::SessionSequence;
+
+use super::text::{self, quoted};
+use crate::store::mutation;
+
+const UNKNOWN: &str = "unknown to this release";
+
+pub(super) fn entry(entry: &Entry<'_>, full: bool) -> String {
+    match (entry.extension(), entry.payload()) {
+        (Some(Ok(extension::Payload::Write { now, session, write: its })), _) => {
+            format!("{}  {}", time(now), write(session, &its, full))
+        }
+        (Some(Ok(extension::Payload::Expire { now, keys: Keys(keys) })), _) => {
+            let keys: Vec<_> = keys.iter().map(|key| quoted(key, full)).collect();
+            format!("{}  removes if past their deadline: {}", time(now), keys.join(", "))
+        }
+        (_, Ok(its)) => payload(its, full),
+        _ => UNKNOWN.into(),
+    }
+}
+
+fn payload(payload: Payload<'_>, full: bool) -> String {
+    match payload {
+        Payload::Noop => "no-op".into(),
+        Payload::Admit(member) => format!("admits {} of node {}", member.incarnation, member.node),
+        Payload::Configure(configuration) => {
+            let quorums = configuration.quorums();
+            let member = |member: &ConfiguredMember| {
+                let role = if member.is_voter() { "" } else { " (learner)" };
+                format!("{} at {}{role}", member.node, member.address)
+            };
+            let members: Vec<_> = configuration.members().iter().map(member).collect();
+            let (m, n) = (quorums.replicas(), quorums.quorum());
+            format!("sets the quorum to {n} of {m}, and the members to {}", members.join(", "))
+        }
+        Payload::Settle => "records that the configuration is committed".into(),
+        Payload::OpenSession => "opens a session".into(),
+        Payload::EndSessions(ended) => {
+            let all: Vec<String> = ended.iter().map(|ended| ended.session.to_string()).collect();
+            format!("ends the sessions {}", all.join(", "))
+        }
+        Payload::Write { session, write: its } => write(session, &its.into(), full),
+    }
+}
+
+fn write(session: Option<SessionSequence>, write: &Write<'_>, full: bool) -> String {
+    let all: Vec<_> =
+        write.steps().map(|step| mutation::describe(&step, |its| quoted(its, full), time)).collect();
+    let write = match &all[..] {
+        [one] if !matches!(write, Write::Batch(_)) => one.clone(),
+        _ => format!("batch of {}: {}", all.len(), all.join("; ")),
+    };
+    match session {
+        None => write,
+        Some(SessionSequence { session, sequence, .. }) => {
+            format!("session {session}, write {sequence}: {write}")
+        }
+    }
+}
+
+pub(super) fn item(Item { key, record }: &Item<'_>, full: bool) -> String {
+    let mut text = format!("{} = {}", quoted(key, full), quoted(record.value, full));
+    if record.kind != ValueKind::STRING {
+        text += &format!(" of kind {}", record.kind.0);
+    }
+    if let Some(deadline) = record.deadline {
+        text += &format!(" until {}", time(deadline));
+    }
+    text
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(super) fn result(result: WriteResult) -> String {
+    match result {
+        WriteResult::Applied { existed } => format!("done, {existed} of its keys existed"),
+        WriteResult::ConditionFailed { step, revision } => match revision {
+            None => format!("condition {step} failed, as there was no such key"),
+            Some(revision) => format!("condition {step} failed, as the key was at revision {revision}"),
+        },
+        WriteResult::Counted(sum) => format!("done, the sum is {sum}"),
+        WriteResult::NotANumber => "failed, as the value was no number".into(),
+        WriteResult::Overflow => "failed, as the sum would not fit into 64 bits".into(),
+        WriteResult::WrongKind => "failed, as the value was of another kind".into(),
+        _ => UNKNOWN.into(),
+    }
+}
+
+fn time(time: Timestamp) -> String {
+    text::time(time / 1000).replace(" UTC", &format!(".{:03} UTC", time % 1000))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::extension::{Action, Condition, Expiry, Step};
+
+    use super::*;
+
+    #[test]
+    fn an_entry_is_printed_with_its_time_and_all_that_its_steps_say() {
+        let now = 1_000_000_000_007;
+        let printed = |payload| {
+            let mut bytes = Vec::new();
+            quorate_protocol::entry::encode_extension(1, 1, &payload, &mut bytes);
+            entry(&Entry::parse(&bytes).unwrap(), false)
+        };
+        let steps = [
+            (None, Action::Put { value: b"v", kind: ValueKind::HASH, expiry: Expiry::At(1000) }),
+            (Some(Condition::Value(b"me")), Action::Retime(Expiry::After(500))),
+            (Some(Condition::Present), Action::Check),
+            (None, Action::Add { amount: -2, expiry: Expiry::After(9) }),
+        ];
+        let write =
+            Write::Steps(steps.map(|(condition, action)| Step { key: b"k", condition, action }).into());
+        assert_eq!(
+            printed(extension::Payload::Write { now, session: None, write }),
+            r#"2001-09-09 01:46:40.007 UTC  batch of 4: set "k" = "v" of kind 1 until 1970-01-01 00:00:01.000 UTC; "#
+                .to_owned()
+                + r#"keep "k" for 500 ms if it is "me"; check "k" if present; add -2 to "k" (if new, for 9 ms)"#
+        );
+        assert_eq!(
+            printed(extension::Payload::Expire { now, keys: Keys(vec![b"a", b"b"]) }),
+            r#"2001-09-09 01:46:40.007 UTC  removes if past their deadline: "a", "b""#
+        );
+    }
+}

@@ -1,0 +1,195 @@
+//! Checks what expiry promises (R32). Agreement with the model is not enough for that: the model applies the
+//! entries that there are, whatever times they have, and does not miss one that no leader has appended.
+//!
+//! - The time in an entry or an answer is that of its node's wall clock.
+//! - A linearizable read shows no key that was due when the read arrived.
+//! - A version of a key that a client has found gone never comes back.
+//! - No key expires before its deadline, and a healed cluster leaves none after it.
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::entry::Entry;
+use quorate_protocol::extension::{
+    Action, Change, Condition, Event, Expiry, Item, Outcome, Step, Timestamp, Write, WriteResult,
+};
+use quorate_protocol::{Index, parse};
+
+use super::Cluster;
+use super::answers::Answer;
+use super::keys::has_passed;
+use super::oracle::time_of;
+use super::schedule::{Moment, Place};
+use super::text::Text;
+use super::trace::Happened;
+
+/// For each key: the moments at which a client has learnt that all its revisions below some index are gone. Both
+/// numbers ascend.
+#[derive(Default)]
+pub(super) struct Gone(BTreeMap<Vec<u8>, Vec<(Moment, Index)>>);
+
+/// The deadlines that a watcher knows from an unbroken series of changes.
+#[derive(Default)]
+pub(super) struct WatchedDeadlines(BTreeMap<Vec<u8>, Option<Timestamp>>);
+
+impl Cluster {
+    /// Checks the time in an entry that a leader has just given to its log. A write has the time of this turn. An
+    /// entry for a read may be from the end of the last turn, and have the earlier time at which the read was
+    /// confirmed. But it must not have a later time, from before the clock jumped back.
+    pub(super) fn check_time_of_entry(&self, place: Place, entry: &Entry<'_>) {
+        let (Some(time), Some(life)) = (time_of(entry), &self.members[place].life) else { return };
+        let mut shown = life.wall_times.iter().rev().copied();
+        let last: Vec<_> = shown.clone().take(2).collect();
+        let is_right = match entry.any_write() {
+            Some(_) => time == last[0],
+            None => last.iter().any(|last| time <= *last) && shown.any(|shown| shown == time),
+        };
+        assert!(
+            is_right,
+            "entry {} has the time {time}, but its leader's clock showed {last:?}",
+            entry.index
+        );
+    }
+
+    /// Checks the time in an answer, when the answer is sent.
+    pub(super) fn check_time_of_answer(&self, place: Place, answer: &Answer<'_>) {
+        if let Answer::Extension(Outcome::Records { now, .. } | Outcome::Page { now, .. }) = answer {
+            assert_eq!(
+                *now,
+                self.members[place].clock.at(self.schedule.now),
+                "the time of node {}",
+                place + 1
+            );
+        }
+    }
+
+    /// Checks what a linearizable read that `began` has `found` of the keys that it `covers`, after the entry
+    /// `index`. It `arrived` at the leader `from`. A clock that has jumped back since counts with its lowest time.
+    pub(super) fn check_linearizable(
+        &mut self,
+        (began, arrived): (Moment, Moment),
+        (from, index): (Place, Index),
+        covers: &[Vec<u8>],
+        found: &[Item<'_>],
+    ) {
+        let time = self.members[from].clock.lowest_since(arrived);
+        for Item { key, record } in found {
+            // The older form of an answer has no deadlines.
+            let deadline = record.deadline.or_else(|| self.oracle.keys.get(key, record.revision)?.deadline);
+            assert!(
+                !has_passed(deadline, time),
+                "a read that arrived at {time} shows {:?}, whose deadline is {deadline:?}",
+                Text(key)
+            );
+            self.has_seen(began, key, record.revision);
+        }
+        let before = self.oracle.last_at(arrived);
+        for key in covers.iter().filter(|key| found.iter().all(|item| item.key != *key)) {
+            self.has_gone(key, index + 1);
+            if self.oracle.keys.get(key, before).is_some_and(|record| has_passed(record.deadline, time)) {
+                self.counts.add(Happened::ReadsOfDueKeys);
+            }
+        }
+    }
+
+    /// Checks what the conditions of a write that `began` have found in entry `index`.
+    pub(super) fn check_conditions(
+        &mut self,
+        began: Moment,
+        index: Index,
+        write: &Write<'_>,
+        result: WriteResult,
+    ) {
+        for (at, Step { key, condition, .. }) in (0..).zip(write.steps()) {
+            let found = match (result, condition) {
+                (WriteResult::ConditionFailed { step, .. }, _) if step < at => break,
+                (WriteResult::ConditionFailed { step, revision }, _) if step == at => revision,
+                (_, Some(Condition::Revision(revision))) => Some(revision),
+                (_, Some(Condition::Absent)) => None,
+                _ => continue,
+            };
+            match found {
+                Some(revision) => self.has_seen(began, key, revision),
+                None => self.has_gone(key, index),
+            }
+        }
+    }
+
+    fn has_seen(&mut self, began: Moment, key: &[u8], revision: Index) {
+        let known = self.gone.0.get(key).map_or(&[][..], |known| known);
+        if let Some((when, below)) = known[..known.partition_point(|(when, _)| *when < began)].last() {
+            assert!(
+                revision >= *below,
+                "revision {revision} of {:?} is back, although it was found gone after {:.6} s",
+                Text(key),
+                *when as f64 / 1e9
+            );
+        }
+        self.has_gone(key, revision);
+    }
+
+    fn has_gone(&mut self, key: &[u8], below: Index) {
+        if self.gone.0.get(key).and_then(|known| known.last()).is_none_or(|(_, known)| *known < below) {
+            self.gone.0.entry(key.to_vec()).or_default().push((self.schedule.now, below));
+        }
+    }
+
+    /// Checks that a watcher is told of no expiry before the deadline that it was told.
+    pub(super) fn check_watched(&mut self, watcher: usize, Change { index, key, event }: Change<'_>) {
+        let WatchedDeadlines(deadlines) = &mut self.watchers[watcher].deadlines;
+        let deadline = match event {
+            Event::Set { deadline, .. } => deadlines.insert(key.to_vec(), deadline),
+            _ => deadlines.remove(key),
+        };
+        let (Event::Expired, Some(deadline)) = (event, deadline) else { return };
+        self.counts.add(Happened::WatchedExpiries);
+        let entry = Entry::parse(&self.oracle.committed(index).expect("its token is checked").bytes).unwrap();
+        let time = time_of(&entry).unwrap_or(0);
+        let sets_passed = |step: Step<'_>| match step.action {
+            Action::Put { expiry: Expiry::At(at), .. } | Action::Retime(Expiry::At(at)) => {
+                step.key == key && at < time
+            }
+            _ => false,
+        };
+        let write = entry.any_write().map(|(.., bytes)| parse::<Write<'_>>(bytes).unwrap());
+        assert!(
+            has_passed(deadline, time) || write.is_some_and(|write| write.steps().any(sets_passed)),
+            "{:?} expires with entry {index} at {time}, but its deadline is {deadline:?}",
+            Text(key)
+        );
+    }
+
+    /// Checks that a healed cluster removes the due keys although no client asks for them. Then all deadlines pass,
+    /// and it must do so again.
+    pub(super) fn check_sweeps(&mut self) {
+        if self.plan.steps.is_none() {
+            return;
+        }
+        let is_swept = |cluster: &Self| {
+            let Some(leader) = cluster.leader() else { return false };
+            let time = cluster.members[leader].clock.at(cluster.schedule.now);
+            cluster.oracle.keys.items(cluster.oracle.last()).all(|its| !has_passed(its.record.deadline, time))
+        };
+        self.wait("a due key is not removed", is_swept);
+        (0..self.plan.members()).for_each(|place| self.set_clock(place, 2));
+        self.wait("a key outlasts its deadline", is_swept);
+    }
+
+    /// Counts an event if a key has a deadline after the entry `index`.
+    pub(super) fn count_deadlines(&mut self, index: Index, what: Happened) {
+        if self.oracle.keys.items(index).any(|item| item.record.deadline.is_some()) {
+            self.counts.add(what);
+        }
+    }
+
+    /// Counts what an entry has done that has just been committed.
+    pub(super) fn count_expiries(&mut self, entry: &Entry<'_>) {
+        let is_write = entry.any_write().is_some();
+        if is_write && entry.is_extension() {
+            self.counts.add(Happened::TimedWrites);
+        }
+        let changes = self.oracle.keys.changes(entry.index - 1, entry.index);
+        for _ in changes.filter(|change| change.event == Event::Expired) {
+            self.counts.add(if is_write { Happened::ExpiriesByWrites } else { Happened::ExpiriesByLeader });
+        }
+    }
+}
