@@ -99,7 +99,11 @@ pub(crate) fn check(report: &Report, tolerance: f64) -> Result<(), Failure> {
 fn turns(run: &Run) -> Vec<Turn> {
     let calls = run.calls();
     match run.turns.is_empty() {
-        true => vec![Turn { per_second: calls.per_second, p50_us: calls.latency_us.known(Percentile::P50) }],
+        true => vec![Turn {
+            per_second: calls.per_second,
+            p50_us: calls.latency_us.known(Percentile::P50),
+            p99_us: None,
+        }],
         false => run.turns.clone(),
     }
 }

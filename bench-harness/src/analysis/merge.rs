@@ -162,6 +162,7 @@ fn sum(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
         others_share: None,
         verified: verified(runs),
         turns: Vec::new(),
+        restart: None,
         case: loaded_by(runs.len() as u32, &first.case),
         ..(*watcher).clone()
     };

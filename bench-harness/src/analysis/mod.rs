@@ -9,3 +9,4 @@ pub mod merge;
 pub(crate) mod names;
 pub(crate) mod predict;
 pub(crate) mod rows;
+pub(crate) mod versus;

@@ -3,6 +3,7 @@
 
 pub mod options;
 pub mod output;
+pub mod pages;
 mod session;
 
 use std::ffi::OsString;
@@ -110,11 +111,12 @@ fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
 fn versus(options: &Versus) -> Result<(), Failure> {
     warn(options.load.without_effect(true));
     let (plan, left_out) = options.plan()?;
+    options.pages.check()?;
     if options.dry_run {
         return print(plan.json());
     }
     left_out.iter().for_each(|reason| message::say("left out", reason));
-    run(plan, &options.output_options, None, &Access::default()).map(drop)
+    options.pages.write(&run(plan, &options.output_options, None, &Access::default())?)
 }
 
 fn predict(options: &Predict) -> Result<(), Failure> {
@@ -171,7 +173,7 @@ fn rewrite(options: &Merge) -> Result<(), Failure> {
     output.save(&report)?;
     show(render(options.format, options.verbose, &report));
     message::say("Report", output.page().display());
-    Ok(())
+    options.pages.write(&report)
 }
 
 fn say_kept(directory: &Path) {

@@ -7,6 +7,7 @@ mod catch_up;
 mod effects;
 mod faults;
 pub mod interrupt;
+mod prepare;
 mod probes;
 pub mod progress;
 mod sampler;
@@ -90,6 +91,9 @@ async fn measure(
                 .with_context(|| format!("{} cannot be created", directory.display()))?;
         }
         stages.push(context.interrupt.or(Stage::start(case, &directory, context)).await?);
+    }
+    for (stage, case) in stages.iter_mut().zip(&clusters) {
+        context.interrupt.or(stage.prepare(case, context)).await?;
     }
     for (stage, case) in stages.iter_mut().zip(&clusters) {
         stage.warm_up(case, context).await?;

@@ -12,7 +12,7 @@ use super::probes::{Order, Orders, ProbeThread, copies, visible};
 use super::tally::Tally;
 use crate::model::failure::Failure;
 use crate::model::plan::Case;
-use crate::model::report::Run;
+use crate::model::report::{Restart, Run};
 use crate::systems::generator::Generator;
 use crate::systems::{self, RunningSystem};
 
@@ -29,6 +29,8 @@ pub(super) struct Stage {
     pub(super) faults: Faults,
     /// All writes so far. The generator has them during a turn.
     pub(super) record: Option<Record>,
+    /// What the preparation has measured.
+    pub(super) restart: Option<Restart>,
     pub(super) orders: Orders,
     probes: Option<(ProbeThread<visible::Results>, ProbeThread<copies::Results>)>,
 }
@@ -44,7 +46,15 @@ impl Stage {
         if let Some(cluster) = system.cluster() {
             faults.set_up(case, cluster)?;
         }
-        Ok(Self { system, generator, faults, record: None, orders: Orders::default(), probes: None })
+        Ok(Self {
+            system,
+            generator,
+            faults,
+            record: None,
+            restart: None,
+            orders: Orders::default(),
+            probes: None,
+        })
     }
 
     /// Starts the probes, and runs the load without measuring it.
@@ -107,7 +117,7 @@ impl Stage {
             verified => (verified?, false),
         };
         for run in &mut runs {
-            (run.verified, run.interrupted) = (verified.clone(), interrupted);
+            (run.verified, run.interrupted, run.restart) = (verified.clone(), interrupted, self.restart);
             self.system.describe(run, context.environment);
         }
         if !runs.iter().any(Run::has_lost) {

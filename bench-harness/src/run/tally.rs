@@ -143,10 +143,12 @@ impl<'a> Tally<'a> {
         if self.takes_turns {
             sums.add_to_second(self.elapsed.as_secs() as usize, load);
             let calls = if self.case.load.reads < 1.0 { &load.writes } else { &load.reads };
-            let p50_us = tenths(calls.latency_ns.value_at_quantile(0.5) as f64 / 1e3);
+            let times = Some(&calls.latency_ns).filter(|times| !times.is_empty());
+            let us_at = |quantile| times.map(|times| tenths(times.value_at_quantile(quantile) as f64 / 1e3));
             self.turns.push(Turn {
                 per_second: tenths(calls.acknowledged as f64 / load.taken.as_secs_f64()),
-                p50_us: (!calls.latency_ns.is_empty()).then_some(p50_us),
+                p50_us: us_at(0.5),
+                p99_us: us_at(0.99),
             });
         } else {
             let second = |(second, answered): (&load::Second, &u64)| {
@@ -232,6 +234,7 @@ impl<'a> Tally<'a> {
             receipts: probed.map(|(_, copies)| copies.get(&step.case).cloned().unwrap_or_default()),
             effects: sums.effects,
             turns: self.turns,
+            restart: None,
         })
     }
 

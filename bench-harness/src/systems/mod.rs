@@ -14,7 +14,9 @@ pub mod resources;
 
 use std::path::Path;
 use std::pin::Pin;
+use std::time::Duration;
 
+use anyhow::anyhow;
 use futures_lite::future;
 use quorate_client::load::Record;
 
@@ -27,6 +29,9 @@ use peers::PeerCluster;
 use quorate::cluster::Cluster;
 use quorate::nodes::Nodes;
 use quorate::{Connected, Started};
+
+/// How long restarted servers may take to load their data.
+const RESTART_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Work of a [`RunningSystem`] that takes time.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = anyhow::Result<T>> + 'a>>;
@@ -55,6 +60,11 @@ pub trait RunningSystem {
     /// Gives the system the quorum of `case`, and waits until its followers have caught up.
     fn settle<'a>(&'a mut self, _case: &'a Case) -> Pending<'a, ()> {
         Box::pin(future::ready(Ok(())))
+    }
+
+    /// Kills all servers, and starts them again. Returns the time from their start until they answer a read.
+    fn restart(&mut self) -> Pending<'_, Duration> {
+        Box::pin(future::ready(Err(anyhow!("the harness cannot restart this system"))))
     }
 
     /// Looks for acknowledged writes that are lost. None if the system cannot be checked.

@@ -19,6 +19,7 @@ mod summary;
 pub mod terminal;
 #[cfg(test)]
 mod tests;
+pub mod versus;
 
 use serde::Serialize;
 

@@ -1,7 +1,7 @@
 //! The summary of a report: warnings, the picture, one table, and its conclusion.
 
 use super::document::{Block, Document};
-use super::{advice, charts, remarks};
+use super::{advice, charts, remarks, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::costs::Difference;
 use crate::analysis::names::common_settings;
@@ -35,6 +35,9 @@ const COLUMNS: [Column; 15] = [
 ];
 
 pub(super) fn write(document: &mut Document, report: &Report) {
+    if let Some(figures) = versus::table(report) {
+        return document.0.extend(figures.0);
+    }
     let groups = answer::groups(report);
     document.add(Block::Warnings(remarks::warnings(report)));
     document.add(Block::Picture(charts::costs::charts(&groups), charts::costs::legend()));

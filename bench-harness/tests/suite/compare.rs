@@ -47,6 +47,7 @@ fn case(quorum: u8) -> Case {
         place: String::new(),
         faults: Vec::new(),
         probes_per_second: 0,
+        preparation: None,
     }
 }
 
@@ -96,6 +97,7 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         receipts: None,
         effects: Vec::new(),
         turns: Vec::new(),
+        restart: None,
     }
 }
 

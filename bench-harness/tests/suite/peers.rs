@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::support::{DEADLINE, PROGRAM, wait_for};
+use crate::support::{DEADLINE, PROGRAM, saved, text, wait_for};
 use bench_harness::model::plan::PeerKind;
 use bench_harness::systems::RunningSystem;
 use bench_harness::systems::peers::{PeerCluster, Settings, Unavailable};
@@ -126,6 +126,28 @@ fn a_peer_takes_the_load_and_leaves_no_process() {
         cluster.shut_down().unwrap();
         assert!(!processes.into_iter().any(exists), "{kind} left a process");
     }
+}
+
+#[test]
+fn the_figures_have_every_line_and_are_written_into_a_page() {
+    if !available(Durability::Fsync).contains(&PeerKind::Redis) {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let page = directory.path().join("page.md");
+    let marks = "<!-- bench-harness writes this table. -->\n<!-- End of what bench-harness writes. -->\n";
+    fs::write(&page, marks).unwrap();
+    let arguments = "versus --figures --keys 5000 --repeats 1 --duration 2s --warmup 0s --deadline 60s \
+                     --format markdown --output out --data-dir data --update page.md";
+    let output = Command::new(PROGRAM).args(arguments.split(' ')).current_dir(&directory).output().unwrap();
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let table = text(&output.stdout);
+    assert_eq!(table.lines().filter(|line| line.contains(" × | ")).count(), 10, "{table}");
+    assert!(fs::read_to_string(page).unwrap().contains(&table), "{table}");
+    // Only the preparation writes the keys that are read.
+    let runs = saved(directory.path()).runs;
+    let read = runs.iter().filter(|run| run.reads.is_some()).filter_map(|run| run.verified.as_ref());
+    assert_eq!(read.map(|verified| verified.keys).collect::<Vec<_>>(), [5_000; 3]);
 }
 
 #[test]

@@ -23,6 +23,7 @@ use quorate_command_line::arguments;
 use quorate_command_line::reference::Reference;
 use quorate_protocol::user::has_token;
 
+use super::pages::Pages;
 use crate::model::failure::Failure;
 
 pub use compare::{Compare, CompareFormat};
@@ -70,6 +71,8 @@ Examples:
       a cluster that runs already
   bench-harness versus
       against every other system that is installed
+  bench-harness versus --figures
+      writes, reads, memory and restart beside those of Redis
   bench-harness compare --against ../old/target/release/bench-harness
       whether this build is slower than that one, measured in turns
   bench-harness compare results/A results/B
@@ -146,6 +149,9 @@ pub struct Merge {
     /// Also print all figures, single runs, events and what the words mean
     #[arg(long)]
     pub verbose: bool,
+    /// The pages that get the figures.
+    #[command(flatten)]
+    pub pages: Pages,
 }
 
 impl Merge {

@@ -1,11 +1,35 @@
 //! The command `versus`: compares Quorate with other systems.
 
+use std::time::Duration;
+
 use quorate_protocol::Durability;
 
 use super::OutputOptions;
 use super::load::{CLIENTS, LoadOptions};
+use crate::cli::pages::Pages;
 use crate::model::failure::Failure;
 use crate::model::plan::{Case, Load, PeerKind, Plan, System, Turns, durability_text};
+use crate::model::units::listed;
+
+/// How long --figures measures each store under each load in one repeat, unless --duration is given.
+const FIGURES_DURATION: Duration = Duration::from_millis(2_500);
+
+/// The keys with which --figures measures memory and restart, unless --keys is given.
+const FIGURES_KEYS: u64 = 2_000_000;
+
+/// The options that --figures decides.
+const DECIDED_BY_FIGURES: [&str; 10] = [
+    "--target",
+    "--replicas",
+    "--quorum",
+    "--durability",
+    "--clients",
+    "--in-flight",
+    "--rate",
+    "--reads",
+    "--value-size",
+    "--key-distribution",
+];
 
 /// A comparison with other systems.
 #[derive(clap::Args, Clone, Debug)]
@@ -18,6 +42,11 @@ pub struct Versus {
     /// The clusters.
     #[command(flatten)]
     pub cluster: ClusterOptions,
+
+    /// Measure writes, reads, memory and restart beside Redis, in about four minutes; changes the defaults to
+    /// --duration 2.5s, --warmup 500ms and --keys 2000000
+    #[arg(long, help_heading = "Plan")]
+    pub figures: bool,
 
     /// How many new clusters of each system are measured; the systems take short turns
     #[arg(long, value_name = "R", default_value_t = 3, help_heading = "Plan")]
@@ -34,6 +63,10 @@ pub struct Versus {
     /// Where results go.
     #[command(flatten)]
     pub output_options: OutputOptions,
+
+    /// The pages that get the figures.
+    #[command(flatten)]
+    pub pages: Pages,
 }
 
 /// The settings that the clusters of different systems have in common.
@@ -77,6 +110,14 @@ impl Versus {
     /// Makes a plan that measures Quorate and other systems, such as etcd, with the same loads. Also returns
     /// why some of the other systems are left out.
     pub fn plan(&self) -> Result<(Plan, Vec<String>), Failure> {
+        if self.figures {
+            return Ok((self.plan_of_figures().map_err(Failure::WrongUse)?, Vec::new()));
+        }
+        if !self.pages.update.is_empty() {
+            return Err(Failure::WrongUse(
+                "--update writes what --figures measures: add --figures".to_owned(),
+            ));
+        }
         let (peers, left_out) = self.peers()?;
         let systems: Vec<_> =
             std::iter::once(System::Quorate).chain(peers.into_iter().map(System::Peer)).collect();
@@ -85,6 +126,18 @@ impl Versus {
         let plan = Plan { repeats: self.repeats, shuffle: true, turns, ..Plan::new(self.load.seed, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok((plan, left_out))
+    }
+
+    fn plan_of_figures(&self) -> Result<Plan, String> {
+        let decided = self.load.given(|given| DECIDED_BY_FIGURES.contains(&given));
+        if !decided.is_empty() {
+            return Err(format!("--figures has its own clusters and loads: leave out {}", listed(&decided)));
+        }
+        let mut load = self.load.loads(&[CLIENTS], false).remove(0);
+        self.load.shorten(&mut load, FIGURES_DURATION);
+        load.keys = if self.load.has("--keys") { load.keys } else { FIGURES_KEYS };
+        let plan = Plan::figures(self.load.seed, self.repeats, &load);
+        plan.check().map(|()| plan)
     }
 
     /// Returns the other systems to measure: those of --target, or else all that can be started. Also returns
@@ -108,5 +161,50 @@ impl Versus {
             return Err(Failure::WrongUse(format!("there is nothing to compare with: {reasons}")));
         }
         Ok((peers, left_out))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Command;
+    use super::super::tests::options_of;
+    use super::*;
+
+    fn plan_of(line: &str) -> Result<Plan, String> {
+        let Some(Command::Versus(versus)) = options_of(line)?.command else { panic!("{line}") };
+        versus.plan().map(|(plan, _)| plan).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn the_figures_compare_writes_of_clusters_reads_with_a_single_redis_and_restarts_of_single_servers() {
+        let plan = plan_of("versus --figures").unwrap();
+        let of_pair = |pair: &[Case]| {
+            assert!(pair[0].is_compared_with(&pair[1]) && pair[0].preparation == pair[1].preparation);
+            let load = &pair[0].load;
+            (load.clients, load.in_flight, load.reads, load.keys, [pair[0].replicas, pair[1].replicas])
+        };
+        assert_eq!(
+            plan.cases.chunks(2).map(of_pair).collect::<Vec<_>>(),
+            [
+                (64, 1, 0.0, 100_000, [3, 3]),
+                (16, 64, 0.0, 100_000, [3, 3]),
+                (1, 1, 0.0, 100_000, [3, 3]),
+                (64, 1, 1.0, 100_000, [3, 1]),
+                (16, 64, 1.0, 100_000, [3, 1]),
+                (1, 1, 1.0, 2_000_000, [1, 1]),
+            ]
+        );
+        assert!(plan.cases.iter().all(|case| case.preparation.is_some() == (case.load.reads > 0.0)));
+    }
+
+    #[test]
+    fn options_that_do_not_go_with_the_figures_are_refused() {
+        for (line, advice) in [
+            ("versus --figures --quorum 3 --clients 8", "leave out --quorum and --clients"),
+            ("versus --figures --keys 0", "--keys 0"),
+            ("versus --update README.md", "add --figures"),
+        ] {
+            assert!(plan_of(line).unwrap_err().contains(advice), "{line}");
+        }
     }
 }

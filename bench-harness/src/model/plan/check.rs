@@ -8,7 +8,8 @@ use quorate_protocol::{Quorums, limits};
 use quorate_server::server::BUSY_POLL_MAX;
 
 use super::{
-    Action, Arrivals, Case, Fault, FaultTarget, Load, PeerKind, Plan, System, Trigger, Turns, VERSION,
+    Action, Arrivals, Case, Fault, FaultTarget, Load, PeerKind, Plan, Preparation, System, Trigger, Turns,
+    VERSION,
 };
 use crate::model::units::{counted, format_duration};
 
@@ -102,6 +103,13 @@ impl Case {
         }
         if !self.slow_disks.is_empty() && self.system != System::Quorate {
             return Err("slow disks need nodes of this build that the harness starts".to_owned());
+        }
+        if matches!(
+            (self.preparation, &self.system),
+            (Some(_), System::Connected(_))
+                | (Some(Preparation::Restart), System::Peer(PeerKind::Postgres | PeerKind::Etcd))
+        ) {
+            return Err(format!("{} cannot have this \"preparation\": leave the field out", self.system));
         }
         if self.tls && !cfg!(feature = "tls") {
             return Err("this harness was built without TLS: build it with --features tls".to_owned());

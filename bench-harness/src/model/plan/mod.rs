@@ -16,6 +16,7 @@ mod peer;
 mod place;
 mod scenario;
 mod turns;
+mod versus;
 
 use std::fmt;
 use std::str::FromStr;
@@ -108,6 +109,19 @@ pub struct Case {
     /// Number of probes per second and follower. A probe measures when an acknowledged write can be read from
     /// the follower. 0 for no probes.
     pub probes_per_second: u32,
+    /// What is done before the load begins. None if the load finds an empty store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preparation: Option<Preparation>,
+}
+
+/// What is done to a system before its load begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Preparation {
+    /// Every key is written, so that reads find values.
+    Fill,
+    /// Every key is written. Then all servers are killed, and started again.
+    Restart,
 }
 
 /// The system that is measured.
@@ -221,6 +235,7 @@ impl Case {
             place: String::new(),
             faults: Vec::new(),
             probes_per_second: 0,
+            preparation: None,
         }
     }
 

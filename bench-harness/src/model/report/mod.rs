@@ -126,6 +126,20 @@ pub struct Run {
     /// The turns of which the run consists, one for each round. Empty if it was measured in one piece.
     #[serde(default)]
     pub turns: Vec<Turn>,
+    /// What the keys took in memory, and in a restart. None unless the case's preparation is a restart.
+    #[serde(default)]
+    pub restart: Option<Restart>,
+}
+
+/// What a system needed to hold all keys of its load, and to load them again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Restart {
+    /// Resident memory of the largest server before the first write, in bytes.
+    pub rss_empty_bytes: u64,
+    /// The same when all keys were written and the servers were at rest, before they were killed.
+    pub rss_filled_bytes: u64,
+    /// Time from the start of the killed servers until they answered a read, in microseconds.
+    pub restart_us: u64,
 }
 
 /// A short part of a run. The turns that cases had in one round are compared with each other.
@@ -135,6 +149,9 @@ pub struct Turn {
     pub per_second: f64,
     /// Their median latency in microseconds. None if there were none.
     pub p50_us: Option<f64>,
+    /// The 99th percentile of their latency in microseconds. None if there were none.
+    #[serde(default)]
+    pub p99_us: Option<f64>,
 }
 
 /// How long writes took until a number of replicas held them durably.

@@ -125,6 +125,7 @@ fn new_run(quorum: u8) -> Run {
         receipts: None,
         effects: Vec::new(),
         turns: Vec::new(),
+        restart: None,
         case,
     }
 }
@@ -342,7 +343,7 @@ pub(crate) fn in_turns<const N: usize>(place: &str, medians_us: [f64; N]) -> Rep
         }
         for speed in &speeds {
             let p50_us = median_us * speed + 16.0 * (random.f64() - 0.5);
-            run.turns.push(Turn { per_second: 64e6 / p50_us, p50_us: Some(p50_us) });
+            run.turns.push(Turn { per_second: 64e6 / p50_us, p50_us: Some(p50_us), p99_us: None });
         }
         report.runs.push(run);
     }

@@ -154,7 +154,7 @@ pub struct Settings {
 
 /// Says which failures an acknowledged write survives, provided that a quorum of servers holds it and no
 /// failover loses it.
-fn survives(quorums: Quorums, durability: Durability) -> String {
+pub(crate) fn survives(quorums: Quorums, durability: Durability) -> String {
     let losses = format!("the loss of any {} of {} servers", quorums.quorum() - 1, quorums.replicas());
     match (durability, quorums.quorum()) {
         (Durability::Fsync, 1) => "a power cut, but not the loss of the disk that has it".to_owned(),
@@ -244,6 +244,17 @@ impl RunningSystem for PeerCluster {
 
     fn check_running(&mut self) -> anyhow::Result<()> {
         self.servers.check_running()
+    }
+
+    #[cfg(feature = "redis")]
+    fn restart(&mut self) -> Pending<'_, Duration> {
+        Box::pin(async {
+            match &self.store {
+                Store::Redis(primary) => redis::restart(&mut self.servers, primary.address).await,
+                #[cfg(any(feature = "postgres", feature = "etcd"))]
+                _ => anyhow::bail!("the harness cannot restart {}", self.description.name),
+            }
+        })
     }
 
     fn describe(&self, run: &mut Run, _: &Environment) {

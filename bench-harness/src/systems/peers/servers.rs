@@ -46,8 +46,9 @@ const READY_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time limit for the answer to one check whether a starting server is ready.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Pause between two checks whether a starting server is ready.
-const READY_POLL: Duration = Duration::from_millis(50);
+/// Pause between two checks whether a starting server is ready. It is the same as for Quorate, as restarts are
+/// compared.
+const READY_POLL: Duration = Duration::from_millis(20);
 
 /// Pause between two checks whether a process has ended.
 const POLL: Duration = Duration::from_millis(10);
@@ -78,6 +79,8 @@ pub(super) struct Servers {
 #[derive(Debug)]
 struct Server {
     number: u8,
+    program: PathBuf,
+    arguments: Vec<String>,
     process: Process,
 }
 
@@ -137,8 +140,25 @@ impl Servers {
     /// Starts a server.
     pub(super) fn start(&mut self, number: u8, program: &Path, arguments: &[String]) -> anyhow::Result<()> {
         let process = self.start_program(number, program, arguments)?;
-        self.running.push(Server { number, process });
+        self.running.push(Server {
+            number,
+            program: program.to_owned(),
+            arguments: arguments.to_vec(),
+            process,
+        });
         Ok(())
+    }
+
+    /// Ends all servers, and starts them again with their data. Returns when the first was started.
+    pub(super) fn restart(&mut self) -> anyhow::Result<Instant> {
+        let command = |server: &Server| (server.number, server.program.clone(), server.arguments.clone());
+        let commands: Vec<_> = self.running.iter().map(command).collect();
+        self.end()?;
+        let began = Instant::now();
+        commands
+            .iter()
+            .try_for_each(|(number, program, arguments)| self.start(*number, program, arguments))?;
+        Ok(began)
     }
 
     /// Runs a program that prepares a server's data, and waits for its end.
@@ -180,9 +200,18 @@ impl Servers {
     /// server ends, or after a time limit.
     pub(super) async fn wait_until(
         &mut self,
+        probe: impl AsyncFnMut() -> Result<(), String>,
+    ) -> anyhow::Result<()> {
+        self.wait_at_most(READY_TIME_MAX, probe).await
+    }
+
+    /// Like [`Servers::wait_until`], with another time limit.
+    pub(super) async fn wait_at_most(
+        &mut self,
+        time_max: Duration,
         mut probe: impl AsyncFnMut() -> Result<(), String>,
     ) -> anyhow::Result<()> {
-        let deadline = Instant::now() + READY_TIME_MAX;
+        let deadline = Instant::now() + time_max;
         loop {
             self.check_running()?;
             let late = async {
@@ -192,9 +221,7 @@ impl Servers {
             let Err(reason) = probe().or(late).await else { return Ok(()) };
             if Instant::now() >= deadline {
                 let logs = self.directory.display();
-                bail!(
-                    "the servers were not ready within {READY_TIME_MAX:?}: {reason}; their logs are in {logs}"
-                );
+                bail!("the servers were not ready within {time_max:?}: {reason}; their logs are in {logs}");
             }
             Timer::after(READY_POLL).await;
         }

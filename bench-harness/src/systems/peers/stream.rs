@@ -64,7 +64,7 @@ fn is_temporary(error: &io::Error) -> bool {
 mod tests {
     use std::net::TcpListener;
 
-    use futures_lite::{AsyncReadExt, AsyncWriteExt};
+    use futures_lite::{AsyncWriteExt, io::copy};
 
     use super::*;
 
@@ -80,13 +80,14 @@ mod tests {
         let sent: Vec<u8> = (0..8 << 20_u32).map(|number| number as u8).collect();
         let received = smol::block_on(async {
             let stream = Stream::connect(address).await.unwrap();
-            let (mut input, mut output) = (stream.clone(), stream);
+            let (input, mut output) = (stream.clone(), stream);
             let send = async {
                 output.write_all(&sent).await.unwrap();
                 output.close().await.unwrap();
             };
             let mut received = Vec::new();
-            let receive = async { input.read_to_end(&mut received).await.unwrap() };
+            // `read_to_end` clears its whole spare buffer at each poll, which takes minutes in a debug build.
+            let receive = async { copy(input, &mut received).await.unwrap() };
             futures_lite::future::zip(send, receive).await;
             received
         });

@@ -1,7 +1,7 @@
 //! A cluster that the harness starts and stops.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use quorate_client::load::{KeyPrefix, Record};
@@ -15,7 +15,7 @@ use crate::model::plan::{Case, Load, System};
 use crate::model::report::{Environment, Run, Verified};
 use crate::systems::access::Access;
 use crate::systems::generator::Generator;
-use crate::systems::{Pending, RunningSystem, launcher};
+use crate::systems::{Pending, RESTART_TIME_MAX, RunningSystem, launcher};
 
 /// How long a new cluster may take from its start until it takes writes.
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -94,6 +94,16 @@ impl RunningSystem for Started {
             self.nodes.set_quorum(case.quorum).await?;
             self.nodes.catch_up(|| self.cluster.check_running()).await?;
             self.place_leader(case).await
+        })
+    }
+
+    fn restart(&mut self) -> Pending<'_, Duration> {
+        Box::pin(async {
+            self.nodes.members.ids().try_for_each(|node| self.cluster.kill(node))?;
+            let began = Instant::now();
+            self.nodes.members.ids().try_for_each(|node| self.cluster.restart(node))?;
+            self.nodes.leader = self.cluster.wait_ready(RESTART_TIME_MAX).await?;
+            Ok(began.elapsed())
         })
     }
 

@@ -7,9 +7,11 @@
 //! A lost connection is not opened again. Calls that wait for an answer then fail with an unknown outcome,
 //! and later calls are refused.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use futures_lite::future::yield_now;
@@ -82,8 +84,15 @@ enum Expected {
 /// The result of a call. A read returns the value, or None if the key is absent. A write returns None.
 type Answer = Result<Option<Vec<u8>>, CallError>;
 
-/// The channel that takes the answer to the caller.
-type Caller = Sender<Answer>;
+/// Takes the answer to the caller. A channel would need several allocations and locks for each call, and this
+/// work of the load generator would count against Redis.
+type Caller = Rc<Slot>;
+
+#[derive(Default)]
+struct Slot {
+    answer: Cell<Option<Answer>>,
+    waker: Cell<Option<Waker>>,
+}
 
 impl Connection {
     /// Connects to the primary. A call without an answer fails after `deadline`.
@@ -114,18 +123,21 @@ impl Connection {
     }
 
     async fn call(&self, command: &[&[u8]], expected: fn(Caller) -> Expected) -> Answer {
-        let (caller, answer) = channel::bounded(1);
-        if let Err(error) = self.shared.enqueue(command, expected(caller)) {
+        let caller = Caller::default();
+        if let Err(error) = self.shared.enqueue(command, expected(caller.clone())) {
             // The call fails at once, so yield to the executor. Otherwise a client that retries in a loop
             // would keep other tasks from running.
             yield_now().await;
             return Err(error);
         }
-        match self.deadlines.bound(answer.recv()).await {
-            Some(Ok(answer)) => answer,
-            Some(Err(_)) => Err(unknown("the connection was closed".to_owned())),
-            None => Err(timed_out()),
-        }
+        let answer = poll_fn(|context| {
+            let Some(answer) = caller.answer.take() else {
+                caller.waker.set(Some(context.waker().clone()));
+                return Poll::Pending;
+            };
+            Poll::Ready(answer)
+        });
+        self.deadlines.bound(answer).await.unwrap_or_else(|| Err(timed_out()))
     }
 }
 
@@ -133,10 +145,14 @@ impl Shared {
     fn enqueue(&self, command: &[&[u8]], expected: Expected) -> Result<(), CallError> {
         let mut state = self.state.borrow_mut();
         state.check_usable()?;
+        let is_first = state.outgoing.is_empty();
         write_command(&mut state.outgoing, command);
         state.outgoing_writes |= matches!(expected, Expected::Write(_));
         state.expected.push_back(expected);
-        self.wake();
+        // The first command of a batch wakes the sending task for all.
+        if is_first {
+            self.wake();
+        }
         Ok(())
     }
 
@@ -187,7 +203,11 @@ impl Shared {
                 state.confirming = false;
                 self.wake();
             }
-            _ => return Err(misfit()),
+            (expected, _) => {
+                // Its caller fails with all others when the connection is dropped.
+                state.expected.push_front(expected);
+                return Err(misfit());
+            }
         }
         Ok(())
     }
@@ -226,8 +246,10 @@ impl Expected {
 }
 
 fn tell(caller: &Caller, answer: Answer) {
-    // An error is ignored: it means that the caller no longer waits.
-    let _ = caller.try_send(answer);
+    caller.answer.set(Some(answer));
+    if let Some(waker) = caller.waker.take() {
+        waker.wake();
+    }
 }
 
 async fn send(shared: Rc<Shared>, mut stream: Stream, woken: Receiver<()>) {

@@ -10,6 +10,7 @@ mod reply;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use anyhow::ensure;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use quorate_protocol::{Durability, Quorums};
 use rustix::process::Signal;
@@ -19,6 +20,7 @@ use super::servers::{ProcessSettings, Servers};
 use super::stream::Stream;
 use super::target::Store;
 use super::{Settings, StartedPeer, survives};
+use crate::systems::RESTART_TIME_MAX;
 pub(super) use connection::Connection;
 use reply::{Reply, write_command};
 
@@ -131,6 +133,17 @@ pub(super) async fn start(settings: &Settings, installed: &InstalledPeer) -> any
     })
 }
 
+/// Kills the servers, and starts them again. Returns how long the primary took to answer with all its keys.
+pub(super) async fn restart(servers: &mut Servers, primary: SocketAddr) -> anyhow::Result<Duration> {
+    // Like a read, this command is refused while Redis loads its data.
+    let keys = async || ask(primary, &[b"DBSIZE"]).await;
+    let before = keys().await.map_err(anyhow::Error::msg)?;
+    let (began, mut after) = (servers.restart()?, String::new());
+    servers.wait_at_most(RESTART_TIME_MAX, async || keys().await.map(|keys| after = keys)).await?;
+    ensure!(before == after, "Redis had {before} keys before its restart, and has {after} now");
+    Ok(began.elapsed())
+}
+
 fn own_arguments(servers: &Servers, number: u8) -> Vec<String> {
     let address = servers.client_address(number);
     let data = servers.data_directory(number).display().to_string();
@@ -195,9 +208,11 @@ async fn ask(address: SocketAddr, command: &[&[u8]]) -> Result<String, String> {
                 Ok(Some((Reply::Bulk(Some(text)), _))) => {
                     break Ok(String::from_utf8_lossy(text).into_owned());
                 }
+                Ok(Some((Reply::Number(number), _))) => break Ok(number.to_string()),
+                Ok(Some((Reply::Error(reason), _))) => break Err(std::io::Error::other(reason)),
                 Ok(None) if bytes > 0 => {}
                 _ => {
-                    break Err(std::io::Error::other("the primary does not answer the Redis command INFO"));
+                    break Err(std::io::Error::other("the primary does not answer as Redis does"));
                 }
             }
         }

@@ -1,0 +1,41 @@
+//! The plan of `versus --figures`: Quorate and Redis under the loads for which the project publishes figures.
+
+use std::time::Duration;
+
+use quorate_protocol::Durability;
+
+use super::{Case, Load, PeerKind, Plan, Preparation, System, Turns};
+
+/// The length of a turn. It is long enough for the p99 of one client, and so that most of a store's background
+/// work falls into its own turn.
+const TURN: Duration = Duration::from_millis(500);
+
+/// Highest number of keys for the rates and latencies.
+const LOAD_KEYS_MAX: u64 = 100_000;
+
+/// How long a restarted store is read. These reads only show that it serves again.
+const AFTER_RESTART: Duration = Duration::from_millis(500);
+
+impl Plan {
+    /// Makes the plan. `load` has the sizes and times, and the number of keys for memory and restart.
+    pub fn figures(seed: u64, repeats: u32, load: &Load) -> Self {
+        let cluster = |clients, in_flight, reads| {
+            let load = Load { clients, in_flight, reads, keys: load.keys.min(LOAD_KEYS_MAX), ..load.clone() };
+            let preparation = (reads > 0.0).then_some(Preparation::Fill);
+            Case { preparation, ..Case::new(3, 2, Durability::Fsync, load) }
+        };
+        let alone = |case: Case| Case { replicas: 1, quorum: 1, ..case };
+        let mut restarted = Case { preparation: Some(Preparation::Restart), ..alone(cluster(1, 1, 1.0)) };
+        restarted.load =
+            Load { keys: load.keys, duration: AFTER_RESTART, warmup: Duration::ZERO, ..restarted.load };
+        let writes = [cluster(64, 1, 0.0), cluster(16, 64, 0.0), cluster(1, 1, 0.0)];
+        let with_redis = |case: Case| {
+            let redis = Case { system: System::Peer(PeerKind::Redis), ..case.clone() };
+            // Replicas add nothing to a read of Redis, so it is spared their cost.
+            [case, if redis.load.reads > 0.0 { alone(redis) } else { redis }]
+        };
+        let cases = writes.into_iter().chain([cluster(64, 1, 1.0), cluster(16, 64, 1.0), restarted]);
+        let turns = Some(Turns { length: TURN, precision: None });
+        Self { repeats, shuffle: true, turns, ..Self::new(seed, cases.flat_map(with_redis).collect()) }
+    }
+}
