@@ -159,6 +159,14 @@ pub(crate) enum Mutant {
     IncrementNotRemembered,
     /// A leader takes the first steps although a member runs a release that does not know them.
     VersionsIgnored,
+    /// A follower takes its leader for gone although only their connections have ended.
+    ClosedTakenForGone,
+    /// A follower waits for its election timeout although the leader's process has ended.
+    GoneLeaderAwaited,
+    /// A follower that takes its leader for gone votes at once, although the leader's lease may still run.
+    LeaseEndsWithConnections,
+    /// A follower still takes its leader for gone after it has connected to it again.
+    ReconnectionIgnored,
 }
 
 #[cfg(not(test))]

@@ -139,8 +139,8 @@ fn an_election_can_be_followed_in_logs_and_status() {
     let [voter] = others(leader).into_iter().filter(|node| *node != successor).collect::<Vec<_>>()[..] else {
         panic!("node {successor} leads after node {leader}");
     };
-    let asks = format!("no message from the leader, node {leader}, for ");
-    wait_for_log(&cluster, successor, &[&asks, "starting an election for term", "elected leader of term"]);
+    let gone = format!("the leader, node {leader}, is gone");
+    wait_for_log(&cluster, successor, &[&gone, "starting an election for term", "elected leader of term"]);
     let votes = format!("voting for node {successor} in term");
     wait_for_log(&cluster, voter, &[&votes, &format!("following node {successor}, the leader of term")]);
     let (led, voted) = (status(&cluster, successor), status(&cluster, voter));

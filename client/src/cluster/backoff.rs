@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_protocol::{NodeId, NodeSet};
+
 const FIRST: Duration = Duration::from_millis(2);
 
 /// The pauses between retries. Each is twice as long as the one before, up to a maximum. Each is then
@@ -32,12 +34,26 @@ pub(crate) struct Pauses {
     backoff: Backoff,
     /// How many times the call may still go to another server without a pause.
     immediate_left: usize,
+    /// The leaders that servers have named to the call.
+    named: NodeSet,
 }
 
 impl Pauses {
     /// Creates the pauses for a call of a client that knows this number of servers.
     pub(crate) fn new(pause_max: Duration, servers: usize) -> Self {
-        Self { backoff: Backoff::new(pause_max), immediate_left: servers }
+        Self { backoff: Backoff::new(pause_max), immediate_left: servers, named: NodeSet::default() }
+    }
+
+    /// Notes that a server has named a leader. If that is news, the call has one more try without a pause, and
+    /// its pauses begin again. Each node is news only once, as servers may name each other.
+    pub(crate) fn is_news(&mut self, leader: NodeId) -> bool {
+        let is_news = !self.named.contains(leader);
+        if is_news {
+            self.named.insert(leader);
+            self.immediate_left += 1;
+            self.backoff.reset();
+        }
+        is_news
     }
 
     /// Returns the next pause. `elsewhere` says whether the next try goes to another server.
@@ -62,5 +78,17 @@ mod tests {
         let pauses: Vec<_> = (0..40).map(|_| backoff.next_pause()).collect();
         assert!(pauses[0] >= FIRST / 2 && pauses[0] <= FIRST);
         assert!(pauses[20..].iter().all(|pause| *pause >= PAUSE_MAX / 2 && *pause <= PAUSE_MAX));
+    }
+
+    #[test]
+    fn a_leader_that_is_named_for_the_first_time_ends_the_pauses() {
+        let [old, new] = [1, 2].map(|node| NodeId::try_from(node).unwrap());
+        let mut pauses = Pauses::new(PAUSE_MAX, 3);
+        assert!(pauses.is_news(old));
+        assert!((0..20).map(|_| pauses.next(true)).max().unwrap() >= PAUSE_MAX / 2);
+        assert!(pauses.is_news(new));
+        assert_eq!(pauses.next(true), Duration::ZERO);
+        assert!(!pauses.is_news(old) && !pauses.is_news(new));
+        assert!((FIRST / 2..=FIRST).contains(&pauses.next(true)));
     }
 }

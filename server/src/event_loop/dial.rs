@@ -131,6 +131,7 @@ impl AddressError {
     fn fault(&self) -> LinkFault {
         use HelloRefusal::{NodeTaken, Stopping, TooManyConnections, UnknownNode};
         match self {
+            Self::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => LinkFault::NotListening,
             Self::Refused(UnknownNode(_) | NodeTaken { .. }) => LinkFault::NotMember,
             Self::Refused(Stopping | TooManyConnections) => LinkFault::NotReached,
             Self::Refused(_)
@@ -429,6 +430,22 @@ mod tests {
             "at [::1]:7502 the replica cannot be reached: connection refused; at 127.0.0.1:7502 node 3 \
              answers instead of the expected one: correct the address"
         );
+    }
+
+    #[test]
+    fn nothing_listens_only_if_every_address_refuses_the_connection() {
+        use io::ErrorKind::{ConnectionRefused, ConnectionReset, HostUnreachable};
+        let fault = |kinds: [io::ErrorKind; 2]| {
+            let errors = kinds.map(|kind| AddressError::Io(kind.into()));
+            let failures = addresses(["[::1]:7502", "127.0.0.1:7502"]).into_iter().zip(errors).collect();
+            match DialError::Addresses(Failures(failures)).link_state("node2:7502") {
+                LinkState::Down { fault, .. } => fault,
+                up => panic!("{up:?}"),
+            }
+        };
+        assert_eq!(fault([ConnectionRefused, ConnectionRefused]), LinkFault::NotListening);
+        assert_eq!(fault([ConnectionRefused, ConnectionReset]), LinkFault::NotReached);
+        assert_eq!(fault([HostUnreachable, ConnectionRefused]), LinkFault::NotReached);
     }
 
     #[test]

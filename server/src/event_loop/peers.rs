@@ -23,6 +23,11 @@ use crate::node::{Event, LinkFault, LinkState};
 /// First and longest pause between two attempts to reach a replica. The pause doubles each time.
 const REDIAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
+/// The first pause after a connection that has lasted. The next attempt shows whether the replica's process has
+/// ended, and an election may wait for that. A dying process may still accept that attempt, and then reset it,
+/// so the following pauses grow from this one.
+const REDIAL_AFTER_LOSS: Duration = Duration::from_millis(1);
+
 /// Keeps this node connected to another replica, and reconnects whenever the connection ends. Never returns.
 pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer) {
     let node = dialer.node;
@@ -47,9 +52,8 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                 let why = format!("the connection has ended: {error}");
                 event_loop.note_link(node, LinkState::Down { address, fault: LinkFault::NotReached, why });
                 if event_loop.now().saturating_sub(connected) >= REDIAL.1 {
-                    // After a connection that lasted for a while, this node waits only for the shortest
-                    // pause. After a short connection, the pauses continue to grow.
-                    pause = REDIAL.0;
+                    // After a short connection, the pauses continue to grow.
+                    pause = REDIAL_AFTER_LOSS;
                 }
                 tracing::warn!(
                     %node, address = %remote,
@@ -66,10 +70,11 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                     );
                 }
                 // The pause ends early if a replica connects to this node: it may have restarted, and writes
-                // may be waiting for it. But this node always waits for the shortest pause. Otherwise nodes
+                // may be waiting for it. But this node always waits for the first part. Otherwise nodes
                 // with wrong addresses could make each other reconnect in a tight loop.
-                event_loop.reactor.sleep(REDIAL.0).await;
-                future::or(replica_connected, event_loop.reactor.sleep(pause - REDIAL.0)).await;
+                let first = pause.min(REDIAL.0);
+                event_loop.reactor.sleep(first).await;
+                future::or(replica_connected, event_loop.reactor.sleep(pause - first)).await;
             }
         }
         pause = (pause * 2).min(REDIAL.1);

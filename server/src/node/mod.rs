@@ -29,6 +29,7 @@ mod members;
 mod metrics;
 mod operation;
 mod reads;
+mod redirects;
 mod requester;
 mod running;
 mod settings;

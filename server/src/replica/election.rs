@@ -4,7 +4,8 @@
 //! needs an election quorum: at least a majority, and enough votes that one voter has every acknowledged
 //! write (R2). A node that has heard no leader for its election timeout first asks for pre-votes (R9). It
 //! raises its term only after an election quorum has granted them. A voter that still hears a leader refuses,
-//! unless that leader itself asked for the election.
+//! unless that leader itself asked for the election. If the leader's process has ended,
+//! [`failover`](super::failover) shortens the wait.
 //!
 //! # Invariants
 //!
@@ -217,7 +218,7 @@ impl Replica {
     /// Whether this node may campaign. A node no longer campaigns once its log has the entry that admits its
     /// replacement: a replica with the same node number and a new disk. Other nodes may know already that
     /// this entry is committed. They and the replacement could elect another leader in the same term (R27).
-    fn may_campaign(&self) -> bool {
+    pub(super) fn may_campaign(&self) -> bool {
         self.may_promise() && self.is_voting() && self.standing() != Standing::Outgoing
     }
 
@@ -340,7 +341,11 @@ impl Replica {
         let granted = self.is_elected()
             && self.may_promise()
             && match request.pre_vote {
-                true => request.term > self.promise.term && self.would_vote(now, request),
+                true => {
+                    request.term > self.promise.term
+                        && self.would_vote(now, request)
+                        && !self.goes_before(now, from, request)
+                }
                 false => self.vote(now, from, request),
             };
         match granted {
@@ -351,16 +356,17 @@ impl Replica {
             true => {}
             false => {
                 self.elections.votes_refused += 1;
-                let reason = self.refusal_reason(now, request);
+                let reason = self.refusal_reason(now, from, request);
                 self.note(format!("not voting for node {from}: {reason}"));
             }
         }
+        self.move_turn(now, from, request, granted);
         let vote = Vote { term: self.promise.term, pre_vote: request.pre_vote, granted };
         self.send_ballot(from, PeerMessage::Vote(vote));
     }
 
     /// The reason why a vote was refused.
-    fn refusal_reason(&self, now: Time, request: &RequestVote) -> String {
+    fn refusal_reason(&self, now: Time, from: NodeId, request: &RequestVote) -> String {
         let (last_term, last) = self.position();
         if !self.is_elected() {
             "the leader is fixed by --leader, not elected".into()
@@ -382,6 +388,8 @@ impl Replica {
                 }
             };
             format!("its log ends with entry {last_index} of term {its_term}, {own}")
+        } else if self.goes_before(now, from, request) {
+            "it is this node's turn to campaign first".into()
         } else {
             match self.promise.voted_for {
                 Some(other) => format!("this node voted for node {other} in term {}", self.promise.term),
@@ -438,7 +446,7 @@ impl Replica {
     /// leases, this is also true for a while after each start. Before the restart, this node may have
     /// answered a leader, which may still serve reads under its lease (R22).
     pub(super) fn hears_leader(&self, now: Time) -> bool {
-        let timeout = self.settings.election_timeout.max(self.settings.lease.unwrap_or_default());
+        let timeout = self.loyalty();
         let within = |since: Option<Time>| since.is_some_and(|since| now.saturating_sub(since) < timeout);
         let may_have_granted = self.settings.lease.is_some() && within(Some(self.started.unwrap_or(now)));
         self.is_leader() || within(self.heard_leader) || may_have_granted

@@ -124,7 +124,7 @@ impl Replica {
             self.elections.followed += 1;
             self.note(format!("following node {from}, the leader of term {term}"));
         }
-        self.heard_leader = Some(now);
+        (self.heard_leader, self.gone_leader) = (Some(now), None);
         if self.is_elected() {
             self.restart_election_timer(now);
         }

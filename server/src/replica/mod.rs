@@ -34,6 +34,7 @@ mod ballots;
 mod configure;
 mod counting;
 mod election;
+mod failover;
 mod follower;
 mod hand_over;
 mod leader;
@@ -108,6 +109,8 @@ pub struct Replica {
     leader: Option<NodeId>,
     /// When this node last heard a leader.
     heard_leader: Option<Time>,
+    /// The leader that this node has last heard, if its process has ended since.
+    gone_leader: Option<NodeId>,
     /// The time at which this node campaigns, unless it hears a leader before.
     election_due: Option<Time>,
     timeouts: Timeouts,
@@ -186,6 +189,7 @@ impl Replica {
             role: Role::Follower(Follower::default()),
             leader: None,
             heard_leader: None,
+            gone_leader: None,
             election_due: None,
             timeouts: Timeouts::new(settings.election_seed, settings.node),
             started: None,
@@ -246,7 +250,10 @@ impl Replica {
                 if to.leadership != self.leaderships && !is_on(Mutant::UncommittedLogSent) => {}
             Input::Tick | Input::Message { .. } | Input::Ballot { .. } if self.has_withdrawn => {}
             Input::Tick => self.tick(now),
-            Input::Connected(member) => self.connected(member),
+            Input::Connected(member) => {
+                self.find_again(now, member.node);
+                self.connected(member);
+            }
             Input::Disconnected(node) => {
                 self.connected.remove(&node);
                 self.with_progress(node, |progress| progress.disconnect());

@@ -52,6 +52,20 @@ fn local(cluster: &TestCluster, node: NodeId, key: &str) -> Option<String> {
 }
 
 #[test]
+fn a_killed_leader_is_replaced_although_no_election_timeout_passes() {
+    // Only node 1 ever reaches its timeout within the client's deadline.
+    let change = |settings: &mut ServerSettings| {
+        let is_first = settings.identity.node == node(1);
+        settings.node.election_timeout = if is_first { Duration::from_secs(2) } else { 3 * PATIENCE / 2 };
+    };
+    let mut cluster = TestCluster::builder(3, 2).patience(PATIENCE).start_with(change).unwrap();
+    let client = Client::builder().servers(cluster.addresses()).deadline(PATIENCE).connect().unwrap();
+    smol::block_on(client.set("key", "before").acks(Acks::All)).unwrap();
+    assert_eq!(cluster.kill_leader().unwrap(), node(1));
+    set(&client, "key", "after");
+}
+
+#[test]
 fn three_nodes_have_formed_a_cluster_that_takes_writes() {
     let cluster = start(3, 2);
     assert_eq!(cluster.addresses().len(), 3);

@@ -93,6 +93,12 @@ impl Call<'_> {
             | TryFailure::Late
             | TryFailure::Uncommitted(_) => true,
         };
+        let is_news = match &failed {
+            TryFailure::Refused(Refusal::NotLeader { leader: Some(leader) }) => {
+                self.pauses().is_news(leader.node)
+            }
+            _ => false,
+        };
         let is_disconnected = matches!(failed, TryFailure::Unsent(_) | TryFailure::Lost(_));
         if matches!(
             failed,
@@ -134,7 +140,7 @@ impl Call<'_> {
                 if is_disconnected && let Some(error) = self.shared.refused_by_all() {
                     return Err(self.attempts.or_unknown(error));
                 }
-                self.pause(elsewhere).await
+                self.pause(elsewhere || is_news).await
             }
         }
     }
@@ -143,15 +149,18 @@ impl Call<'_> {
         self.shared.explain(self.attempts.out_of_time())
     }
 
+    fn pauses(&mut self) -> &mut Pauses {
+        self.pauses.get_or_insert_with(|| {
+            Pauses::new(self.shared.settings.pause_max, self.shared.servers_known()).into()
+        })
+    }
+
     /// Pauses before the next try, or ends the call if no time is left for one.
     async fn pause(&mut self, elsewhere: bool) -> Result<(), Error> {
         if let Some(opening) = self.opening {
             opening.has_met(self.out_of_time());
         }
-        let pauses = self.pauses.get_or_insert_with(|| {
-            Pauses::new(self.shared.settings.pause_max, self.shared.servers_known()).into()
-        });
-        let pause = pauses.next(elsewhere);
+        let pause = self.pauses().next(elsewhere);
         if self.deadline.refresh() <= pause {
             return Err(self.out_of_time());
         }

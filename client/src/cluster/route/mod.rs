@@ -113,6 +113,10 @@ impl Server {
         self.reported.as_deref() == Some(&*self.address)
     }
 
+    fn has_introduced_itself_as(&self, node: &NodeAddress) -> bool {
+        self.was_reached && self.node == Some(node.node) && self.reported.as_ref() == Some(&node.address)
+    }
+
     /// Whether the server can be asked where the leader is.
     fn is_usable(&self, now: Instant) -> bool {
         self.refusal.is_none() && !self.is_lost(now)
@@ -306,11 +310,16 @@ impl Route {
         }
     }
 
-    /// Notes that a server is not the leader. `hint` is the leader that the server has named. Returns whether
-    /// calls now go elsewhere.
+    /// Notes that a server is not the leader. `hint` is the leader that the server has named. That is the server
+    /// itself if it was elected while it held its refusal. Returns whether calls now go elsewhere.
     pub(crate) fn not_leader(&mut self, at: usize, hint: Option<&NodeAddress>) -> bool {
         if self.for_leader() != at {
             return true;
+        }
+        if let Some(hint) = hint.filter(|hint| self.servers[at].has_introduced_itself_as(hint)) {
+            self.leader_address.clone_from(&hint.address);
+            self.leader = Some(at);
+            return false;
         }
         if self.only_has_number_of_leader(at) {
             self.servers[at].node = None;

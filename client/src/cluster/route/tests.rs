@@ -205,7 +205,15 @@ fn a_node_that_was_removed_is_not_taken_for_another_that_has_its_number_now() {
 }
 
 #[test]
-fn a_node_that_names_itself_is_asked_again_only_behind_the_others() {
+fn a_node_that_names_itself_as_it_did_in_its_welcome_is_the_leader() {
+    let mut route = route(&["proxy1:1", "host2:7401"]);
+    route.welcomed(0, &welcome(1, None, &[1, 2])).unwrap();
+    assert!(!route.not_leader(0, Some(&node(1))));
+    assert_eq!(route.leader(), Some(0));
+}
+
+#[test]
+fn a_server_whose_address_is_named_is_otherwise_asked_again_only_after_the_others() {
     let mut route = route(&["host1:7401", "host2:7401"]);
     assert!(route.not_leader(0, Some(&node(1))));
     assert_eq!(route.for_leader(), 1);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::{Incarnation, Member, NodeId, NodeSet};
 
+use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
 
 /// When a member stops or starts, its two connections do not end or begin at the same moment. If its machine
@@ -26,6 +27,8 @@ pub(crate) enum LinkState {
 /// Why there is no connection to a member. A later variant says more than an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum LinkFault {
+    /// The member's machine answers that no program listens at the address.
+    NotListening,
     /// The member does not answer at its address. Another node or program may answer there.
     NotReached,
     /// One of the two nodes refuses the other, for example for its settings or its certificate.
@@ -115,6 +118,14 @@ impl Links {
         }
     }
 
+    /// Whether a member's process has ended: both connections have closed, and nothing listens at its address.
+    /// Closed connections alone would not show that, as a link that breaks looks the same.
+    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+        let Some(LinkState::Down { fault, .. }) = self.attempts.get(&node) else { return false };
+        (*fault == LinkFault::NotListening || is_on(Mutant::ClosedTakenForGone))
+            && !self.accepted.contains_key(&node)
+    }
+
     /// The words with which one of these members has refused this node as no member. Only the last attempt
     /// counts: at an earlier one, the member may have lacked the entry that added this node.
     pub(crate) fn disowned_by(&self, nodes: NodeSet) -> Option<&str> {
@@ -134,7 +145,11 @@ impl Links {
                 ProblemKind::NotHeard,
                 format!("node {node} runs, but has not connected to this node: its log says why"),
             ),
-            Some(LinkState::Down { fault: LinkFault::NotReached, address, why }) => (
+            Some(LinkState::Down {
+                fault: LinkFault::NotListening | LinkFault::NotReached,
+                address,
+                why,
+            }) => (
                 ProblemKind::NotReached,
                 format!("this node cannot connect to node {node} ({address}): {why}"),
             ),

@@ -14,6 +14,7 @@ use super::effects::Effects;
 use super::events::{Event, NodeError};
 use super::expiry::Expiry;
 use super::reads::Reads;
+use super::redirects::Redirects;
 use super::storage::Storage;
 use super::writes::Writes;
 use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
@@ -23,6 +24,7 @@ pub(super) struct Running {
     pub(super) replica: Replica,
     writes: Writes,
     pub(super) reads: Reads,
+    redirects: Redirects,
     expiry: Expiry,
     pub(super) administration: Administration,
     /// The term in which this node led at the end of the last turn of the event loop; `None` if it did not
@@ -76,6 +78,7 @@ impl Running {
             replica,
             writes,
             reads,
+            redirects: Redirects::default(),
             expiry: Expiry::default(),
             administration: Administration::default(),
             led: None,
@@ -240,6 +243,9 @@ impl Running {
 
     fn tick(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         self.step(base, now, Input::Tick);
+        if self.replica.leader().is_some_and(|leader| base.members.links.is_gone(leader)) {
+            self.replica.lose_leader(now);
+        }
         self.reads.freshness.tick(now, &self.replica);
         self.expiry.tick(&mut Turn { now, replica: &mut self.replica, base }, effects);
         let is_sweep = base.is_sweep_due(now);

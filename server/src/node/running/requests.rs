@@ -22,8 +22,12 @@ impl Running {
         effects: &mut impl Effects,
     ) {
         let requester = Requester::new(now, client, request);
-        if let Err(refusal) = self.begin(base, now, requester, &request.operation, effects) {
-            requester.refuse(refusal, effects);
+        match self.begin(base, now, requester, &request.operation, effects) {
+            Ok(()) => {}
+            Err(Refusal::NotLeader { leader: None }) if self.replica.expects_successor(now) => {
+                self.redirects.hold(now, requester);
+            }
+            Err(refusal) => requester.refuse(refusal, effects),
         }
     }
 

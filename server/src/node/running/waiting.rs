@@ -9,6 +9,7 @@
 //! | read | the confirmation of the leader, an entry, the removal of due keys, or room in the client's buffer |
 //! | watch | the next changes |
 //! | leadership transfer | the next leader |
+//! | any request for the leader, at a follower whose leader is gone | the next leader, which its refusal names |
 
 use quorate_protocol::entry::Entry;
 
@@ -45,6 +46,7 @@ impl Running {
         self.administration.changes.answer_due(turn, effects);
         self.reads.answer_due(turn, effects);
         self.administration.hand_overs.answer_due(now, turn.replica, effects);
+        self.redirects.answer_due(turn, effects);
     }
 
     /// Answers the requests whose deadline has passed, and which [`answer_due`](Self::answer_due) does not look
@@ -71,6 +73,7 @@ impl Running {
         self.reads.waiting.forget(client);
         self.reads.watches.forget(client);
         self.administration.hand_overs.forget(client);
+        self.redirects.forget(client);
     }
 
     /// Whether requests wait that this node must answer before it stops. Watches count only while it is
@@ -81,6 +84,7 @@ impl Running {
             || !self.administration.admissions.is_empty()
             || !self.administration.changes.is_empty()
             || !self.reads.waiting.is_empty()
+            || !self.redirects.is_empty()
             || is_stopping && self.reads.watches.count() > 0
     }
 }

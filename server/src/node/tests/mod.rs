@@ -12,6 +12,7 @@ mod deposed;
 mod disks;
 mod divergence;
 mod expiry;
+mod failover;
 mod freshness;
 mod half_formed;
 mod health;

@@ -18,6 +18,7 @@
 //! hold 1 2 / release 1 2       holds these messages back / delivers them, also more than once
 //! cut 1 2 / connect 1 2        takes the link from 1 to 2 down / up
 //! isolate 1 / connect          takes all links of node 1 down / all links up
+//! gone 2 ...                   these nodes find that the process of their leader has ended
 //! sync [1 ...]                 the disks of these nodes, or all disks, finish their work and report it
 //! settle                       delivers and syncs until there is nothing left to do
 //! crash 1                      restarts node 1 without the data that was not durable; its links are down
@@ -123,6 +124,7 @@ impl Script {
                 None => cluster.connect_all(),
             },
             "isolate" => cluster.isolate(id(args)?),
+            "gone" => ids(args)?.into_iter().for_each(|id| cluster.turn(id, Replica::lose_leader)),
             "sync" => {
                 let some = ids(args)?;
                 cluster
@@ -381,8 +383,10 @@ fn every_script_gives_what_is_written_in_it() {
     // The small model and the cluster simulation need long searches for these known bugs.
     for mutant in [
         Mutant::AckWithoutTerm,
+        Mutant::LeaseEndsWithConnections,
         Mutant::ReadBeforeNoop,
         Mutant::ReadConfirmedByTooFew,
+        Mutant::ReconnectionIgnored,
         Mutant::WipedNodeVotes,
     ] {
         finds(mutant, || run_scripts(assert_unchanged));

@@ -7,6 +7,9 @@
 //!
 //! An address may lead to another node than the wanted one: for a while, or for good if a learner was added
 //! under another name of a member. Such an attempt must change nothing (R26).
+//!
+//! A machine whose process was killed refuses connections, and one without power is silent. In every other run,
+//! a link that is cut both ways refuses them, too, as a firewall may. Then a leader seems gone while it runs.
 
 use quorate_protocol::handshake::ReplicaIdentity;
 use quorate_protocol::peer::POSTSCRIPT_VERSION;
@@ -16,6 +19,7 @@ use super::Cluster;
 use super::machine::Arrived;
 use super::schedule::{Doing, Happening, LifeNumber, Moment, Place};
 use super::trace::{Happened, Line};
+use crate::node::{LinkFault, LinkState};
 use crate::sim::node::node_id;
 
 impl Cluster {
@@ -25,12 +29,29 @@ impl Cluster {
         let answers = to != from && other.life.is_some() && other.paused_until <= now;
         let Some(life) = &self.members[from].life else { return };
         let is_wanted = life.peers.contains(node_id(wanted as u8 + 1));
-        if !answers || !is_wanted || self.network.is_cut(from, to) || self.network.is_cut(to, from) {
+        let cuts = [self.network.is_cut(from, to), self.network.is_cut(to, from)];
+        if !answers || !is_wanted || cuts.contains(&true) {
+            let is_refused = match cuts {
+                [false, false] => other.life.is_none() && other.has_power,
+                [true, true] => self.plan.seed.is_multiple_of(2),
+                _ => false,
+            };
+            if is_wanted && is_refused {
+                self.counts.add(Happened::RefusedConnections);
+                self.note_down(from, wanted, LinkFault::NotListening);
+            }
             return self.redial(from, wanted);
         }
         let (lives, identity) = ((life.number, other.lives), Box::new(life.process.node.introduction()));
         let delay = self.network.delay(from, to, now, &mut self.random);
         self.schedule.after(delay, Happening::Hello { from, lives, wanted, to, identity });
+    }
+
+    /// Tells a node why it has no connection to another one.
+    fn note_down(&mut self, from: Place, to: Place, fault: LinkFault) {
+        let Some(life) = &mut self.members[from].life else { return };
+        let state = LinkState::Down { address: String::new(), fault, why: format!("{fault:?}") };
+        life.process.node.note_link(node_id(to as u8 + 1), Some(state));
     }
 
     /// The node to which the address of `wanted` leads now.
@@ -93,6 +114,8 @@ impl Cluster {
         self.want_turn(to);
         let Some(answering) = &mut self.members[to].life else { return false };
         answering.peers.insert(identity.node);
+        // A real node knows from the open connection that the caller is not gone.
+        answering.process.node.note_link(identity.node, None);
         answering.process.node.note_version(identity.node, version);
         true
     }
@@ -155,6 +178,8 @@ impl Cluster {
         self.network.disconnect(from, to, lingers);
         self.trace.note(self.schedule.now, Line::World(format!("{}→{} breaks", from + 1, to + 1)));
         self.arrives(from, Arrived::Disconnected(to));
+        self.note_down(from, to, LinkFault::NotReached);
+        self.network.notice_loss(from, to, self.schedule.now);
         self.redial(from, to);
     }
 

@@ -79,6 +79,7 @@ impl Cluster {
             self.counts.add(Happened::CrashesInsideALogStep);
         }
         self.members[place].end(&mut self.random, kept);
+        self.members[place].has_power = kept.is_none();
         // A machine without power does not close its connections, so the others notice later.
         let noticed = if kept.is_some() { SECOND } else { MILLISECOND };
         for other in (0..self.plan.members()).filter(|other| *other != place) {

@@ -146,6 +146,8 @@ pub(super) struct Machine {
     /// The other data directories that the node has had.
     pub(super) unused: Vec<Unused>,
     pub(super) paused_until: Moment,
+    /// Whether the machine kept its power when its last process ended.
+    pub(super) has_power: bool,
     /// The disk does not answer until this time.
     pub(super) stalled_until: Moment,
     pub(super) full_until: Moment,
@@ -176,6 +178,7 @@ impl Machine {
             harm: None,
             unused: Vec::new(),
             paused_until: 0,
+            has_power: true,
             stalled_until: 0,
             full_until: 0,
             crashes_ahead_of_disk: false,

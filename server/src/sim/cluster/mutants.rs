@@ -25,6 +25,10 @@
 //!   (`node/tests/session_ends.rs`).
 //! - `ReadsWithoutBound`: the clients here read every answer (`node/tests/waiting_reads.rs`).
 //! - `PartsUnheard`: messages arrive whole here (`replica/tests/slow_lines.rs`).
+//! - `ClosedTakenForGone`, `GoneLeaderAwaited`, `ReconnectionIgnored`: they only change when an election begins
+//!   (`node/tests/failover.rs`, scripts).
+//! - `LeaseEndsWithConnections`: a leader that runs must seem gone to an election quorum within its lease
+//!   (script `a_lease_outlasts_a_leader_that_seems_gone`).
 
 use super::campaign::{run, setting};
 use super::plan::Plan;

@@ -17,6 +17,9 @@ use crate::sim::Random;
 /// First and longest pause between two connection attempts. The pause doubles each time.
 const REDIAL: (Moment, Moment) = (50 * MILLISECOND, SECOND);
 
+/// The first pause after a connection that has lasted for the longest pause.
+const REDIAL_AFTER_LOSS: Moment = MILLISECOND;
+
 /// A link from one node to another.
 #[derive(Debug)]
 pub(super) struct Link {
@@ -35,6 +38,7 @@ pub(super) struct Link {
     /// Number of faults that cut the link now.
     cuts: u32,
     slow_until: Moment,
+    connected_at: Moment,
     redial: Moment,
 }
 
@@ -65,6 +69,7 @@ impl Network {
             held: VecDeque::new(),
             cuts: 0,
             slow_until: 0,
+            connected_at: 0,
             redial: REDIAL.0,
         };
         let links = (0..members * members).map(link).collect();
@@ -180,7 +185,7 @@ impl Network {
         (link.lives, link.dialler) = (lives, Some(dialler));
         link.last_arrival = now;
         link.held.clear();
-        link.redial = REDIAL.0;
+        (link.connected_at, link.redial) = (now, REDIAL.0);
         connection
     }
 
@@ -197,6 +202,14 @@ impl Network {
         let link = self.link(from, to);
         link.connection == Some(connection) && link.lives.1 == life
             || link.lingering == Some((connection, life))
+    }
+
+    /// Notes that a node has lost its connection, and wants to find out why.
+    pub(super) fn notice_loss(&mut self, from: Place, to: Place, now: Moment) {
+        let link = self.link(from, to);
+        if now - link.connected_at >= REDIAL.1 {
+            link.redial = REDIAL_AFTER_LOSS;
+        }
     }
 
     /// The pause before the next connection attempt.

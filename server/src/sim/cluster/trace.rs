@@ -163,6 +163,7 @@ happened!(
     Splits,
     Isolations,
     BrokenConnections,
+    RefusedConnections,
     SlowLinks,
     HellosAtWrongAddresses,
     HellosForAliases,

@@ -21,6 +21,8 @@ pub(super) struct Counts {
     pub(super) returns: u8,
     /// Logs that are damaged.
     pub(super) damages: u8,
+    /// Followers that take their leader for gone.
+    pub(super) closings: u8,
     pub(super) reads: u8,
     pub(super) heartbeats: u8,
     /// Hellos that a node accepts from a node to which it has a good link.
@@ -39,6 +41,7 @@ impl Counts {
         match event {
             Event::Propose => self.entries += 1,
             Event::Crash { .. } => self.crashes += 1,
+            Event::LoseLeader => self.closings += 1,
             Event::Read { .. } => self.reads += 1,
             Event::Heartbeat => self.heartbeats += 1,
             Event::Wipe { .. } => self.wipes += 1,
@@ -97,6 +100,11 @@ impl Small {
 
     pub(super) fn with_damages(mut self, damages: u8) -> Self {
         self.most.damages = damages;
+        self
+    }
+
+    pub(super) fn with_closings(mut self, closings: u8) -> Self {
+        self.most.closings = closings;
         self
     }
 

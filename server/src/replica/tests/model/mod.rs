@@ -17,6 +17,7 @@
 //! - **Time**: there is no common clock. At any time, a node may have heard no leader for its election
 //!   timeout, or a leader may have heard no follower. A voter has never heard a leader recently. This allows
 //!   more than can really happen, so the results hold for timeouts of any length.
+//! - **Closed connections**: a follower may take its leader for gone at any time, also while the leader runs.
 //! - **Disk**: operations become durable in order, as separate steps. With prompt messages, one step covers
 //!   all operations since the last truncation. A crash keeps any prefix of the pending operations. A promise
 //!   is durable at once, as the core's contract requires. After a restart, the node applies the entries that
@@ -30,10 +31,10 @@
 //! - **Repair** (R8, R19): a log loses any suffix while its node is down. The node knows where the log ended,
 //!   and asks the others when it would otherwise campaign.
 //! - **Limits** apply to terms, client entries, changes of the configuration, crashes, replaced disks,
-//!   returning directories, damaged logs, late messages, hellos, reads and heartbeats. With delayed messages
-//!   they also apply to the rounds of one leader, because overtaking messages would cause mismatches without
-//!   end, and each mismatch begins a round for all followers. Each leader adds the first entry of its term.
-//!   Deliveries and pending messages are not limited.
+//!   returning directories, damaged logs, closed connections, late messages, hellos, reads and heartbeats.
+//!   With delayed messages they also apply to the rounds of one leader, because overtaking messages would cause
+//!   mismatches without end, and each mismatch begins a round for all followers. Each leader adds the first
+//!   entry of its term. Deliveries and pending messages are not limited.
 //!
 //! # How far it goes
 //!
@@ -339,6 +340,8 @@ impl Small {
         let may_stand = !is_leader && node.may_lead() && node.replica.term() < most.terms;
         may(may_stand && !has_asked, Event::Stand);
         may(is_leader && gives_up_alone(&node.replica), Event::StepDown);
+        let follows = !is_leader && node.replica.leader().is_some();
+        may(follows && used.closings < most.closings, Event::LoseLeader);
         may(is_leader && used.heartbeats < most.heartbeats, Event::Heartbeat);
         may(is_leader && used.entries < most.entries, Event::Propose);
         may(is_leader && used.reads < most.reads, Event::Read { floor });

@@ -45,6 +45,8 @@ pub(super) enum Event {
     Reconnect {
         to: Member,
     },
+    /// The node's connections with its leader close, and it takes the leader for gone, rightly or not.
+    LoseLeader,
     /// The node leads, and is asked to admit a node.
     Admit {
         node: NodeId,
@@ -346,6 +348,7 @@ impl Node {
                 self.replica.step(self.clock, Input::Disconnected(to.node));
                 self.replica.step(self.clock, Input::Connected(*to));
             }
+            Event::LoseLeader => self.replica.lose_leader(self.clock),
             Event::Admit { node } => return self.replica.admit(self.clock, *node).is_ok(),
             Event::Configure { target } => {
                 let configuration = target.configuration(&self.replica);

@@ -149,6 +149,14 @@ fn rules_hold_while_a_replaced_disk_is_admitted_and_a_damaged_log_repaired() {
 }
 
 #[test]
+fn rules_hold_when_followers_take_their_leader_for_gone() {
+    holds(prompt(3, 2, 2, 0).with_closings(2), &["a second leader commits"]);
+    if is_exhaustive() {
+        holds(prompt(3, 2, 2, 1).with_closings(2), &["a second leader commits", "a log is cut"]);
+    }
+}
+
+#[test]
 fn rules_hold_when_messages_overtake_each_other_and_refusals_and_pre_votes_are_told() {
     holds(Small { network: Network::Unordered, ..small(3, 2, 1, 0) }, &[]);
     if !is_exhaustive() {

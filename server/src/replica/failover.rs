@@ -1,0 +1,111 @@
+//! Replaces a leader whose process has ended, without waiting for the election timeout.
+//!
+//! The caller finds out that the leader is *gone*: its connections have closed, and its address refuses a new
+//! one. The follower then no longer keeps its vote for that leader (R9), and asks for pre-votes in its turn.
+//! The voting members take their turns in the order of their numbers, so that they do not split the votes.
+//!
+//! A follower that is the better candidate refuses an early pre-vote, and takes a turn itself. So the best
+//! one is not held up by a shorter log, and asks again if it was quicker than its voters.
+//!
+//! # Invariants
+//!
+//! - Only the time of an election changes. Nothing but availability depends on the leader really being gone.
+//! - A follower votes early only if it has found the leader gone itself.
+//! - A lease is waited out (R22).
+
+use quorate_protocol::NodeId;
+use quorate_protocol::peer::RequestVote;
+
+use super::{Replica, Time};
+use crate::mutant::{Mutant, is_on};
+
+/// The number of turns in an election timeout. With the default timeout a turn takes 10 ms, which is enough
+/// for a round of pre-votes within a region.
+const TURNS_PER_TIMEOUT: u32 = 30;
+
+impl Replica {
+    /// Notes that the process of this node's leader has ended.
+    pub(crate) fn lose_leader(&mut self, now: Time) {
+        if !self.is_elected() || self.is_leader() || is_on(Mutant::GoneLeaderAwaited) {
+            return;
+        }
+        let Some(leader) = self.leader.take() else { return };
+        self.gone_leader = Some(leader);
+        self.note(format!("the leader, node {leader}, is gone: its address refuses connections"));
+        self.take_turn(now);
+    }
+
+    /// Notes that a node answers at its address again. If that is the leader, it may never have been gone.
+    pub(super) fn find_again(&mut self, now: Time, node: NodeId) {
+        if self.gone_leader == Some(node) && !is_on(Mutant::ReconnectionIgnored) {
+            if self.is_early(now) {
+                self.restart_election_timer(now);
+            }
+            self.gone_leader = None;
+        }
+    }
+
+    /// Whether the leader has gone so recently that its successor can be expected at any moment.
+    pub(crate) fn expects_successor(&self, now: Time) -> bool {
+        self.has_lost_leader_within(now, 2 * self.settings.election_timeout)
+    }
+
+    /// How long this node votes for no other node after it has heard its leader (R9, R22).
+    pub(super) fn loyalty(&self) -> Time {
+        let lease = self.settings.lease.unwrap_or_default();
+        match self.gone_leader {
+            Some(_) if is_on(Mutant::LeaseEndsWithConnections) => Time::ZERO,
+            Some(_) => lease,
+            None => lease.max(self.settings.election_timeout),
+        }
+    }
+
+    /// Whether this node refuses an early pre-vote because it is the better candidate: its log goes further,
+    /// or as far and its turn comes first.
+    pub(super) fn goes_before(&self, now: Time, candidate: NodeId, request: &RequestVote) -> bool {
+        let is_better =
+            (self.position(), candidate) > ((request.last_term, request.last_index), self.settings.node);
+        is_better && self.is_early_pre_vote(now, request) && self.takes_turns()
+    }
+
+    /// Moves this node's own turn after it has answered a request: it makes way for a candidate that it has
+    /// granted an early pre-vote, and asks soon in the place of one that it goes before.
+    pub(super) fn move_turn(&mut self, now: Time, candidate: NodeId, request: &RequestVote, granted: bool) {
+        if self.goes_before(now, candidate, request) {
+            self.take_turn(now);
+        } else if granted && self.is_early_pre_vote(now, request) {
+            self.restart_election_timer(now);
+        }
+    }
+
+    /// Brings this node's next pre-vote forward to its turn. Even the first node waits for one turn, in which
+    /// the others find the leader gone, too.
+    fn take_turn(&mut self, now: Time) {
+        if !self.takes_turns() {
+            return;
+        }
+        let is_before = |node: &NodeId| *node < self.settings.node && Some(*node) != self.gone_leader;
+        let turns = 1 + self.voting.newest.nodes.iter().filter(is_before).count() as u32;
+        let free = self.heard_leader.map_or(now, |heard| now.max(heard + self.loyalty()));
+        let turn = free + self.settings.election_timeout / TURNS_PER_TIMEOUT * turns;
+        self.election_due = Some(self.election_due.map_or(turn, |due| due.min(turn)));
+    }
+
+    fn takes_turns(&self) -> bool {
+        self.may_campaign() && self.held.is_none() && !self.is_leader()
+    }
+
+    fn is_early_pre_vote(&self, now: Time, request: &RequestVote) -> bool {
+        request.pre_vote && !request.hand_over && request.term > self.promise.term && self.is_early(now)
+    }
+
+    /// Whether this node would still keep its vote for its leader, if that were not gone. Turns count only
+    /// during this time, so they never hold up an election that the timeout begins.
+    fn is_early(&self, now: Time) -> bool {
+        self.has_lost_leader_within(now, self.settings.election_timeout)
+    }
+
+    fn has_lost_leader_within(&self, now: Time, time: Time) -> bool {
+        self.gone_leader.is_some() && self.heard_leader.is_some_and(|heard| now.saturating_sub(heard) < time)
+    }
+}
