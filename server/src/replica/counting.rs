@@ -117,11 +117,12 @@ pub fn nth_highest(durable: impl IntoIterator<Item = Index>, quorum: u8) -> Inde
     assert!(quorum > 0, "a quorum has at least one replica");
     let mut sorted = [0; limits::REPLICAS_MAX as usize];
     let mut count = 0;
-    for index in durable {
+    for mut index in durable {
         // Insertion sort, highest first. It is fast enough, because there are only a few replicas.
-        let at = sorted[..count].partition_point(|held| *held >= index);
-        sorted.copy_within(at..count, at + 1);
-        sorted[at] = index;
+        for held in &mut sorted[..count] {
+            (*held, index) = (index.max(*held), index.min(*held));
+        }
+        sorted[count] = index;
         count += 1;
     }
     sorted[..count].get(usize::from(quorum) - 1).copied().unwrap_or(0)

@@ -14,7 +14,7 @@ use crate::node::operation::Query;
 use crate::replica::{ReadError, ReadState, ReadTicket};
 
 /// The condition that must be met before a read can be answered.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Condition {
     Nothing,
     Confirmed(ReadTicket),

@@ -161,30 +161,36 @@ impl WaitingReads {
         if self.is_empty() {
             return;
         }
+        // Most reads have the same condition as the one before them, and answering changes no read's state.
+        let mut last = None;
+        let mut state_of = |turn: &Turn<'_>, read: &WaitingRead| match last {
+            Some((condition, state)) if condition == read.condition => state,
+            _ => last.insert((read.condition, Source { turn, freshness }.check(&read.condition))).1,
+        };
         let mut were_told = false;
         for client in self.held_clients() {
             while self.has_time()
                 && has_room(client, effects)
                 && let Some(read) = self.take_held(client)
             {
-                self.answer_read(turn, freshness, &read, effects);
+                let state = state_of(turn, &read);
+                self.answer_read(turn, freshness, &read, state, effects);
                 self.first = client + 1;
                 were_told = true;
             }
         }
-        let source = Source { turn, freshness };
         let is_over = |read: &mut WaitingRead| {
-            read.requester.is_overdue(turn.now) || source.check(&read.condition) != ReadState::Waiting
+            read.requester.is_overdue(turn.now) || state_of(turn, read) != ReadState::Waiting
         };
         let over: Vec<_> = self.list.extract_if(.., is_over).collect();
         for read in over {
             let client = read.requester.client;
             let is_first = !self.held.contains_key(&client);
-            let is_ready = Source { turn, freshness }.check(&read.condition) == ReadState::Ready;
-            if is_ready && !(is_first && self.has_time() && has_room(client, effects)) {
+            let state = state_of(turn, &read);
+            if state == ReadState::Ready && !(is_first && self.has_time() && has_room(client, effects)) {
                 self.held.entry(client).or_default().push_back(read);
             } else {
-                self.answer_read(turn, freshness, &read, effects);
+                self.answer_read(turn, freshness, &read, state, effects);
                 were_told = true;
             }
         }
@@ -198,12 +204,13 @@ impl WaitingReads {
         turn: &mut Turn<'_>,
         freshness: &Freshness,
         read: &WaitingRead,
+        state: ReadState,
         effects: &mut impl Effects,
     ) {
         self.bytes -= read.bytes();
         let (WaitingRead { requester, condition, .. }, query) = (read, read.query.borrowed());
         let source = Source { turn, freshness };
-        let answered = match source.check(condition) {
+        let answered = match state {
             // The user may have lost the right while the read was waiting.
             ReadState::Ready => turn
                 .check_rights(
