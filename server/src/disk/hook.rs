@@ -45,6 +45,8 @@ struct HookedFile<H> {
     hook: H,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
+    /// Whether each write is a sync, too. The hook then sees both calls.
+    is_direct: bool,
 }
 
 fn open(
@@ -54,7 +56,7 @@ fn open(
     open: impl Fn(&dyn Disk, &Path) -> io::Result<Arc<dyn DiskFile>>,
 ) -> io::Result<Arc<dyn DiskFile>> {
     let file = hook.around(call, path, || open(hook.inner(), path))?;
-    Ok(Arc::new(HookedFile { hook: hook.clone(), path: path.to_owned(), file }))
+    Ok(Arc::new(HookedFile { hook: hook.clone(), path: path.to_owned(), file, is_direct: false }))
 }
 
 impl<H: Hook> Disk for H {
@@ -68,6 +70,14 @@ impl<H: Hook> Disk for H {
 
     fn open_read(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         open(self, Call::Read, path, |disk, path| disk.open_read(path))
+    }
+
+    fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        if !H::SYNCS {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let file = self.inner().open_direct(path)?;
+        Ok(Arc::new(HookedFile { hook: self.clone(), path: path.to_owned(), file, is_direct: true }))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -115,7 +125,11 @@ impl<H: Hook> DiskFile for HookedFile<H> {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
         let call = Call::Write(&*self.file, offset + bytes.len() as u64);
-        self.hook.around(call, &self.path, || self.file.write_at(bytes, offset))
+        let written = self.hook.around(call, &self.path, || self.file.write_at(bytes, offset))?;
+        if self.is_direct {
+            self.hook.around(Call::Sync, &self.path, || Ok(()))?;
+        }
+        Ok(written)
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -7,6 +7,7 @@
 //! | change | durable after |
 //! |---|---|
 //! | bytes written to a file | [`DiskFile::sync_data`] |
+//! | bytes written to a [direct](Disk::open_direct) file | the write itself |
 //! | a file's new length | [`DiskFile::sync_data`] |
 //! | a name created, renamed or removed | [`Disk::sync_directory`] of its directory |
 //!
@@ -59,6 +60,13 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Opens an existing file for reading only. This is for a directory that another process may be using.
     fn open_read(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         self.open(path)
+    }
+
+    /// Opens an existing file for writes that bypass the page cache, and that are durable when they return.
+    /// Their offset, length and address in memory must be multiples of 4096. Returns an error if this disk has no
+    /// such writes: the caller then writes and syncs as usual.
+    fn open_direct(&self, _path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Renames a file, and replaces any file that has the new name.

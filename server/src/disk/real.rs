@@ -38,6 +38,12 @@ impl Disk for RealDisk {
         Ok(Arc::new(File::open(path)?))
     }
 
+    #[cfg(target_os = "linux")]
+    fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        // With O_DSYNC, a write returns as if fdatasync had followed it (open(2)).
+        Ok(Arc::new(private_file().custom_flags(libc::O_DIRECT | libc::O_DSYNC).open(path)?))
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         change_name(|| fs::rename(from, to))
     }

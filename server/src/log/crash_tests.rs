@@ -47,8 +47,11 @@ fn run(seed: u64) {
     let mut base = 0;
     let mut term = 0;
     let mut was_open = false;
-    for _ in 0..12 {
+    for life in 0..12 {
         let disk = SimDisk::with(images);
+        if !(seed + life).is_multiple_of(3) {
+            disk.allow_direct_writes();
+        }
         disk.cut_power_after(next() % 60);
         let settings = LogSettings { may_be_absent: !was_open, ..SETTINGS };
         let opened = Log::open(Arc::new(disk.clone()), PathBuf::from("/log"), settings, base);

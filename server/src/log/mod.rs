@@ -1,7 +1,7 @@
 //! The replicated log on disk.
 //!
 //! The log is a directory of files, the segments. Each segment is a header followed by batches. A batch is
-//! one write and one sync. It holds entries exactly as they are sent between nodes
+//! one write and one sync, or one direct write. It holds entries exactly as they are sent between nodes
 //! ([`quorate_protocol::entry`]). The log never overwrites entries: a truncation is a batch, too. So a crash
 //! at any moment leaves a readable log. Numbers such as R16 are the rules of replication in `docs/internals/rules.md`.
 //!
@@ -12,6 +12,7 @@
 //!   be durable yet.
 //! - `inspect`, `copy`: read or copy the log of a running node from another process, without changing it.
 //! - [`Log`]: the writer. [`LogReader`]: reads from any thread.
+//! - `direct`: writes a batch with one system call, where the file system allows it.
 //! - `newest`: a file that names the newest segment, so that recovery notices if that segment is missing.
 //! - `prepare`, `pace`: fill the next segment's file with zeros while the log fills the current segment.
 //! - `roll`, `removal`: begin new segments and remove old ones.
@@ -108,6 +109,7 @@
 
 mod bad_sector;
 pub(crate) mod copy;
+mod direct;
 mod error;
 mod finish;
 mod format;
@@ -151,6 +153,7 @@ pub use worker::{LogCounters, LogEvent, LogWorker};
 
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
+use direct::Direct;
 use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, PADDING, batch_bytes, checksum_append};
 use prepare::Preparer;
 use segment::{Point, Segment, Shared, Tail, collect_points};
@@ -223,12 +226,21 @@ struct Active {
     first: Index,
     salt: u64,
     tail: Tail,
+    /// The file for direct writes. It is opened for the first batch, and is `None` inside if it cannot be used.
+    direct: Option<Option<Direct>>,
 }
 
 impl Active {
     fn new(segment: &Segment) -> Self {
         let Segment { path, file, first, salt, tail, .. } = segment;
-        Self { path: path.clone(), file: Arc::clone(file), first: *first, salt: *salt, tail: *tail }
+        Self {
+            path: path.clone(),
+            file: Arc::clone(file),
+            first: *first,
+            salt: *salt,
+            tail: *tail,
+            direct: None,
+        }
     }
 }
 
@@ -328,7 +340,7 @@ impl Log {
     fn preparer(&self) -> Preparer {
         let (disk, directory, failure) =
             (Arc::clone(&self.disk), self.directory.clone(), Arc::clone(&self.failure));
-        Preparer::new(disk, directory, self.settings.segment_bytes, &self.active.tail, failure)
+        Preparer::new(disk, directory, self.settings, &self.active.tail, failure)
     }
 
     /// Does one step of preparing the next segment's file. Returns false if there is nothing to do.
@@ -540,15 +552,7 @@ impl Log {
         let bytes = header.batch_bytes();
         self.buffer.resize(bytes as usize, PADDING);
         let chain = header.encode(&mut self.buffer);
-        let Active { file, path, tail: Tail { offset, .. }, .. } = &self.active;
-        let done =
-            file.write_all_at(&self.buffer, *offset).map_err(LogError::room("write", path)).and_then(|()| {
-                if sync && !is_on(Mutant::AckBeforeSync) {
-                    file.sync_data().map_err(LogError::io("sync", path))
-                } else {
-                    Ok(())
-                }
-            });
+        let done = self.write_buffer(sync && !is_on(Mutant::AckBeforeSync));
         self.or_stop(done)?;
         self.active.tail.chain = chain;
         self.active.tail.sequence += 1;
@@ -558,6 +562,23 @@ impl Log {
             preparer.reach(self.active.tail.offset);
         }
         Ok(())
+    }
+
+    /// Writes the buffer at the end of the log, directly if possible.
+    fn write_buffer(&mut self, sync: bool) -> Result<(), LogError> {
+        let Active { file, path, tail: Tail { offset, .. }, direct, .. } = &mut self.active;
+        // A direct write makes only its own bytes durable, so all earlier ones must be durable already.
+        let is_direct = sync && self.settings.durability == Durability::Fsync;
+        let open = || Direct::open(&*self.disk, path, &**file, *offset);
+        if is_direct && let Some(its) = direct.get_or_insert_with(open) {
+            match its.append(&self.buffer, *offset) {
+                // The usual way tells a write without space, which may be repeated, from a failed sync.
+                Err(error) if direct::is_declined(&error) => *direct = Some(None),
+                done => return done.map_err(LogError::io("write and sync", path)),
+            }
+        }
+        file.write_all_at(&self.buffer, *offset).map_err(LogError::room("write", path))?;
+        if sync { file.sync_data().map_err(LogError::io("sync", path)) } else { Ok(()) }
     }
 
     fn sync_directory(&mut self) -> Result<(), LogError> {

@@ -13,8 +13,8 @@
 //! writes might still be unsynced when the log is closed. Syncing all of them could exceed the time limit for
 //! closing.
 //!
-//! Old segments are not reused as new ones. They would have to be overwritten with zeros first, which takes
-//! almost as long as filling a new file.
+//! Old segments are not reused as new ones. Recovery tells a torn batch from a damaged one by the zeros that it
+//! has left, so they would have to be overwritten first. Even without that, reuse gained only 3 % more writes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,6 +22,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 
+use quorate_protocol::Durability;
+
+use super::LogSettings;
+use super::direct::{Aligned, is_declined};
 use super::error::{Failure, LogError};
 use super::pace::Pace;
 use super::segment::Tail;
@@ -31,7 +35,7 @@ use crate::mutant::{Mutant, is_on};
 /// The name of the next segment's file until the log uses it.
 pub(super) const FILE_NAME: &str = "next.tmp";
 
-/// The size in bytes of one write of zeros. The system caches each write as one unit. When the log later
+/// The size in bytes of one write of zeros to the page cache. The system caches each write as one unit. When the log later
 /// overwrites a part of a unit, the system visits all blocks of that unit. With units of 1 MiB, each batch of
 /// the log took 6 µs more processor time.
 const WRITE_BYTES: usize = 32 << 10;
@@ -84,8 +88,7 @@ enum Work {
 struct Job {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    /// The configured size of segments in bytes.
-    bytes_max: u64,
+    settings: LogSettings,
     /// Receives the errors of the thread that prepares segments. The log must stop after such an error,
     /// because no later sync would report it again.
     failure: Arc<Failure>,
@@ -105,20 +108,20 @@ impl Preparer {
     pub(super) fn new(
         disk: Arc<dyn Disk>,
         directory: PathBuf,
-        bytes_max: u64,
+        settings: LogSettings,
         tail: &Tail,
         failure: Arc<Failure>,
     ) -> Self {
         let state = State {
             next: NextFile::Absent,
-            pace: Pace::new(tail, bytes_max),
+            pace: Pace::new(tail, settings.segment_bytes),
             full: VecDeque::new(),
             is_working: false,
             is_given_up: false,
             is_stopped: false,
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        Self { job: Arc::new(Job { disk, directory, bytes_max, failure, state, changed }), thread: None }
+        Self { job: Arc::new(Job { disk, directory, settings, failure, state, changed }), thread: None }
     }
 
     /// Starts the thread.
@@ -157,7 +160,7 @@ impl Preparer {
     /// removed that file before this call.
     pub(super) fn go_on(&self, tail: &Tail) {
         let mut state = self.job.lock();
-        state.pace = Pace::new(tail, self.job.bytes_max);
+        state.pace = Pace::new(tail, self.job.settings.segment_bytes);
         state.is_given_up = false;
         if matches!(state.next, NextFile::Gone) {
             state.next = NextFile::Absent;
@@ -298,7 +301,7 @@ impl Job {
                 None
             }
             Work::Begin(bytes) => Some(self.begin(bytes)),
-            Work::Fill { file, from, to } => Some(fill(&*file.file, from, to).map(|()| {
+            Work::Fill { file, from, to } => Some(self.fill(&*file.file, from, to).map(|()| {
                 match to == file.bytes || is_on(Mutant::PreparedTakenEarly) {
                     true => NextFile::Ready(file),
                     false => NextFile::Begun(file, to),
@@ -352,13 +355,22 @@ impl Job {
         file.sync_data()?;
         Ok(NextFile::Begun(Prepared { file, bytes }, 0))
     }
-}
 
-/// Writes zeros from the offset `from` to the offset `to`, and syncs them.
-fn fill(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
-    for offset in (from..to).step_by(WRITE_BYTES) {
-        let bytes = WRITE_BYTES.min((to - offset) as usize);
-        file.write_all_at(&[0; WRITE_BYTES][..bytes], offset)?;
+    /// Durably writes zeros from the offset `from` to the offset `to`.
+    fn fill(&self, file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
+        // A log that writes through the page cache needs the zeros there, or it would have to read them first.
+        if self.settings.durability == Durability::Fsync
+            && let Ok(direct) = self.disk.open_direct(&self.directory.join(FILE_NAME))
+        {
+            match direct.write_all_at(Aligned::default().bytes((to - from) as usize), from) {
+                Err(error) if is_declined(&error) => {}
+                done => return done,
+            }
+        }
+        for offset in (from..to).step_by(WRITE_BYTES) {
+            let bytes = WRITE_BYTES.min((to - offset) as usize);
+            file.write_all_at(&[0; WRITE_BYTES][..bytes], offset)?;
+        }
+        file.sync_data()
     }
-    file.sync_data()
 }

@@ -52,6 +52,7 @@ struct State {
     /// The block that cannot be read, because one of its sectors is lost: its file and its offset in the
     /// file.
     lost: Option<(Inode, usize)>,
+    has_direct_writes: bool,
 }
 
 impl State {
@@ -74,6 +75,7 @@ pub(crate) struct SimDisk(Arc<Mutex<State>>);
 struct SimFile {
     disk: SimDisk,
     inode: Inode,
+    is_direct: bool,
 }
 
 impl SimDisk {
@@ -81,6 +83,11 @@ impl SimDisk {
     pub(crate) fn with(images: Images) -> Self {
         let inodes = images.live.inodes().max(images.durable.inodes());
         Self(Arc::new(Mutex::new(State { images, inodes, ..State::default() })))
+    }
+
+    /// Lets files be [opened for direct writes](Disk::open_direct).
+    pub(crate) fn allow_direct_writes(&self) {
+        self.lock_state().has_direct_writes = true;
     }
 
     fn lock_state(&self) -> MutexGuard<'_, State> {
@@ -98,7 +105,7 @@ impl SimDisk {
     }
 
     fn file(&self, inode: Inode) -> Arc<dyn DiskFile> {
-        Arc::new(SimFile { disk: self.clone(), inode })
+        Arc::new(SimFile { disk: self.clone(), inode, is_direct: false })
     }
 
     fn create_file(&self, state: &mut State, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -124,6 +131,14 @@ impl Disk for SimDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let (state, _) = self.call(Call::Open)?;
         state.inode(path).map(|inode| self.file(inode))
+    }
+
+    fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let state = self.lock_state();
+        if !state.has_direct_writes {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        Ok(Arc::new(SimFile { disk: self.clone(), inode: state.inode(path)?, is_direct: true }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -194,13 +209,22 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        let (mut state, failure) = self.disk.call(Call::Write)?;
         let start = offset as usize;
+        if self.is_direct
+            && [start, bytes.len(), bytes.as_ptr().addr()].iter().any(|its| its % BLOCK_BYTES != 0)
+        {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        let (mut state, failure) = self.disk.call(Call::Write)?;
         let written = if failure.is_some() { half(start, bytes.len()) } else { bytes.len() };
         let written = state.writable(self.inode, start, start + written)?;
         let blocks = |bytes: usize| bytes.div_ceil(BLOCK_BYTES);
         state.find_room(blocks(start + written) > blocks(state.images.live.length(self.inode)))?;
         state.change(Change::Write { inode: self.inode, offset, bytes: bytes[..written].into() });
+        drop(state);
+        if self.is_direct {
+            self.sync_data()?;
+        }
         Ok(written)
     }
 

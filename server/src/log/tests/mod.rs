@@ -1,6 +1,7 @@
 //! Tests of the log as a whole, on a real disk and on one that fails.
 
 mod appending;
+mod direct;
 mod durability;
 mod missing;
 mod model;
@@ -23,7 +24,7 @@ use quorate_protocol::{Durability, Index, Term};
 use super::format::{BATCH_HEADER_BYTES, BatchHeader, SEGMENT_HEADER_BYTES};
 use super::*;
 use crate::disk::RealDisk;
-use crate::disk::simulated::{Call, Failure, Fault, SimDisk};
+use crate::disk::simulated::{Call, Failure, Fault, Kept, SimDisk};
 
 pub(super) const SETTINGS: LogSettings = LogSettings {
     segment_bytes: 64 << 10,

@@ -141,6 +141,32 @@ fn values_that_hold_a_copy_of_the_log_are_not_taken_for_log() {
     assert_eq!(recovery.last, 60);
 }
 
+/// The log never uses a file twice, but a file system or a disk may show old blocks in a new file.
+#[test]
+fn batches_of_a_used_segment_are_never_taken_for_log() {
+    let written = |term, batches| {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut log, _) = open(directory.path());
+        (0..batches).for_each(|batch| append(&mut log, term, 3 * batch + 1..=3 * batch + 3));
+        let file = segment_files(directory.path()).remove(0);
+        (fs::read(&file).unwrap(), file, directory)
+    };
+    // Each of these batches has the place, the number and the first index that the next new one would have.
+    let (used, ..) = written(1, 6);
+    for count in 0..6 {
+        for zeros in [0, 512, 1024] {
+            let (mut bytes, file, directory) = written(1, count);
+            let old_from = batches(&bytes).1 + zeros;
+            bytes[old_from..].copy_from_slice(&used[old_from..]);
+            fs::write(&file, &bytes).unwrap();
+            match open_existing(directory.path()) {
+                Ok((log, _)) => assert_eq!(contents(&log.reader()), indexes(1, 1..=3 * count)),
+                Err(error) => assert!(matches!(error, LogError::Damaged { .. }), "{error}"),
+            }
+        }
+    }
+}
+
 #[test]
 fn a_missing_segment_in_the_middle_is_refused() {
     let directory = tempfile::tempdir().unwrap();

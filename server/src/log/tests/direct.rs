@@ -1,0 +1,92 @@
+//! Batches that are written past the page cache.
+
+use super::*;
+
+/// Opens a log on a simulated disk, with or without direct writes.
+fn open_simulated(disk: &SimDisk, is_direct: bool) -> Log {
+    if is_direct {
+        disk.allow_direct_writes();
+    }
+    let settings = LogSettings { salt_seed: Some(1), ..SETTINGS };
+    Log::open(Arc::new(disk.clone()), "/log".into(), settings, 0).unwrap().0
+}
+
+fn is_direct(log: &Log) -> bool {
+    matches!(log.active.direct, Some(Some(_)))
+}
+
+/// What a log has after a power cut that keeps only what is durable.
+fn durable_contents(disk: &SimDisk) -> Vec<(Term, Index)> {
+    contents(&open_simulated(&SimDisk::with(disk.images().crashed(Kept::Nothing)), false).reader())
+}
+
+#[test]
+fn direct_writes_leave_the_same_segments_as_cached_ones() {
+    let [direct, cached] = [true, false].map(|wants_direct| {
+        let (disk, mut random) = (SimDisk::default(), fastrand::Rng::with_seed(1));
+        for term in 1..=10 {
+            let mut log = open_simulated(&disk, wants_direct);
+            log.truncate(log.last().saturating_sub(random.u64(..30))).unwrap();
+            for _ in 0..10 {
+                let next = log.last() + 1;
+                append(&mut log, term, next..=next + random.u64(..30));
+                assert_eq!(is_direct(&log), wants_direct);
+            }
+        }
+        let names = disk.list(Path::new("/log")).unwrap();
+        let read =
+            |name: String| disk.open(&Path::new("/log").join(name)).unwrap().read_all(1 << 20).unwrap();
+        // A file that has grown ends with the zeros of its last block.
+        let written = |bytes: Vec<u8>| bytes[..=bytes.iter().rposition(|byte| *byte != 0).unwrap()].to_vec();
+        names.into_iter().filter(|name| name.ends_with(".log")).map(read).map(written).collect::<Vec<_>>()
+    });
+    assert!(direct.len() > 3 && direct == cached);
+}
+
+#[test]
+fn a_direct_write_without_space_is_repeated_through_the_page_cache() {
+    for (call, failure) in
+        [(Call::Write, Failure::Full), (Call::Write, Failure::ShortThenFull), (Call::Sync, Failure::Full)]
+    {
+        let disk = SimDisk::default();
+        let mut log = open_simulated(&disk, true);
+        append(&mut log, 1, 1..=3);
+        disk.fail(Some(Fault { call, number: 1, failure, for_ever: false }));
+        let appended = log.append([entries(1, 4..=60)], 4, 60, 0);
+        disk.fail(None);
+        if let Err(error) = appended {
+            assert!(error.is_no_room() && failure == Failure::ShortThenFull, "{error}");
+            append(&mut log, 1, 4..=60);
+        }
+        assert!(!is_direct(&log));
+        assert_eq!(durable_contents(&disk), indexes(1, 1..=60), "{call:?}, {failure:?}");
+    }
+}
+
+#[test]
+fn nothing_is_written_after_a_failed_direct_write() {
+    for (call, failure, for_ever) in [
+        (Call::Write, Failure::Broken, false),
+        (Call::Sync, Failure::Broken, false),
+        (Call::Sync, Failure::Full, true),
+    ] {
+        let disk = SimDisk::default();
+        let mut log = open_simulated(&disk, true);
+        append(&mut log, 1, 1..=3);
+        disk.fail(Some(Fault { call, number: 1, failure, for_ever }));
+        assert!(matches!(log.append([entries(1, 4..=4)], 4, 4, 0), Err(LogError::Io { .. })));
+        disk.fail(None);
+        assert!(matches!(log.append([entries(1, 4..=4)], 4, 4, 0), Err(LogError::Stopped)));
+        assert_eq!(durable_contents(&disk), indexes(1, 1..=3));
+    }
+}
+
+#[test]
+fn a_reader_sees_each_batch_although_it_has_read_the_same_block_before() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut log, _) = open(directory.path());
+    for last in 1..=40 {
+        append(&mut log, 1, last..=last);
+        assert_eq!(contents(&log.reader()), indexes(1, 1..=last));
+    }
+}
