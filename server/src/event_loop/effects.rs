@@ -13,6 +13,7 @@ use quorate_protocol::peer::{Append, POSTSCRIPT_VERSION, PeerMessage, Postscript
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term, frame};
 
+use super::gathering::Gathering;
 use super::in_flight::InFlight;
 use super::{DirectoryWriter, Inbox};
 use crate::checkpoint::{
@@ -46,6 +47,7 @@ pub(super) struct IoEffects {
     pub(super) given_up: Option<CancelledCheckpoint>,
     pub(super) transfers: Arc<TransferWorker>,
     pub(super) calls: Calls,
+    pub(super) gathering: Gathering,
     /// The node's certificates, if it uses TLS.
     tls: Option<TlsSettings>,
 }
@@ -72,12 +74,15 @@ impl IoEffects {
             checkpoint: None,
             given_up: None,
             calls,
+            gathering: Gathering::default(),
             tls,
         }
     }
 
     /// Ends the threads that write the log and the checkpoints, and waits for their end for a limited time.
     pub(super) fn end_threads(&mut self) -> Stopped {
+        self.gathering.interrupt();
+        self.submit_to_log();
         let deadline = Instant::now() + self.writer.stop_deadline;
         let stopped = self.writer.log.stop(self.writer.left_until(deadline));
         let left = || self.writer.left_until(deadline);
@@ -94,13 +99,20 @@ impl IoEffects {
     /// a follower that gets a message may at once run on this core, and the clients would have to wait until
     /// it is done.
     pub(super) fn flush(&mut self) {
+        self.submit_to_log();
         self.touched.iter().for_each(|link| link.stream.encrypt());
         for link in self.touched.drain(..) {
             link.is_touched.set(false);
             link.stream.flush(self.now);
         }
-        for (stream, _) in self.peers.values() {
-            stream.flush(self.now);
+        if !self.gathering.is_holding() {
+            self.peers.values().for_each(|(stream, _)| stream.flush(self.now));
+        }
+    }
+
+    fn submit_to_log(&mut self) {
+        if let Some(commands) = self.gathering.release(self.now) {
+            self.writer.log.submit_all(commands);
         }
     }
 }
@@ -127,11 +139,15 @@ impl Effects for IoEffects {
         if stream.waiting() > LINK_BYTES_MAX {
             stream.close();
         }
-        // Entries are sent at once, because followers wait for them. So are heartbeats that ask for a reply
-        // (`round` is not 0), because reads wait for the replies. A message with only a commit index is sent
-        // at the end of the turn.
-        if !matches!(message, PeerMessage::Append(Append { entries: [], round: 0, .. })) {
-            stream.flush(self.now);
+        match message {
+            // A message with only a commit index is sent at the end of the turn.
+            PeerMessage::Append(Append { entries: [], round: 0, .. }) => {}
+            PeerMessage::Append(Append { round: 0, .. }) if self.gathering.is_holding() => {}
+            // This includes heartbeats that ask for a reply (`round` is not 0), because reads wait for the replies.
+            _ => {
+                self.gathering.interrupt();
+                stream.flush(self.now);
+            }
         }
     }
 
@@ -164,7 +180,8 @@ impl Effects for IoEffects {
     }
 
     fn log(&mut self, command: LogCommand) {
-        self.writer.log.submit(command);
+        self.gathering.push(command);
+        self.submit_to_log();
     }
 
     fn read_log(&mut self, to: ReadFor, from: Index, through: Index, bytes_max: usize) {

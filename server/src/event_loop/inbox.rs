@@ -1,9 +1,9 @@
 //! The queue in which other threads leave their reports for the event loop.
 
 use std::future::poll_fn;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
+use std::sync::{Arc, Mutex};
+use std::task::{self, Poll};
 
 use atomic_waker::AtomicWaker;
 
@@ -17,6 +17,12 @@ pub(crate) struct Inbox {
     /// Wakes the task that takes the reports. A waker with a lock would be slower: the woken task could start
     /// at once on the same core, and would have to sleep again until the lock is released.
     turns: AtomicWaker,
+}
+
+impl task::Wake for Inbox {
+    fn wake(self: Arc<Self>) {
+        Inbox::wake(&self);
+    }
 }
 
 impl Inbox {

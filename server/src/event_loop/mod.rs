@@ -14,6 +14,7 @@
 //! - `dial`: connects to another replica, and logs the reason if that fails.
 //! - `links`: keeps this node connected to the members, which may change.
 //! - `effects`: carries out what the node asks for.
+//! - `gathering`: decides when a leader passes new entries on, so that fewer syncs carry more of them.
 //! - `certificate_warnings`: logs which clients have a certificate that expires soon.
 //! - `pulse`, `figures`: show other threads that the loop runs, and the state of the node.
 //!
@@ -21,7 +22,7 @@
 //!
 //! - No task awaits while it borrows the node or [`IoEffects`].
 //! - Answers to clients are sent at the end of a turn, in one send per connection.
-//! - Messages to replicas are sent at once, unless they only carry a commit index.
+//! - Messages to replicas are sent at once, unless they only carry a commit index or the leader gathers entries.
 
 mod certificate_warnings;
 pub(crate) mod clients;
@@ -29,6 +30,7 @@ pub(crate) mod dial;
 mod directory_writer;
 mod effects;
 pub(crate) mod figures;
+mod gathering;
 mod in_flight;
 mod inbox;
 pub(crate) mod links;
@@ -160,8 +162,13 @@ impl EventLoop {
         let now = self.now();
         let mut effects = self.effects.borrow_mut();
         effects.now = now;
+        let backlog = self.node.borrow().backlog(effects.gathering.released());
+        effects.gathering.begin_turn(now, backlog);
         let finished = self.node.borrow_mut().finish_turn(now, &mut *effects);
         effects.flush();
+        if let Some(at) = effects.gathering.take_alarm() {
+            self.reactor.wake_after(at.saturating_sub(self.now()), self.inbox.clone().into());
+        }
         if matches!(finished, Err(NodeError::DiskTimeout(_))) {
             effects.writer.abandon();
         }

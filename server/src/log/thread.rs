@@ -74,11 +74,17 @@ impl LogThread {
     /// limit the number of entries that are not durable yet. After [`LogEvent::Failed`], commands are
     /// discarded.
     pub fn submit(&self, command: LogCommand) {
+        self.submit_all([command]);
+    }
+
+    /// Queues several commands together, so that the log thread does not begin before it has all of them.
+    pub(crate) fn submit_all(&self, commands: impl IntoIterator<Item = LogCommand>) {
         let mut state = self.queue.lock();
         if state.stopping {
             return;
         }
-        state.commands.push((Instant::now(), command));
+        let now = Instant::now();
+        state.commands.extend(commands.into_iter().map(|command| (now, command)));
         // Waking a thread costs a system call. So the log thread is woken only if it sleeps, and not again
         // for further commands before it runs.
         if std::mem::take(&mut state.asleep) {

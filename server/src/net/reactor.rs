@@ -253,10 +253,19 @@ impl Reactor {
         }
     }
 
+    /// Wakes `waker` after `duration`. A loop that sleeps by then does so up to a millisecond later.
+    pub(crate) fn wake_after(&self, duration: Duration, waker: Waker) {
+        self.sleepers.borrow_mut().insert(self.new_sleeper(duration), waker);
+    }
+
+    fn new_sleeper(&self, duration: Duration) -> (Instant, u64) {
+        (Instant::now() + duration, self.next_sleeper.replace(self.next_sleeper.get() + 1))
+    }
+
     /// Waits for `duration`. If the future is dropped, its timer remains and later wakes the loop for
     /// nothing.
     pub(crate) async fn sleep(&self, duration: Duration) {
-        let key = (Instant::now() + duration, self.next_sleeper.replace(self.next_sleeper.get() + 1));
+        let key = self.new_sleeper(duration);
         poll_fn(|context| {
             if Instant::now() >= key.0 {
                 return Poll::Ready(());

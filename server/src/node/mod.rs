@@ -42,6 +42,7 @@ mod writes;
 
 use std::sync::Arc;
 
+use quorate_protocol::Index;
 use quorate_protocol::health::Health;
 use quorate_protocol::response::Status;
 
@@ -60,6 +61,7 @@ pub use events::{Event, NodeError};
 pub(crate) use members::{LinkFault, LinkState};
 pub use metrics::Calls;
 pub(crate) use metrics::{CallFigures, CallGroup};
+pub(crate) use running::Backlog;
 pub use settings::NodeSettings;
 pub(crate) use storage::{Evidence, can_be_repaired, members_at, must_have_log, must_reach_checkpoint};
 pub use storage::{Opened, RecoveryError, State, open};
@@ -151,6 +153,11 @@ impl Node {
         self.phase
             .running()
             .is_some_and(|its| its.owes_answers(self.base.is_stopping) || its.is_handing_over())
+    }
+
+    /// The unanswered writes, of which those after the entry `after` are new; `None` unless this node leads.
+    pub(crate) fn backlog(&self, after: Index) -> Option<Backlog> {
+        self.phase.running()?.backlog(after)
     }
 
     /// Whether another turn of the event loop should follow even if no event comes: committed entries are not

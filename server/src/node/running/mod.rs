@@ -19,6 +19,8 @@ use super::storage::Storage;
 use super::writes::Writes;
 use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
 
+pub(crate) use waiting::Backlog;
+
 /// The replica, and the parts of a node that need it.
 pub(super) struct Running {
     pub(super) replica: Replica,

@@ -11,6 +11,7 @@
 //! | leadership transfer | the next leader |
 //! | any request for the leader, at a follower whose leader is gone | the next leader, which its refusal names |
 
+use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
 
 use super::Running;
@@ -19,7 +20,27 @@ use crate::node::effects::{ClientId, Effects};
 use crate::replica::Time;
 use crate::store::Applied;
 
+/// The writes for whose answers the clients of a leader wait.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backlog {
+    /// The last entry that is durable on this node or committed.
+    pub(crate) stored: Index,
+    pub(crate) unanswered: usize,
+    /// How many of the unanswered writes come after the entry that the caller has named.
+    pub(crate) new: usize,
+}
+
 impl Running {
+    /// The unanswered writes, of which those after the entry `after` are new; `None` unless this node leads.
+    pub(crate) fn backlog(&self, after: Index) -> Option<Backlog> {
+        let (replica, writes) = (&self.replica, &self.writes.acknowledgements);
+        replica.is_leader().then(|| Backlog {
+            stored: replica.durable().max(replica.commit()),
+            unanswered: writes.waiting_after(0),
+            new: writes.waiting_after(after),
+        })
+    }
+
     /// Answers the request that waits for this entry, which is now applied.
     #[inline]
     pub(super) fn answer_applied(

@@ -141,6 +141,11 @@ impl Acknowledgements {
         self.waiting.is_empty() && self.tracked.is_empty()
     }
 
+    /// The number of writes after the entry `after` that are answered as soon as they are applied.
+    pub(crate) fn waiting_after(&self, after: Index) -> usize {
+        self.waiting.len() - self.waiting.partition_point(|waiting| waiting.index <= after)
+    }
+
     /// Refuses a write that has to wait for copies if too many such writes already wait.
     pub(super) fn check_room(&self) -> Result<(), Refusal> {
         match self.tracked.len() < TRACKED_MAX {
