@@ -11,7 +11,7 @@ use quorate_protocol::{ClusterId, Configuration, Index, Member, SessionId, Term,
 use thiserror::Error;
 
 use super::CheckpointHeader;
-use crate::store::stored::{ATTRIBUTES_BYTES, attributes, unpack};
+use crate::store::stored::{ATTRIBUTES_BYTES, attributes, stored_bytes, unpack};
 use crate::store::{Done, Session};
 
 pub(super) use contents::Contents;
@@ -296,10 +296,7 @@ pub fn encode_record(Item { key, record }: Item<'_>, block: &mut Vec<u8>) {
 
 /// The size of an encoded record in bytes.
 fn record_bytes(Item { key, record }: &Item<'_>) -> usize {
-    RECORD_HEADER_BYTES
-        + key.len()
-        + record.value.len()
-        + if record.is_plain() { 0 } else { ATTRIBUTES_BYTES }
+    RECORD_HEADER_BYTES + key.len() + stored_bytes(record)
 }
 
 /// Decodes the record at the start of `bytes`. Returns the record and the remaining bytes.

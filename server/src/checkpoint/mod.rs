@@ -94,7 +94,6 @@ mod format;
 mod outgoing;
 pub mod part;
 mod reader;
-mod restore;
 mod thread;
 mod writer;
 
@@ -113,7 +112,6 @@ pub use format::{BLOCK_BYTES, BlockProblem, encode_record, encode_session};
 pub use outgoing::Outgoing;
 pub(crate) use reader::read_intact;
 pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
-pub(crate) use restore::restore_all;
 pub(crate) use thread::CancelledCheckpoint;
 pub use thread::{BlockPace, CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
 pub use writer::CheckpointWriter;

@@ -10,8 +10,6 @@
 
 use std::mem::size_of;
 
-use quorate_protocol::extension::Timestamp;
-
 use super::{KEY_BYTES_INLINE, Key, Stored};
 
 /// The assumed number of keys in a B-tree, divided by its number of leaves. A leaf holds 6 keys if they were
@@ -44,18 +42,9 @@ pub(super) fn key_bytes(key: &[u8]) -> u64 {
     if key.len() <= KEY_BYTES_INLINE { 0 } else { allocation(key.len()) }
 }
 
-pub(super) fn value_bytes(value: &[u8]) -> u64 {
-    allocation(value.len())
-}
-
-/// The memory that a key uses in the tree of deadlines.
-pub(super) fn deadline_bytes(key: &[u8]) -> u64 {
-    tree_bytes(size_of::<(Timestamp, Key)>()) + key_bytes(key)
-}
-
 /// The memory that a snapshot uses to save the old state of a key.
 pub(super) fn aside_bytes(key: &[u8], old: Option<&Stored>) -> u64 {
-    ASIDE_KEY_BYTES + key_bytes(key) + old.map_or(0, |stored| value_bytes(&stored.bytes))
+    ASIDE_KEY_BYTES + key_bytes(key) + old.map_or(0, |stored| allocation(stored.bytes.len()))
 }
 
 #[cfg(test)]

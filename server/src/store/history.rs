@@ -28,8 +28,8 @@ use std::collections::VecDeque;
 use quorate_protocol::extension::{Change, Event, Record};
 use quorate_protocol::{Index, limits};
 
+use super::map::touch;
 use super::stored::{attributes, unpack};
-use super::table::touch;
 
 /// The history is stored in chunks of this size in bytes, or of a quarter of the history's limit if that is
 /// less.
@@ -117,6 +117,7 @@ impl History {
     }
 
     /// Makes room for the changes of entry `index`, which take up to `needed` bytes.
+    #[inline]
     pub(super) fn make_room(&mut self, index: Index, needed: usize) {
         match self.chunks.back() {
             Some(chunk) if chunk.bytes.len() - chunk.used >= needed => {}
@@ -173,8 +174,12 @@ impl History {
         header[..8].copy_from_slice(&index.to_le_bytes());
         header[8..12].copy_from_slice(&(key.len() as u32).to_le_bytes());
         header[12..].copy_from_slice(&value_bytes.to_le_bytes());
-        [&header, key, value].into_iter().for_each(|part| chunk.push(part));
-        attributes.iter().for_each(|attributes| chunk.push(attributes));
+        chunk.push(&header);
+        chunk.push(key);
+        chunk.push(value);
+        if let Some(attributes) = attributes {
+            chunk.push(&attributes);
+        }
         chunk.last = index;
     }
 

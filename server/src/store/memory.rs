@@ -13,37 +13,17 @@
 //!
 //! - The history for clients that watch keys is not counted: it has its own limit, and differs between
 //!   replicas.
-//! - Free memory between allocations in use is not counted, although the allocator cannot return it.
+//! - Free memory between large values is not counted, although the allocator cannot return it. Neither are the
+//!   few holes between small records, nor the unused end of the last page of each size.
 //! - The hash table grows in small steps, but the estimate assumes that it doubles at once.
 
 use std::mem::size_of;
 
-use super::allocation::{allocation, deadline_bytes, key_bytes, tree_bytes, value_bytes};
+use super::Store;
+use super::map::{DEADLINE_BYTES, KEYS_MAX, ORDER_KEY_BYTES, record_bytes, table_bytes};
 use super::sessions::{Done, RESULT_BYTES_MAX, SESSION_BYTES};
 use super::snapshot::Snapshot;
 use super::stored::ATTRIBUTES_BYTES;
-use super::{Key, Store, Stored};
-
-/// The size of a slot in the hash table, including its control byte.
-const SLOT_BYTES: u64 = (size_of::<(Key, Stored)>() + 1) as u64;
-
-/// A hash table doubles when more than 7 of 8 slots are taken.
-const SLOTS_TAKEN: (u64, u64) = (7, 8);
-
-/// The number of slots in the smallest hash table.
-const SLOTS_MIN: u64 = 4;
-
-/// The memory that a key uses in the tree of ordered keys.
-const TREE_KEY_BYTES: u64 = tree_bytes(size_of::<Key>());
-
-/// The size of a hash table with room for `room` keys, in bytes. The number of slots is a power of two.
-fn table_bytes(room: u64) -> u64 {
-    if room == 0 {
-        return 0;
-    }
-    let (taken, of) = SLOTS_TAKEN;
-    (room * of).div_ceil(taken).next_power_of_two().max(SLOTS_MIN) * SLOT_BYTES
-}
 
 /// The growth of a store that writes may cause: the number of new keys and sessions, and the bytes to
 /// allocate.
@@ -57,12 +37,12 @@ pub struct Growth {
 impl Growth {
     /// The growth that a new key with its value causes.
     pub fn of(key: &[u8], value: &[u8]) -> Self {
-        Self { keys: 1, bytes: 2 * key_bytes(key) + value_bytes(value), ..Self::default() }
+        Self { keys: 1, bytes: record_bytes(key, value.len()), ..Self::default() }
     }
 
     /// The growth that a new key causes if it has a deadline, and a value of this size.
     pub fn of_expiring(key: &[u8], value_bytes: usize) -> Self {
-        let bytes = 2 * key_bytes(key) + allocation(value_bytes + ATTRIBUTES_BYTES) + deadline_bytes(key);
+        let bytes = record_bytes(key, value_bytes + ATTRIBUTES_BYTES) + DEADLINE_BYTES;
         Self { keys: 1, bytes, ..Self::default() }
     }
 
@@ -101,15 +81,15 @@ impl Growth {
 }
 
 impl Store {
-    /// The estimated memory of the store in bytes: keys, values and results as allocated, the tables and the
-    /// tree, and the data that a running snapshot has saved.
+    /// The estimated memory of the store in bytes: keys, values and results as allocated, the indexes,
+    /// and the data that a running snapshot has saved.
     pub fn memory_bytes(&self) -> u64 {
         self.memory_bytes_with(Growth::default())
     }
 
     /// The estimated memory of the store once it has grown by `growth`.
     pub fn memory_bytes_with(&self, growth: Growth) -> u64 {
-        let room = self.room as u64;
+        let room = self.map.room() as u64;
         self.key_memory_bytes_with(growth, room) + self.sessions.memory_bytes()
     }
 
@@ -121,16 +101,16 @@ impl Store {
         self.key_memory_bytes_with(growth, 0) + results - growth.sessions * SESSION_BYTES
     }
 
+    /// Whether the store can hold the keys of `growth`, however much memory there is.
+    pub(crate) fn has_addresses_for(&self, growth: Growth) -> bool {
+        self.keys() + growth.keys <= KEYS_MAX
+    }
+
     /// The estimated memory without the sessions, if the hash table has room for at least `room` keys.
     fn key_memory_bytes_with(&self, growth: Growth, room: u64) -> u64 {
         let keys = self.keys() + growth.keys;
         let aside = self.snapshot.as_ref().map_or(0, Snapshot::memory_bytes);
-        self.allocated
-            + self.deadlines.allocated
-            + growth.bytes
-            + keys * TREE_KEY_BYTES
-            + aside
-            + table_bytes(keys.max(room))
+        self.map.allocated() + growth.bytes + keys * ORDER_KEY_BYTES + aside + table_bytes(keys.max(room))
     }
 }
 
@@ -138,7 +118,7 @@ impl Store {
 mod tests {
     use quorate_protocol::request::{Mutation, Write};
 
-    use crate::store::allocation::aside_bytes;
+    use crate::store::allocation::{allocation, aside_bytes};
 
     use super::*;
 
@@ -152,9 +132,18 @@ mod tests {
 
     /// The estimate, computed from all keys.
     fn counted(store: &Store) -> u64 {
-        let each = store.map.iter().map(|(key, stored)| 2 * key_bytes(key) + value_bytes(&stored.bytes));
-        let table = table_bytes(store.keys().max(store.room as u64));
-        each.sum::<u64>() + store.keys() * TREE_KEY_BYTES + table
+        let each = store.map.ascending(b"").map(|item| record_bytes(item.key, item.record.value.len()));
+        let table = table_bytes(store.keys().max(store.map.room() as u64));
+        each.sum::<u64>() + store.keys() * ORDER_KEY_BYTES + table
+    }
+
+    #[test]
+    fn a_store_has_addresses_for_four_billion_keys() {
+        let mut store = Store::default();
+        let growth = Growth { keys: KEYS_MAX, ..Growth::default() };
+        assert!(store.has_addresses_for(growth));
+        set(&mut store, b"key", b"");
+        assert!(!store.has_addresses_for(growth));
     }
 
     #[test]
@@ -218,7 +207,7 @@ mod tests {
         for key in 0..100_u8 {
             set(&mut store, &[key; 20], &[1; 1000]);
         }
-        let aside = aside_bytes(&[0; 20], None) + value_bytes(&[0; 1000]);
+        let aside = aside_bytes(&[0; 20], None) + allocation(1000);
         assert_eq!(store.memory_bytes(), before + 100 * aside);
         let mut read = 0;
         store.read_snapshot(|_| {

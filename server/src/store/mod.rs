@@ -4,9 +4,7 @@
 //! restore. Applying is deterministic: the same entries give the same store and the same results on every
 //! replica. The module `mutation` says what each kind of write does.
 //!
-//! A hash table holds the keys and values. A tree holds the keys again, in order. So a write to an existing
-//! key is one look-up, and only new and deleted keys change the tree. Nothing iterates over the hash table,
-//! because its order differs between processes.
+//! The module `map` holds each key once, in a compact record, and finds it by its hash, its order or its deadline.
 //!
 //! A checkpoint is written while more entries are applied ([`Store::begin_snapshot`]). A cursor walks through
 //! the keys in order, block by block. Before a write changes a key that the cursor has not reached, the store
@@ -17,7 +15,6 @@
 //!
 //! # Invariants
 //!
-//! - The hash table and the tree contain the same keys, except while a checkpoint is restored.
 //! - No entry is applied twice.
 //! - A key's revision is the index of the entry that last wrote it.
 //! - A batch changes everything or nothing. Its conditions refer to the state before the batch, without the keys
@@ -28,16 +25,13 @@
 mod allocation;
 mod deadlines;
 mod history;
+mod map;
 mod memory;
 pub(crate) mod mutation;
 mod restoring;
 mod sessions;
 mod snapshot;
 pub(crate) mod stored;
-mod table;
-
-use std::collections::BTreeSet;
-use std::ops::Bound;
 
 use quorate_protocol::entry::{EndedSession, Entry, Payload};
 use quorate_protocol::extension::{self, Item, Keys, Record, Timestamp, Write, WriteResult};
@@ -47,20 +41,16 @@ use quorate_protocol::{Index, Member, MessageError, SessionId, parse, user};
 use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
-use allocation::{key_bytes, value_bytes};
-use deadlines::Deadlines;
-use restoring::Restoring;
+use map::{Change, Map};
 use sessions::Sessions;
 use snapshot::Snapshot;
 use stored::Stored;
-use table::Table;
 
 pub use history::{Cursor, History};
+pub use map::AHEAD;
 pub use memory::Growth;
-pub(crate) use restoring::RestoredKey;
 pub use sessions::{Done, Session};
 pub use snapshot::EndedSnapshot;
-pub use table::AHEAD;
 
 /// Keys of up to this many bytes need no allocation of their own.
 const KEY_BYTES_INLINE: usize = 16;
@@ -124,22 +114,16 @@ enum Effect<'a> {
 /// Every key with its value and revision, and every session.
 #[derive(Debug, Default)]
 pub struct Store {
-    map: Table,
-    order: BTreeSet<Key>,
-    deadlines: Deadlines,
-    restoring: Restoring,
+    map: Map,
     sessions: Sessions,
-    bytes: u64,
+    /// The number of keys that have expired since the store was created or loaded.
+    expired: u64,
     /// The last applied entry.
     applied: Index,
     /// The last entry that wrote a reserved key, in which Quorate stores its own data, such as users and
     /// their rights. 0 if there was no such entry since the store was created or loaded.
     reserved: Index,
     is_extended: bool,
-    /// The estimated memory of keys and values in bytes.
-    allocated: u64,
-    /// The largest number of keys that the table has held; the table never shrinks.
-    room: usize,
     snapshot: Option<Snapshot>,
     history: History,
 }
@@ -179,8 +163,12 @@ impl Store {
         Ok(Decoded { index: entry.index, is_extension: entry.is_extension(), effect })
     }
 
+    #[inline]
     fn hashes(&self, write: &Write<'_>) -> Hashes {
-        write.steps().map(|step| self.map.hash(step.key)).collect()
+        match mutation::plain_set(write) {
+            Some((key, _)) => Hashes::from_buf_and_len([self.map.hash(key), 0], 1),
+            None => write.steps().map(|step| self.map.hash(step.key)).collect(),
+        }
     }
 
     /// Prefetches into the processor's caches the memory that these entries will change. Fetching it for a
@@ -192,7 +180,20 @@ impl Store {
             _ => None,
         });
         self.history.look_ahead(writes.clone().map(|(write, _)| self.history_bytes(write)).sum());
-        self.map.look_ahead(writes.flat_map(|(_, hashes)| hashes.iter().copied()));
+        let changes = writes.flat_map(|(write, hashes)| {
+            let change = mutation::change(write);
+            hashes.iter().map(move |hash| (*hash, change))
+        });
+        self.map.look_ahead(changes);
+    }
+
+    /// Prefetches for the key `at` of an entry with many keys, and for those after it. [`Self::look_ahead`] reaches
+    /// only the first ones.
+    #[inline]
+    fn look_ahead_within(&self, hashes: &[u64], at: usize, change: Change) {
+        if hashes.len() > 1 && at.is_multiple_of(AHEAD) {
+            self.map.look_ahead(hashes[at..].iter().map(|hash| (*hash, change)));
+        }
     }
 
     /// Applies a decoded entry.
@@ -225,7 +226,8 @@ impl Store {
             }
             Effect::Expire(now, Keys(keys)) => {
                 self.advance(index);
-                self.remove_due(index, *now, keys.iter().copied(), 0);
+                let hashes: Hashes = keys.iter().map(|key| self.map.hash(key)).collect();
+                self.remove_due(index, *now, keys.iter().copied(), &hashes, 0);
                 Applied::Nothing
             }
             Effect::Nothing => Applied::Nothing,
@@ -339,7 +341,7 @@ impl Store {
 
     /// What the store holds for a key, even if it is due.
     pub fn get(&self, key: &[u8]) -> Option<Record<'_>> {
-        self.map.get(self.map.hash(key), key).map(Stored::record)
+        self.map.get(self.map.hash(key), key)
     }
 
     /// The keys of a range in order, with their values.
@@ -356,8 +358,7 @@ impl Store {
             RangeEnd::Before(end) => (range.start, Some(Key::from_slice(end))),
             RangeEnd::Prefix(prefix) => (range.start.max(prefix), after_prefix(prefix)),
         };
-        let keys = self.order.range((Bound::Unbounded, end.map_or(Bound::Unbounded, Bound::Excluded)));
-        keys.rev().take_while(move |key| key[..] >= *start).map(|key| self.item(key))
+        self.map.descending(end.as_deref()).take_while(move |item| item.key >= start)
     }
 
     /// The last entry with a write to a [reserved](user::RESERVED) key; 0 if there was none since the store
@@ -373,63 +374,29 @@ impl Store {
 
     /// The size of all keys and values in bytes.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.map.bytes()
     }
 
     fn scan_from<'a>(&'a self, start: &[u8], end: RangeEnd<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
-        let keys = self.order.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
-        keys.take_while(move |key| end.includes(key)).map(|key| self.item(key))
-    }
-
-    fn item<'a>(&'a self, key: &'a Key) -> Item<'a> {
-        Item { key, record: self.map[key].record() }
+        self.map.ascending(start).take_while(move |item| end.includes(item.key))
     }
 
     /// Sets a key. Returns whether it existed before.
     #[inline]
     fn put(&mut self, hash: u64, key: &[u8], record: Record<'_>) -> bool {
-        let Some(stored) = self.map.get_mut(hash, key) else {
-            self.order.insert(Key::from_slice(key));
-            self.insert(hash, Key::from_slice(key), Stored::new(record));
-            self.set_aside(key, None);
-            return false;
-        };
-        if self.snapshot.is_none() && stored.overwrite(&record) {
-            return true;
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.set_aside(key, self.map.get(hash, key));
         }
-        let old = std::mem::replace(stored, Stored::new(record));
-        self.allocated = self.allocated + value_bytes(&stored.bytes) - value_bytes(&old.bytes);
-        self.bytes = self.bytes + record.value.len() as u64 - old.record().value.len() as u64;
-        self.deadlines.change(key, old.record().deadline, record.deadline);
-        self.set_aside(key, Some(old));
-        true
-    }
-
-    /// Inserts a key that the table does not have.
-    fn insert(&mut self, hash: u64, key: Key, stored: Stored) {
-        let Record { value, deadline, .. } = stored.record();
-        self.bytes += (key.len() + value.len()) as u64;
-        self.allocated += 2 * key_bytes(&key) + value_bytes(&stored.bytes);
-        self.deadlines.change(&key, None, deadline);
-        self.map.insert(hash, key, stored);
-        self.room = self.room.max(self.map.len());
+        self.map.put(hash, &Item { key, record })
     }
 
     fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
-        let Some(old) = self.map.remove(hash, key) else { return false };
-        let Record { value, deadline, .. } = old.record();
-        self.order.remove(key);
-        self.bytes -= (key.len() + value.len()) as u64;
-        self.allocated -= 2 * key_bytes(key) + value_bytes(&old.bytes);
-        self.deadlines.change(key, deadline, None);
-        self.set_aside(key, Some(old));
-        true
-    }
-
-    fn set_aside(&mut self, key: &[u8], old: Option<Stored>) {
-        if let Some(snapshot) = &mut self.snapshot {
-            snapshot.set_aside(key, old);
+        if let Some(snapshot) = &mut self.snapshot
+            && let Some(old) = self.map.get(hash, key)
+        {
+            snapshot.set_aside(key, Some(old));
         }
+        self.map.remove(hash, key)
     }
 }
 

@@ -15,15 +15,50 @@ use std::collections::BTreeMap;
 use quorate_protocol::extension::{
     Action, Condition, Event, Expiry, Record, Step, Timestamp, ValueKind, Write, WriteResult,
 };
+use quorate_protocol::request::Mutation;
 use quorate_protocol::user::{self, User};
 use quorate_protocol::{Index, limits};
 
 use super::stored::ATTRIBUTES_BYTES;
-use super::{AHEAD, Growth, Hashes, History, Store, Stored};
+use super::{Change, Growth, History, Store};
 use crate::mutant::{Mutant, is_on};
 
 /// The longest number that [`Action::Add`] writes.
 const LONGEST_NUMBER: &[u8] = b"-9223372036854775808";
+
+/// A first deadline may move a record into a larger class, or out of its page. That costs less than a new record
+/// with a value of this size.
+const RETIMED_VALUE_BYTES: usize = 128;
+
+/// The key and value of a write that only sets one key. Most writes do, and going through their steps would be a
+/// large part of their cost.
+#[inline]
+pub(super) fn plain_set<'a>(write: &Write<'a>) -> Option<(&'a [u8], &'a [u8])> {
+    if let Write::One(Mutation::Set { key, value }) = *write { Some((key, value)) } else { None }
+}
+
+/// What a write will probably do to its keys, judged by its first step.
+#[inline]
+pub(super) fn change(write: &Write<'_>) -> Change {
+    if let Some((key, value)) = plain_set(write) {
+        return Change::Set { content_bytes: key.len() + value.len() };
+    }
+    let Some(Step { key, action, .. }) = write.steps().next() else { return Change::Other };
+    match action {
+        Action::Put { value, kind, expiry } => {
+            Change::Set { content_bytes: key.len() + put_bytes(value, kind, expiry) }
+        }
+        Action::Delete => Change::Remove,
+        Action::Check | Action::Retime(_) | Action::Add { .. } => Change::Other,
+        _ => unknown(),
+    }
+}
+
+/// The most bytes of value and attributes that a put leaves.
+#[inline]
+fn put_bytes(value: &[u8], kind: ValueKind, expiry: Expiry) -> usize {
+    value.len() + if kind == ValueKind::STRING && expiry == Expiry::Never { 0 } else { ATTRIBUTES_BYTES }
+}
 
 /// The key about which the result tells more than whether it existed. It needs the right to read.
 pub(crate) fn read_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
@@ -53,7 +88,7 @@ pub(crate) fn growth(step: &Step<'_>, store: &Store) -> Growth {
         // Renewing a deadline takes no memory, so a lock is not lost at the limit.
         Action::Retime(_) => match store.get(step.key) {
             Some(Record { deadline: Some(_), .. }) => Growth::default(),
-            _ => Growth::of_expiring(step.key, 0),
+            _ => Growth::of_expiring(step.key, RETIMED_VALUE_BYTES),
         },
         _ => unknown(),
     }
@@ -124,33 +159,53 @@ fn unknown() -> ! {
 
 impl Store {
     /// Executes the write of entry `index`. `now` is the entry's time, and `hashes` are those of its keys.
+    #[inline]
     pub(super) fn execute(
         &mut self,
         index: Index,
         now: Timestamp,
         write: &Write<'_>,
-        hashes: &Hashes,
+        hashes: &[u64],
     ) -> WriteResult {
         // Due keys go even if a condition then fails, because that result tells the client that they are gone.
         if self.has_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
-            self.remove_due(index, now, write.steps().map(|step| step.key), self.history_bytes(write));
+            self.remove_due(
+                index,
+                now,
+                write.steps().map(|step| step.key),
+                hashes,
+                self.history_bytes(write),
+            );
         }
+        let Some((key, value)) = plain_set(write) else {
+            return self.execute_steps(index, now, write, hashes);
+        };
+        self.make_room_in_history(index, write);
+        if user::is_reserved(key) {
+            self.reserved = index;
+        }
+        let target = Target { index, now, hash: hashes[0], key };
+        WriteResult::Applied { existed: self.set(target, value, ValueKind::STRING, Expiry::Never).into() }
+    }
+
+    fn execute_steps(
+        &mut self,
+        index: Index,
+        now: Timestamp,
+        write: &Write<'_>,
+        hashes: &[u64],
+    ) -> WriteResult {
         for (at, (step, hash)) in write.steps().zip(hashes).enumerate() {
-            // `look_ahead` has prefetched only the first keys of a batch.
-            if hashes.len() > 1 && at.is_multiple_of(AHEAD) {
-                self.map.look_ahead(hashes[at..].iter().copied());
-            }
+            self.look_ahead_within(hashes, at, change(write));
             if let Some(condition) = step.condition {
-                let found = self.record(*hash, step.key);
+                let found = self.map.get(*hash, step.key);
                 if !holds(condition, found) {
                     let revision = found.map(|found| found.revision);
                     return WriteResult::ConditionFailed { step: at as u32, revision };
                 }
             }
         }
-        if self.history.is_kept() {
-            self.history.make_room(index, self.history_bytes(write));
-        }
+        self.make_room_in_history(index, write);
         let mut existed = 0;
         for (Step { key, action, .. }, &hash) in write.steps().zip(hashes) {
             if user::is_reserved(key) && action != Action::Check {
@@ -185,9 +240,23 @@ impl Store {
         renews(write) && self.history_bytes(write) > History::ENTRY_BYTES_MAX
     }
 
-    /// The most bytes that the steps of a write take in the history.
+    #[inline]
+    fn make_room_in_history(&mut self, index: Index, write: &Write<'_>) {
+        if self.history.is_kept() {
+            self.history.make_room(index, self.history_bytes(write));
+        }
+    }
+
+    /// The most bytes that a write takes in the history.
     #[inline]
     pub(super) fn history_bytes(&self, write: &Write<'_>) -> usize {
+        match plain_set(write) {
+            Some((key, value)) => History::record_bytes(key, value.len()),
+            None => self.history_bytes_of_steps(write),
+        }
+    }
+
+    fn history_bytes_of_steps(&self, write: &Write<'_>) -> usize {
         let mut put = renews(write).then(BTreeMap::new);
         let bytes = write.steps().map(|Step { key, action, .. }| {
             let value_bytes = match action {
@@ -197,8 +266,7 @@ impl Store {
                     if let Some(put) = &mut put {
                         put.insert(key, value);
                     }
-                    let is_plain = kind == ValueKind::STRING && expiry == Expiry::Never;
-                    value.len() + if is_plain { 0 } else { ATTRIBUTES_BYTES }
+                    put_bytes(value, kind, expiry)
                 }
                 // Watches are told the value again, which an earlier step may have set.
                 Action::Retime(_) => {
@@ -214,16 +282,12 @@ impl Store {
         bytes.sum()
     }
 
-    fn record(&self, hash: u64, key: &[u8]) -> Option<Record<'_>> {
-        self.map.get(hash, key).map(Stored::record)
-    }
-
     /// Like the next two methods, this returns whether the key existed.
     #[inline]
     fn set(&mut self, target: Target<'_>, value: &[u8], kind: ValueKind, expiry: Expiry) -> bool {
         let Target { index, now, hash, key } = target;
         let old =
-            if expiry == Expiry::Keep { self.record(hash, key).and_then(|old| old.deadline) } else { None };
+            if expiry == Expiry::Keep { self.map.get(hash, key).and_then(|old| old.deadline) } else { None };
         let deadline = expiry.deadline(now, old);
         let record = Record { revision: index, kind, deadline, value };
         // A write never leaves a due key. Otherwise writers could keep a read waiting for ever.
@@ -243,12 +307,12 @@ impl Store {
     }
 
     fn retime(&mut self, target: Target<'_>, expiry: Expiry) -> bool {
-        let old = self.record(target.hash, target.key).map(|old| (old.value.to_vec(), old.kind));
+        let old = self.map.get(target.hash, target.key).map(|old| (old.value.to_vec(), old.kind));
         old.is_some_and(|(value, kind)| self.set(target, &value, kind, expiry))
     }
 
     fn add(&mut self, target: Target<'_>, amount: i64, expiry_if_new: Expiry) -> WriteResult {
-        let (old, expiry) = match self.record(target.hash, target.key) {
+        let (old, expiry) = match self.map.get(target.hash, target.key) {
             None => (Some(0), expiry_if_new),
             Some(Record { kind: ValueKind::STRING, value, .. }) => (number(value), Expiry::Keep),
             Some(_) => return WriteResult::WrongKind,

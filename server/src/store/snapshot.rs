@@ -1,10 +1,9 @@
 //! Snapshots: the state at one index, read while the store continues to change.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use quorate_protocol::SessionId;
-use quorate_protocol::extension::Item;
+use quorate_protocol::extension::{Item, Record};
 
 use super::allocation::aside_bytes;
 use super::{Key, Session, Store, Stored, sessions};
@@ -34,10 +33,12 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) fn set_aside(&mut self, key: &[u8], old: Option<Stored>) {
+    /// Saves a copy of the state of a key that is about to change, if the snapshot still needs it.
+    pub(super) fn set_aside(&mut self, key: &[u8], old: Option<Record<'_>>) {
         let is_read = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
         // If a key changes several times, only its state before the first change belongs to the snapshot.
         if !is_read && !self.aside.contains_key(key) {
+            let old = old.map(Stored::new);
             self.aside_bytes += aside_bytes(key, old.as_ref());
             if old.is_none()
                 && let Some(came) = &mut self.came
@@ -108,12 +109,9 @@ impl Store {
     pub fn read_snapshot(&mut self, mut record: impl FnMut(Item<'_>) -> bool) -> bool {
         let snapshot = self.snapshot.as_mut().expect("a snapshot has begun");
         let passed_max = KEYS_PASSED_MAX + snapshot.came.take().unwrap_or(0);
-        let start = match &snapshot.cursor {
-            Some(cursor) => Bound::Excluded(&**cursor),
-            None => Bound::Unbounded,
-        };
-        let live = self.order.range::<[u8], _>((start, Bound::Unbounded));
-        let mut live = self.map.get_all(live).peekable();
+        let cursor = snapshot.cursor.as_deref();
+        let mut live = self.map.ascending(cursor.unwrap_or_default()).peekable();
+        live.next_if(|item| Some(item.key) == cursor);
         let mut aside = snapshot.aside.iter().peekable();
         let mut last: Option<&[u8]> = None;
         let mut more = false;
@@ -123,18 +121,17 @@ impl Store {
             // the snapshot gets its saved state.
             let (key, stored) = match (live.peek(), aside.peek()) {
                 (None, None) => break,
-                (Some((key, stored)), None) => (&**key, Some(*stored)),
-                (None, Some((key, old))) => (&**key, old.as_ref()),
-                (Some((key, stored)), Some((old_key, _))) if key < old_key => (&**key, Some(*stored)),
-                (Some(_), Some((key, old))) => (&**key, old.as_ref()),
+                (Some(item), None) => (item.key, Some(item.record)),
+                (Some(item), Some((old_key, _))) if *item.key < old_key[..] => (item.key, Some(item.record)),
+                (_, Some(&(key, old))) => (&key[..], old.as_ref().map(Stored::record)),
             };
-            live.next_if(|(live_key, _)| &**live_key == key);
-            aside.next_if(|(old_key, _)| &**old_key == key);
+            live.next_if(|item| item.key == key);
+            aside.next_if(|(old_key, _)| old_key[..] == *key);
             last = Some(key);
             more = match stored {
                 Some(stored) => {
                     snapshot.keys_left -= 1;
-                    !record(Item { key, record: stored.record() })
+                    !record(Item { key, record: stored })
                 }
                 None => {
                     passed += 1;
@@ -155,13 +152,12 @@ impl Store {
 mod tests {
     use proptest::prelude::*;
     use quorate_protocol::Index;
-    use quorate_protocol::extension::Record;
     use quorate_protocol::request::{Mutation, Write};
 
     use super::*;
 
     fn everything(store: &Store) -> Vec<(Vec<u8>, Index)> {
-        store.order.iter().map(|key| (key.to_vec(), store.map[key].record().revision)).collect()
+        store.map.ascending(b"").map(|item| (item.key.to_vec(), item.record.revision)).collect()
     }
 
     #[test]

@@ -16,7 +16,8 @@ pub(crate) const ATTRIBUTES_BYTES: usize = 9;
 /// The bit beside a revision that says that the value has attributes. No log gets that long.
 const HAS_ATTRIBUTES: u64 = 1 << 63;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// A record without its key, in an allocation of its own: a large one, or one that a snapshot has saved.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Stored {
     revision_and_flag: u64,
     /// The value, and its attributes if it has any.
@@ -44,17 +45,21 @@ impl Stored {
         self.revision_and_flag & HAS_ATTRIBUTES == 0
     }
 
-    /// Replaces a plain value by another one of the same size, which needs no allocation. Returns false, and
-    /// changes nothing, in any other case.
-    #[inline]
-    pub(super) fn overwrite(&mut self, record: &Record<'_>) -> bool {
-        let fits = self.is_plain() && record.is_plain() && self.bytes.len() == record.value.len();
-        if fits {
+    /// Replaces the record. A plain value of the same size needs no allocation.
+    pub(super) fn replace(&mut self, record: &Record<'_>) {
+        if record.is_plain() && self.bytes.len() == record.value.len() {
             self.revision_and_flag = record.revision;
             self.bytes.copy_from_slice(record.value);
+        } else {
+            *self = Self::new(*record);
         }
-        fits
     }
+}
+
+/// The size of a record's value and attributes in bytes.
+#[inline]
+pub(crate) fn stored_bytes(record: &Record<'_>) -> usize {
+    record.value.len() + if record.is_plain() { 0 } else { ATTRIBUTES_BYTES }
 }
 
 /// The bytes that follow the value of a record; none for a string that never expires.

@@ -18,7 +18,7 @@
 //!   limit. They take up to 20 MB.
 //! - memory that deleted keys and forgotten results have left behind, because a leader that has restarted
 //!   does not have it. The hash table never shrinks. Its unused part is largest if the deleted keys had empty
-//!   values, and then takes up to 3/4 of the limit. A session's queue of results may have four times the
+//!   values, and then takes up to 1/3 of the limit. A session's queue of results may have four times the
 //!   capacity that it needs.
 //!
 //! While a checkpoint is written, the store keeps the old values of changed keys. These count as data, and
@@ -185,7 +185,8 @@ impl MemoryLimit {
     }
 
     fn has_room(&self, store: &Store, growth: Growth) -> bool {
-        store.memory_bytes_with(self.growth.and(growth)) <= self.bytes_max
+        let growth = self.growth.and(growth);
+        store.memory_bytes_with(growth) <= self.bytes_max && store.has_addresses_for(growth)
     }
 
     /// Whether there is room for the result of a delete in a session. These deletes may exceed the memory

@@ -216,17 +216,18 @@ fn a_follower_with_a_lower_limit_refuses_entries_and_the_others_go_on() {
 #[test]
 fn followers_with_room_for_keys_that_were_deleted_take_all_that_a_restarted_leader_takes() {
     let mut world = World::with(3, 2, |settings| {
-        settings.memory_bytes_max = 50 << 10;
+        settings.memory_bytes_max = 70 << 10;
         settings.checkpoint_interval_bytes = 60_000;
     })
     .form();
     // The store's hash table doubles its size for the last of these keys. It does not shrink when they are
     // deleted.
-    for count in 0..230 {
-        world.ask(1, set(&format!("key {count}"), "small")).receipt();
-    }
-    for count in 200..230 {
-        world.ask(1, delete(&format!("key {count}"))).receipt();
+    let keys: Vec<_> = (0..1800_u16).map(u16::to_be_bytes).collect();
+    let sets = keys.iter().map(|key| Mutation::Set { key, value: b"" });
+    let deletes = keys[200..].iter().map(|key| Mutation::Delete { key });
+    for batch in sets.chain(deletes).collect::<Vec<_>>().chunks(100) {
+        let write = Write::Batch(batch.to_vec());
+        world.ask(1, Operation::Write { options: WriteOptions::default(), write }).receipt();
     }
     while world.machine(1).checkpoints.is_empty() {
         write_some(&mut world, 1);

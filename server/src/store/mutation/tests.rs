@@ -4,7 +4,7 @@ use quorate_protocol::request::{Mutation, Range, RangeEnd};
 
 use super::*;
 use crate::mutant::{Mutant, finds};
-use crate::store::Applied;
+use crate::store::{Applied, Stored};
 
 const NEW: WriteResult = WriteResult::Applied { existed: 0 };
 const OLD: WriteResult = WriteResult::Applied { existed: 1 };
@@ -248,6 +248,19 @@ fn only_keys_with_a_deadline_pay_for_it_and_never_more_than_the_leader_has_expec
     assert_eq!(after(Action::Retime(Expiry::Never)), plain);
     after(Action::Delete);
     assert_eq!(after(put(&value, Expiry::After(5))), expiring);
+}
+
+#[test]
+fn a_first_deadline_takes_no_more_than_the_leader_has_expected_whatever_the_size_of_the_record() {
+    let (mut log, bytes) = (Log::new(), [7; 1100]);
+    for (key, size) in [1, 17, 500].into_iter().flat_map(|key| (0..bytes.len()).map(move |size| (key, size)))
+    {
+        log.write(1, Write::Steps(vec![step(&bytes[..key], put(&bytes[..size], Expiry::Never))]));
+        let retime = step(&bytes[..key], Action::Retime(Expiry::After(5)));
+        let expected = log.store.memory_bytes_with(growth(&retime, &log.store));
+        log.write(1, Write::Steps(vec![retime]));
+        assert!(log.store.memory_bytes() <= expected, "a key of {key} bytes, and a value of {size}");
+    }
 }
 
 #[test]

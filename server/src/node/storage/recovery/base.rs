@@ -105,7 +105,7 @@ fn load_checkpoint(
     store: &mut Store,
 ) -> Result<(Option<Loaded>, Vec<Skipped>), CheckpointError> {
     let path = directory.checkpoint();
-    match checkpoint::restore_all(store, |on_item| checkpoint::load_newest(disk, &path, owner, on_item)) {
+    match checkpoint::load_newest(disk, &path, owner, |item| item.restore(store)) {
         Ok(mut loaded) => {
             let skipped = loaded.as_mut().map(|loaded| std::mem::take(&mut loaded.skipped));
             Ok((loaded, skipped.unwrap_or_default()))

@@ -1,10 +1,4 @@
-//! The hash table of all keys.
-//!
-//! Most of the cost of a write here is waiting for memory. The table's control bytes, the key's slot and its
-//! value are in three places, and with many keys each access misses every cache. [`Table::look_ahead`] loads
-//! the data for a batch of keys before the writes begin. These loads do not depend on each other, so the
-//! processor waits for all of them at once. A key's hash is computed only once, for this load and for the
-//! write.
+//! The hash table, which finds the address of a key's record.
 //!
 //! A single large table would have to double when it is full, and move every key. For a million keys that
 //! takes half a second. All replicas would do it at the same entry, and none would answer meanwhile. So there
@@ -19,23 +13,16 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::hint::black_box;
-use std::ops::Index;
 
 use hashbrown::HashTable;
-use smallvec::SmallVec;
 
-use super::{Key, Stored};
+use super::records::{Address, Moved, Records};
 
-/// The number of keys to prefetch at once. It is large enough to use all memory accesses that a processor runs
-/// in parallel, and small enough that the data stays in the L1 cache (32 KiB or more) until it is used.
-pub const AHEAD: usize = 32;
+/// The size of a slot, including its control byte.
+const SLOT_BYTES: u64 = size_of::<Address>() as u64 + 1;
 
-/// The size of a cache line in bytes.
-const LINE_BYTES: usize = 64;
-
-/// For each key, this number of cache lines of its value is loaded ahead. The processor itself prefetches the
-/// lines after them.
-const LINES: usize = 4;
+/// The number of slots in the smallest hash table.
+const SLOTS_MIN: u64 = 4;
 
 /// The number of keys that fit into a part: 7 of 8 of its 1024 slots.
 const PART_KEYS: usize = 896;
@@ -48,7 +35,7 @@ const DIVIDED_KEYS: usize = PART_KEYS / 8 * 7;
 /// key's part. The lowest bits of this number are the same for all keys of a part.
 #[derive(Debug, Default)]
 struct Part {
-    keys: HashTable<(Key, Stored)>,
+    keys: HashTable<Address>,
     /// How many of the lowest bits of [`end_of`]'s result are the same for all keys of this part.
     bits: u32,
 }
@@ -60,6 +47,8 @@ pub(super) struct Table {
     /// this list, whose length is a power of two.
     places: Vec<u32>,
     len: usize,
+    /// The largest number of keys that the table has held.
+    len_max: usize,
     /// The number of times that a key moved because its part was full.
     #[cfg(test)]
     moved: usize,
@@ -74,6 +63,7 @@ impl Default for Table {
             parts: vec![Part::default()],
             places: vec![0],
             len: 0,
+            len_max: 0,
             #[cfg(test)]
             moved: 0,
             hashes: RandomState::new(),
@@ -86,7 +76,12 @@ impl Table {
         self.len
     }
 
+    pub(super) fn len_max(&self) -> usize {
+        self.len_max
+    }
+
     /// The hash of a key, by which the other methods find it.
+    #[inline]
     pub(super) fn hash(&self, key: &[u8]) -> u64 {
         hash_with(&self.hashes, key)
     }
@@ -96,52 +91,57 @@ impl Table {
         self.places[end_of(hash) & (self.places.len() - 1)] as usize
     }
 
-    pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<&Stored> {
-        let found = self.parts[self.part(hash)].keys.find(hash, |(present, _)| present[..] == *key);
-        found.map(|(_, stored)| stored)
+    #[inline]
+    pub(super) fn find(&self, records: &Records, hash: u64, key: &[u8]) -> Option<Address> {
+        self.parts[self.part(hash)].keys.find(hash, |address| records.key(*address) == key).copied()
     }
 
-    pub(super) fn get_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Stored> {
-        let part = self.part(hash);
-        let found = self.parts[part].keys.find_mut(hash, |(present, _)| present[..] == *key);
-        found.map(|(_, stored)| stored)
+    /// The slot that probably has the key with this hash. This reads neither the slot nor a record, because the
+    /// processor would have to wait for them.
+    #[inline]
+    pub(super) fn guess(&self, hash: u64) -> Option<&Address> {
+        self.parts[self.part(hash)].keys.find(hash, |_| true)
     }
 
-    /// Looks up many keys, which must all exist. Their data is prefetched for [`AHEAD`] keys at a time.
-    pub(super) fn get_all<'a>(
-        &'a self,
-        mut keys: impl Iterator<Item = &'a Key>,
-    ) -> impl Iterator<Item = (&'a Key, &'a Stored)> {
-        let batches = std::iter::from_fn(move || {
-            let batch: SmallVec<[_; AHEAD]> =
-                keys.by_ref().take(AHEAD).map(|key| (self.hash(key), key)).collect();
-            self.look_ahead(batch.iter().map(|(hash, _)| *hash));
-            (!batch.is_empty()).then_some(batch)
-        });
-        batches
-            .flatten()
-            .map(|(hash, key)| (key, self.get(hash, key).expect("the caller knows that the key exists")))
-    }
-
-    /// Inserts a key. The caller has checked with [`get_mut`](Self::get_mut) that the key is absent.
-    pub(super) fn insert(&mut self, hash: u64, key: Key, stored: Stored) {
+    /// Inserts a record whose key is new. It is inlined, as the stores of a call would wait behind those to the table.
+    #[inline(always)]
+    pub(super) fn insert(&mut self, records: &Records, hash: u64, address: Address) {
         while self.parts[self.part(hash)].is_full() {
-            self.make_room(hash);
+            self.make_room(records, hash);
         }
-        self.place(hash, (key, stored));
+        self.place(records, hash, address);
         self.len += 1;
+        self.len_max = self.len_max.max(self.len);
     }
 
-    pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Stored> {
+    /// Inserts a few records whose keys are new, and waits for the table's memory only once.
+    pub(super) fn insert_all(&mut self, records: &Records, new: &[(u64, Address)]) {
+        for (hash, _) in new {
+            black_box(self.guess(*hash));
+        }
+        new.iter().for_each(|(hash, address)| self.insert(records, *hash, *address));
+    }
+
+    pub(super) fn remove(&mut self, records: &Records, hash: u64, key: &[u8]) -> Option<Address> {
         let part = self.part(hash);
-        let found = self.parts[part].keys.find_entry(hash, |(present, _)| present[..] == *key).ok()?;
+        let found = self.parts[part].keys.find_entry(hash, |address| records.key(*address) == key).ok()?;
         self.len -= 1;
-        Some(found.remove().0.1)
+        Some(found.remove().0)
     }
 
-    fn place(&mut self, hash: u64, key: (Key, Stored)) {
+    /// Follows a record that has moved. `hash` is that of its key.
+    pub(super) fn follow(&mut self, hash: u64, Moved { from, to }: Moved) {
+        let part = self.part(hash);
+        *self.parts[part].keys.find_mut(hash, |address| *address == from).expect("the table has every key") =
+            to;
+    }
+
+    #[inline(always)]
+    fn place(&mut self, records: &Records, hash: u64, address: Address) {
         let (part, hashes) = (self.part(hash), &self.hashes);
-        self.parts[part].keys.insert_unique(hash, key, |(key, _)| hash_with(hashes, key));
+        self.parts[part]
+            .keys
+            .insert_unique(hash, address, |address| hash_with(hashes, records.key(*address)));
     }
 
     /// Creates all parts for this number of keys at once, if the table is empty. Without this, the table
@@ -157,7 +157,8 @@ impl Table {
 
     /// Makes room in the part for this hash. A part with many keys is split. Otherwise deleted keys occupy
     /// its slots, and it is rebuilt without them.
-    fn make_room(&mut self, hash: u64) {
+    #[cold]
+    fn make_room(&mut self, records: &Records, hash: u64) {
         let part = self.part(hash);
         let full = std::mem::replace(&mut self.parts[part].keys, HashTable::with_capacity(PART_KEYS));
         if full.len() >= DIVIDED_KEYS {
@@ -167,13 +168,10 @@ impl Table {
         {
             self.moved += full.len();
         }
-        // Few writes reach each part, so its keys are not in the processor's caches. This loop loads them
-        // first. Its loads do not depend on each other, so the processor waits for many of them at once.
-        for (key, _) in &full {
-            touch(key, 1);
-        }
-        for key in full {
-            self.place(self.hash(&key.0), key);
+        // The records are all over the memory. Loading them first lets the processor wait for many at once.
+        records.look_at_keys(full.iter().copied());
+        for address in full {
+            self.place(records, self.hash(records.key(address)), address);
         }
     }
 
@@ -193,32 +191,6 @@ impl Table {
         }
         self.parts.push(new);
     }
-
-    #[cfg(test)]
-    pub(super) fn iter(&self) -> impl Iterator<Item = &(Key, Stored)> {
-        self.parts.iter().flat_map(|part| &part.keys)
-    }
-
-    /// Loads the data of the first [`AHEAD`] keys with these hashes into the processor's caches.
-    ///
-    /// A look-up reads three places in turn: the hash table's control byte, the key's slot, and the value.
-    /// Each loop below loads one of these for all keys. The loops are short, because the processor overlaps
-    /// only loads that are at most a few hundred instructions apart.
-    pub(super) fn look_ahead(&self, hashes: impl Iterator<Item = u64>) {
-        let mut found = [None; AHEAD];
-        for (found, hash) in found.iter_mut().zip(hashes) {
-            // The keys are not compared, because the processor would have to wait for the memory of each key.
-            *found = self.parts[self.part(hash)].keys.find(hash, |_| true);
-        }
-        let mut values = [[].as_slice(); AHEAD];
-        for (value, (key, stored)) in values.iter_mut().zip(found.iter().flatten()) {
-            black_box(key.len());
-            *value = &stored.bytes;
-        }
-        for value in values {
-            touch(value, LINES * LINE_BYTES);
-        }
-    }
 }
 
 impl Part {
@@ -228,16 +200,15 @@ impl Part {
     }
 }
 
-impl Index<&Key> for Table {
-    type Output = Stored;
-
-    fn index(&self, key: &Key) -> &Stored {
-        self.get(self.hash(key), key).expect("the caller knows that the key exists")
-    }
+/// The estimated memory of a table with room for `room` keys, in bytes. The parts fill evenly, so they all split at
+/// about the same time: when more than 7 of 8 slots are taken.
+pub(in crate::store) fn table_bytes(room: u64) -> u64 {
+    if room == 0 { 0 } else { (room * 8).div_ceil(7).next_power_of_two().max(SLOTS_MIN) * SLOT_BYTES }
 }
 
 /// Hashes only the bytes of the key. `hash_one` would also hash their number, which is useful only if several
 /// slices are hashed together.
+#[inline]
 fn hash_with(hashes: &RandomState, key: &[u8]) -> u64 {
     let mut hasher = hashes.build_hasher();
     hasher.write(key);
@@ -248,13 +219,6 @@ fn hash_with(hashes: &RandomState, key: &[u8]) -> u64 {
 /// own hash table uses the bits at both ends.
 fn end_of(hash: u64) -> usize {
     (hash >> 24) as u32 as usize
-}
-
-/// Prefetches up to `bytes_max` bytes from the start of `bytes` into the processor's caches.
-pub(super) fn touch(bytes: &[u8], bytes_max: usize) {
-    let bytes = &bytes[..bytes.len().min(bytes_max)];
-    let lines = bytes.iter().step_by(LINE_BYTES).chain(bytes.last());
-    black_box(lines.fold(0, |all, byte| all | byte));
 }
 
 #[cfg(test)]

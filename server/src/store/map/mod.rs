@@ -1,0 +1,321 @@
+//! The map from keys to their records.
+//!
+//! A key is stored once, in one record with its value, revision and deadline. Three indexes hold the record's
+//! address of four bytes: a hash table, the order of the keys, and the order of the deadlines. A read or a write of
+//! an existing key is one look-up in the hash table. Nothing iterates over that table, because its order differs
+//! between processes.
+//!
+//! With many keys, most of the cost is waiting for memory. [`Map::look_ahead`] loads the data for a batch of keys
+//! before their writes begin. These loads do not depend on each other, so the processor waits for all of them at
+//! once. A key's hash is computed only once, for this load and for the write.
+//!
+//! # Invariants
+//!
+//! - The hash table and the order of the keys have the address of every record, and no other. Only the last few
+//!   keys of a bulk load may be missing from the table.
+//! - The order of the deadlines has exactly the records with a deadline.
+//! - A call moves at most one other record, and splits or merges at most one leaf. So none takes long.
+
+mod leaf;
+mod order;
+mod page;
+mod records;
+mod release;
+mod table;
+
+use std::collections::BTreeSet;
+use std::hint::black_box;
+
+use quorate_protocol::extension::{Item, Record, Timestamp};
+use smallvec::SmallVec;
+
+use super::allocation::tree_bytes;
+use super::stored::stored_bytes;
+use order::Order;
+use records::{Address, Moved, Records};
+use table::Table;
+
+pub(super) use order::ORDER_KEY_BYTES;
+pub(super) use page::record_bytes;
+pub(super) use table::table_bytes;
+
+/// The number of keys to prefetch at once. It is large enough to use all memory accesses that a processor runs
+/// in parallel, and small enough that the data stays in the L1 cache (32 KiB or more) until it is used.
+pub const AHEAD: usize = 32;
+
+/// The most keys of a map. Addresses have 32 bits, and holes and pages that are not full take some of them.
+pub(super) const KEYS_MAX: u64 = 4_000_000_000;
+
+/// The memory that a key uses in the order of the deadlines.
+pub(super) const DEADLINE_BYTES: u64 = tree_bytes(size_of::<(Timestamp, Address)>());
+
+/// The size of a cache line in bytes.
+const LINE_BYTES: usize = 64;
+
+/// What will probably happen to a key. It decides only what is prefetched.
+#[derive(Clone, Copy)]
+pub(super) enum Change {
+    /// Its key, value and attributes will have this size together.
+    Set {
+        content_bytes: usize,
+    },
+    Remove,
+    Other,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Map {
+    records: Records,
+    table: Table,
+    order: Order,
+    deadlines: BTreeSet<(Timestamp, Address)>,
+    /// Fewer than [`AHEAD`] records of a bulk load that are not in the table yet, with their hashes.
+    loading: Vec<(u64, Address)>,
+    /// The size of all keys and values in bytes.
+    bytes: u64,
+    /// The memory of all records in bytes.
+    allocated: u64,
+}
+
+impl Map {
+    pub(super) fn len(&self) -> usize {
+        self.table.len()
+    }
+
+    /// The largest number of keys that the map has held. The hash table keeps room for them.
+    pub(super) fn room(&self) -> usize {
+        self.table.len_max()
+    }
+
+    /// The size of all keys and values in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The memory of the records and of their deadlines in bytes.
+    pub(super) fn allocated(&self) -> u64 {
+        self.allocated + self.deadlines.len() as u64 * DEADLINE_BYTES
+    }
+
+    /// The hash of a key, by which the other methods find it.
+    #[inline]
+    pub(super) fn hash(&self, key: &[u8]) -> u64 {
+        self.table.hash(key)
+    }
+
+    #[inline]
+    pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<Record<'_>> {
+        self.table.find(&self.records, hash, key).map(|address| self.records.get(address).record)
+    }
+
+    /// The keys from `start` on, in order.
+    pub(super) fn ascending<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = Item<'a>> + use<'a> {
+        self.order.ascending(&self.records, start).map(|address| self.records.get(address))
+    }
+
+    /// The keys before `end`, or all without it, from the last to the first.
+    pub(super) fn descending<'a>(&'a self, end: Option<&[u8]>) -> impl Iterator<Item = Item<'a>> + use<'a> {
+        self.order.descending(&self.records, end).map(|address| self.records.get(address))
+    }
+
+    /// The number of keys that have a deadline.
+    pub(super) fn expiring(&self) -> usize {
+        self.deadlines.len()
+    }
+
+    #[inline]
+    pub(super) fn earliest_deadline(&self) -> Option<Timestamp> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// The keys whose deadline is before `now`, the earliest first.
+    pub(super) fn due(&self, now: Timestamp) -> impl Iterator<Item = &[u8]> {
+        let due = self.deadlines.iter().take_while(move |(deadline, _)| *deadline < now);
+        due.map(|(_, address)| self.records.key(*address))
+    }
+
+    /// Loads the data for the first [`AHEAD`] of these changes into the processor's caches.
+    ///
+    /// A look-up reads three places in turn: the hash table's control byte, the address, and the record. Each loop
+    /// loads one of these for all keys. The loops are short, because the processor overlaps only loads that are at
+    /// most a few hundred instructions apart.
+    pub(super) fn look_ahead(&self, changes: impl Iterator<Item = (u64, Change)>) {
+        let changes: SmallVec<[_; AHEAD]> = changes.take(AHEAD).collect();
+        let mut found = [None; AHEAD];
+        for (found, (hash, _)) in found.iter_mut().zip(&changes) {
+            *found = self.table.guess(*hash);
+        }
+        let found =
+            found.iter().zip(&changes).filter_map(|(address, (_, change))| Some((*(*address)?, *change)));
+        self.records.look_ahead(found.clone().map(|(address, _)| address));
+        let leaves = found.filter(|(address, change)| match change {
+            Change::Set { content_bytes } => !self.records.stays(*address, *content_bytes),
+            Change::Remove => true,
+            Change::Other => false,
+        });
+        let leaves: SmallVec<[_; AHEAD]> = leaves.map(|(address, _)| self.records.leaf(address)).collect();
+        self.order.look_ahead(&leaves);
+    }
+
+    /// Sets a key. Returns whether it existed before.
+    #[inline]
+    pub(super) fn put(&mut self, hash: u64, item: &Item<'_>) -> bool {
+        self.index_loaded();
+        let Some(address) = self.table.find(&self.records, hash, item.key) else {
+            self.insert(hash, item);
+            return false;
+        };
+        let old = self.records.get(address).record;
+        let (old_bytes, old_deadline) = (Size::of(&old), old.deadline);
+        let new_bytes = Size::of(&item.record);
+        if old_bytes != new_bytes {
+            self.subtract(item.key, old_bytes);
+            self.count(item.key, new_bytes);
+        }
+        if old_deadline != item.record.deadline {
+            self.change_deadline(address, old_deadline, item.record.deadline);
+        }
+        if !self.records.overwrite(address, item) {
+            self.relocate(hash, address, item);
+        }
+        true
+    }
+
+    /// Removes a key. Returns whether it existed.
+    pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
+        self.index_loaded();
+        let Some(address) = self.table.remove(&self.records, hash, key) else { return false };
+        let old = self.records.get(address).record;
+        let (bytes, deadline) = (Size::of(&old), old.deadline);
+        self.subtract(key, bytes);
+        self.change_deadline(address, deadline, None);
+        self.order.remove(&mut self.records, address);
+        self.free(address);
+        true
+    }
+
+    /// Begins a bulk load of this number of keys into an empty map.
+    pub(super) fn begin_load(&mut self, keys: usize) {
+        self.records.begin_load();
+        self.table.make_parts(keys);
+    }
+
+    /// Like [`put`](Self::put), but much faster for ascending keys, as each is known to be new and to come last.
+    /// A look-up may miss the key until [`end_load`](Self::end_load) is called.
+    pub(super) fn load(&mut self, item: &Item<'_>) {
+        let hash = self.hash(item.key);
+        if !self.order.is_beyond(&self.records, item.key) {
+            self.put(hash, item);
+            return;
+        }
+        let address = self.add(item);
+        self.order.push(&mut self.records, item.key, address);
+        self.loading.push((hash, address));
+        if self.loading.len() == AHEAD {
+            self.index_loaded();
+        }
+    }
+
+    pub(super) fn end_load(&mut self) {
+        self.index_loaded();
+        self.records.end_load();
+    }
+
+    #[inline]
+    fn index_loaded(&mut self) {
+        if !self.loading.is_empty() {
+            self.table.insert_all(&self.records, &self.loading);
+            self.loading.clear();
+        }
+    }
+
+    fn insert(&mut self, hash: u64, item: &Item<'_>) {
+        let address = self.add(item);
+        self.order.insert(&mut self.records, item.key, address);
+        self.table.insert(&self.records, hash, address);
+    }
+
+    /// Adds a record, which is neither in the table nor in the order of the keys yet.
+    fn add(&mut self, item: &Item<'_>) -> Address {
+        let address = self.records.add(item);
+        self.count(item.key, Size::of(&item.record));
+        self.change_deadline(address, None, item.record.deadline);
+        address
+    }
+
+    /// Replaces the record at `from` by one of another class.
+    fn relocate(&mut self, hash: u64, from: Address, item: &Item<'_>) {
+        let to = self.records.add(item);
+        self.records.set_leaf(to, self.records.leaf(from));
+        self.follow(hash, Moved { from, to });
+        self.free(from);
+    }
+
+    /// Removes a record that no index has any more.
+    fn free(&mut self, address: Address) {
+        let Some(moved) = self.records.remove(address) else { return };
+        self.follow(self.hash(self.records.key(moved.to)), moved);
+        // While a class shrinks, its last records move one after the other.
+        let mut next = moved.from.next_to_move().peekable();
+        if next.peek().is_some() {
+            self.look_ahead(next.map(|address| (self.hash(self.records.key(address)), Change::Remove)));
+        }
+    }
+
+    /// Gives all indexes the new address of a record.
+    fn follow(&mut self, hash: u64, moved: Moved) {
+        let deadline = self.records.get(moved.to).record.deadline;
+        self.table.follow(hash, moved);
+        self.order.follow(self.records.leaf(moved.to), moved);
+        self.change_deadline(moved.from, deadline, None);
+        self.change_deadline(moved.to, None, deadline);
+    }
+
+    fn change_deadline(&mut self, address: Address, old: Option<Timestamp>, new: Option<Timestamp>) {
+        if let Some(old) = old {
+            self.deadlines.remove(&(old, address));
+        }
+        if let Some(new) = new {
+            self.deadlines.insert((new, address));
+        }
+    }
+
+    fn count(&mut self, key: &[u8], size: Size) {
+        self.bytes += (key.len() + size.value) as u64;
+        self.allocated += record_bytes(key, size.stored);
+    }
+
+    fn subtract(&mut self, key: &[u8], size: Size) {
+        self.bytes -= (key.len() + size.value) as u64;
+        self.allocated -= record_bytes(key, size.stored);
+    }
+}
+
+/// The size of a value in bytes, without and with its attributes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Size {
+    value: usize,
+    stored: usize,
+}
+
+impl Size {
+    #[inline]
+    fn of(record: &Record<'_>) -> Self {
+        Self { value: record.value.len(), stored: stored_bytes(record) }
+    }
+}
+
+/// Prefetches up to `bytes_max` bytes from the start of `bytes` into the processor's caches.
+#[inline]
+pub(super) fn touch(bytes: &[u8], bytes_max: usize) {
+    let bytes = &bytes[..bytes.len().min(bytes_max)];
+    let (mut all, mut at) = (bytes.last().copied().unwrap_or(0), 0);
+    while let Some(byte) = bytes.get(at) {
+        all |= byte;
+        at += LINE_BYTES;
+    }
+    black_box(all);
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,230 @@
+//! The ordered index: the addresses of all records, sorted by key.
+//!
+//! The addresses are in leaves, and a small tree finds the leaf for a key. Only that tree has copies of keys, one
+//! for each leaf. A record knows its leaf. So only a new key is compared with others; one that moves or is removed
+//! is found by its address.
+//!
+//! # Invariants
+//!
+//! - A leaf has the keys from its start to the next leaf's. The first leaf starts at the empty key.
+//! - A leaf is empty only if there is no other.
+
+use std::collections::BTreeMap;
+use std::hint::black_box;
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+
+use slab::Slab;
+
+use super::leaf::{LEAF_KEYS_MAX, Leaf, Slot};
+use super::records::{Address, Moved, Records};
+
+/// Neighbours are merged if they have at most this many keys together. So a merge is not soon followed by a split.
+const MERGED_KEYS_MAX: usize = LEAF_KEYS_MAX / 4 * 3;
+
+/// A shrinking leaf looks at its neighbours whenever its number of keys is a multiple of this.
+const MERGE_STEP_KEYS: usize = 16;
+
+/// A scan loads this many records at once.
+const GROUP_KEYS: usize = 16;
+
+/// The memory of this index for each key, if leaves are 69 % full, as keys in random order leave them. Full leaves
+/// take 7 bytes for each key, and half-full ones take 14.
+pub(in crate::store) const ORDER_KEY_BYTES: u64 = 10;
+
+/// The lowest key that a leaf may have. It sorts as the key does, but mostly by a comparison of two numbers.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Start {
+    /// The first 16 bytes, filled up with zeros.
+    head: (u64, u64),
+    head_bytes: u8,
+    tail: Box<[u8]>,
+}
+
+impl Start {
+    fn of(key: &[u8]) -> Self {
+        let mut bytes = [0; 16];
+        let (head, tail) = key.split_at(key.len().min(bytes.len()));
+        bytes[..head.len()].copy_from_slice(head);
+        let number = u128::from_be_bytes(bytes);
+        Self { head: ((number >> 64) as u64, number as u64), head_bytes: head.len() as u8, tail: tail.into() }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Order {
+    /// The number of each leaf, by its start.
+    starts: BTreeMap<Start, u32>,
+    /// The leaves are boxed, so that little is copied when this list grows.
+    leaves: Slab<Box<(Start, Leaf)>>,
+    /// The number of the last leaf.
+    last: u32,
+}
+
+impl Default for Order {
+    fn default() -> Self {
+        let mut order = Self { starts: BTreeMap::new(), leaves: Slab::new(), last: 0 };
+        order.last = order.add_leaf(b"");
+        order
+    }
+}
+
+impl Order {
+    /// Whether a key sorts after all others.
+    #[inline]
+    pub(super) fn is_beyond(&self, records: &Records, key: &[u8]) -> bool {
+        self.slots(self.last).last().is_none_or(|last| records.key(last.address) < key)
+    }
+
+    /// Adds a record whose key [is beyond](Self::is_beyond) all others. Ascending keys leave full leaves.
+    pub(super) fn push(&mut self, records: &mut Records, key: &[u8], address: Address) {
+        if self.slots(self.last).len() == LEAF_KEYS_MAX {
+            self.last = self.add_leaf(key);
+        }
+        self.leaf_mut(self.last).push(records, key, address);
+        records.set_leaf(address, self.last);
+    }
+
+    /// Adds a record whose key is new.
+    pub(super) fn insert(&mut self, records: &mut Records, key: &[u8], address: Address) {
+        if self.is_beyond(records, key) {
+            return self.push(records, key, address);
+        }
+        let mut leaf = self.leaf_for(key);
+        if self.slots(leaf).len() == LEAF_KEYS_MAX {
+            self.split(records, leaf);
+            leaf = self.leaf_for(key);
+        }
+        self.leaf_mut(leaf).insert(records, key, address);
+        records.set_leaf(address, leaf);
+    }
+
+    /// Follows a record of `leaf` that has moved.
+    pub(super) fn follow(&mut self, leaf: u32, moved: Moved) {
+        self.leaf_mut(leaf).follow(moved);
+    }
+
+    pub(super) fn remove(&mut self, records: &mut Records, address: Address) {
+        let leaf = records.leaf(address);
+        self.leaf_mut(leaf).remove(address);
+        let keys = self.slots(leaf).len();
+        if keys <= LEAF_KEYS_MAX / 2 && keys.is_multiple_of(MERGE_STEP_KEYS) {
+            self.maybe_merge(records, leaf);
+        }
+    }
+
+    /// Loads these leaves into the processor's caches: first their lengths, then their slots.
+    pub(super) fn look_ahead(&self, leaves: &[u32]) {
+        let leaves = leaves.iter().map(|leaf| self.leaf(*leaf));
+        black_box(leaves.clone().fold(0, |all, leaf| all | leaf.slots().len()));
+        leaves.for_each(Leaf::look_ahead);
+    }
+
+    /// The records from `start` on.
+    pub(super) fn ascending<'a>(
+        &'a self,
+        records: &'a Records,
+        start: &[u8],
+    ) -> impl Iterator<Item = Address> + use<'a> {
+        let first = self.leaf(self.leaf_for(start));
+        let later = self.between(Excluded(&Start::of(start)), Unbounded).map(|leaf| self.slots(leaf));
+        let leaves = [&first.slots()[first.count_before(records, start)..]].into_iter().chain(later);
+        leaves.flat_map(|slots| slots.chunks(GROUP_KEYS)).flat_map(|group| loaded(records, group))
+    }
+
+    /// The records before `end`, or all without it, from the last to the first.
+    pub(super) fn descending<'a>(
+        &'a self,
+        records: &'a Records,
+        end: Option<&[u8]>,
+    ) -> impl Iterator<Item = Address> + use<'a> {
+        let mut leaves =
+            self.between(Unbounded, end.map(Start::of).as_ref().map_or(Unbounded, Included)).rev();
+        let last = self.leaf(leaves.next().expect("the first leaf starts at the empty key"));
+        let last = end.map_or(last.slots(), |end| &last.slots()[..last.count_before(records, end)]);
+        let leaves = [last].into_iter().chain(leaves.map(|leaf| self.slots(leaf)));
+        leaves.flat_map(|slots| slots.rchunks(GROUP_KEYS)).flat_map(|group| loaded(records, group).rev())
+    }
+
+    fn leaf(&self, leaf: u32) -> &Leaf {
+        &self.leaves[leaf as usize].1
+    }
+
+    fn leaf_mut(&mut self, leaf: u32) -> &mut Leaf {
+        &mut self.leaves[leaf as usize].1
+    }
+
+    fn slots(&self, leaf: u32) -> &[Slot] {
+        self.leaf(leaf).slots()
+    }
+
+    /// The leaves that start between two keys.
+    fn between<'a>(
+        &'a self,
+        from: Bound<&Start>,
+        to: Bound<&Start>,
+    ) -> impl DoubleEndedIterator<Item = u32> + use<'a> {
+        self.starts.range((from, to)).map(|(_, leaf)| *leaf)
+    }
+
+    fn leaf_for(&self, key: &[u8]) -> u32 {
+        let mut leaves = self.between(Unbounded, Included(&Start::of(key)));
+        leaves.next_back().expect("the first leaf starts at the empty key")
+    }
+
+    fn add_leaf(&mut self, start: &[u8]) -> u32 {
+        // There are fewer leaves than addresses, so the number fits.
+        let number = self.leaves.insert(Box::new((Start::of(start), Leaf::default()))) as u32;
+        self.starts.insert(Start::of(start), number);
+        number
+    }
+
+    fn split(&mut self, records: &mut Records, leaf: u32) {
+        let half = LEAF_KEYS_MAX / 2;
+        let new = self.add_leaf(records.key(self.slots(leaf)[half].address));
+        self.hand_over(records, leaf, half, new);
+    }
+
+    /// Merges a leaf with a neighbour, if it is empty or both are small.
+    fn maybe_merge(&mut self, records: &mut Records, leaf: u32) {
+        let (start, keys) = (&self.leaves[leaf as usize].0, self.slots(leaf).len());
+        let fits = |other: &u32| keys == 0 || keys + self.slots(*other).len() <= MERGED_KEYS_MAX;
+        let before = self.between(Unbounded, Excluded(start)).next_back().filter(fits);
+        let after = || self.between(Excluded(start), Unbounded).next().filter(fits);
+        let pair = before.map(|before| (before, leaf)).or_else(|| Some((leaf, after()?)));
+        let Some((left, right)) = pair else { return };
+        self.hand_over(records, right, 0, left);
+        self.starts.remove(&self.leaves.remove(right as usize).0);
+    }
+
+    /// Moves all but the first `kept` keys of the leaf `from` to the end of the leaf `to`.
+    fn hand_over(&mut self, records: &mut Records, from: u32, kept: usize, to: u32) {
+        let (source, target) = self.leaves.get2_mut(from as usize, to as usize).expect("both leaves exist");
+        source.1.slots()[kept..].iter().for_each(|slot| records.set_leaf(slot.address, to));
+        source.1.hand_over(records, kept, &mut target.1);
+        if self.last == from {
+            self.last = to;
+        }
+    }
+
+    /// Checks the invariants, and returns the number of leaves.
+    #[cfg(test)]
+    pub(super) fn check(&self, records: &Records) -> usize {
+        assert_eq!(self.starts.len(), self.leaves.len());
+        assert_eq!(self.starts.values().next_back(), Some(&self.last));
+        for (start, &number) in &self.starts {
+            let (its_start, leaf) = &*self.leaves[number as usize];
+            leaf.check(records);
+            assert!(its_start == start && (!leaf.slots().is_empty() || self.leaves.len() == 1));
+            for &Slot { address, .. } in leaf.slots() {
+                assert_eq!((records.leaf(address), self.leaf_for(records.key(address))), (number, number));
+            }
+        }
+        self.leaves.len()
+    }
+}
+
+fn loaded<'a>(records: &Records, group: &'a [Slot]) -> impl DoubleEndedIterator<Item = Address> + use<'a> {
+    let addresses = group.iter().map(|slot| slot.address);
+    records.look_ahead(addresses.clone());
+    addresses
+}

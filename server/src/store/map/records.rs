@@ -1,0 +1,230 @@
+//! The records of all keys, packed in pages.
+//!
+//! The records of a class lie one after the other, as in an array. A removed record leaves a hole, which the next
+//! new record of its class takes. If a class has too many holes, its last record moves into one. The free
+//! end of a page goes back to the system. So the memory follows the data, whatever was written and deleted before.
+//!
+//! # Invariants
+//!
+//! - All pages of a class are full, except the last one. A hole counts as a record here.
+//! - A class has at most [`HOLES_MAX`] holes.
+//! - An address depends only on the calls so far, never on the machine or on a hash.
+
+use std::hint::black_box;
+use std::thread::{self, JoinHandle};
+
+use quorate_protocol::extension::Item;
+use slab::Slab;
+
+use super::page::{self, PAGE_RECORDS, Page};
+use super::{AHEAD, LINE_BYTES, touch};
+
+/// With this many holes, records seldom move while about as many are added as removed.
+const HOLES_MAX: usize = 64;
+
+/// A class with fewer pages is not worth a thread.
+const UNPREPARED_PAGES: usize = 2;
+
+/// For each record, this number of cache lines is loaded ahead. The processor itself prefetches the lines after
+/// them.
+const LINES: usize = 4;
+
+/// Where a record is: the number of its page, and its place there.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Address(u32);
+
+impl Address {
+    fn new(page: usize, at: usize) -> Self {
+        Self(u32::try_from(page * PAGE_RECORDS + at).expect("a leader refuses more keys than `KEYS_MAX`"))
+    }
+
+    /// For every [`AHEAD`]th address, those of its page down to the next such address. They are the next to move if
+    /// this one has.
+    pub(super) fn next_to_move(self) -> impl Iterator<Item = Self> {
+        let count = if self.at() % AHEAD == AHEAD - 1 { AHEAD as u32 - 1 } else { 0 };
+        (self.0 - count..self.0).map(Self)
+    }
+
+    fn page(self) -> usize {
+        self.0 as usize / PAGE_RECORDS
+    }
+
+    fn at(self) -> usize {
+        self.0 as usize % PAGE_RECORDS
+    }
+}
+
+/// A record that has another address now. The indexes must follow it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Moved {
+    pub(super) from: Address,
+    pub(super) to: Address,
+}
+
+#[derive(Debug, Default)]
+struct Class {
+    pages: Vec<usize>,
+    /// The number of records and holes.
+    places: usize,
+    holes: Vec<Address>,
+    /// The thread that prepares the next page during a bulk load.
+    next_page: Option<JoinHandle<Page>>,
+}
+
+impl Class {
+    /// Page faults take almost half of a bulk load. So a class that grows in one has another thread make its next
+    /// page resident. If the process may start no thread, the faults happen here.
+    fn new_page(&mut self, number: usize, is_loading: bool) -> Page {
+        let prepared = self.prepared_page();
+        if is_loading && self.pages.len() >= UNPREPARED_PAGES {
+            self.next_page =
+                thread::Builder::new().name("restore".into()).spawn(move || Page::resident(number)).ok();
+        }
+        prepared.unwrap_or_else(|| Page::new(number))
+    }
+
+    fn prepared_page(&mut self) -> Option<Page> {
+        self.next_page.take()?.join().ok()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Records {
+    pages: Slab<Page>,
+    classes: Vec<Class>,
+    is_loading: bool,
+}
+
+impl Records {
+    #[inline]
+    pub(super) fn get(&self, address: Address) -> Item<'_> {
+        self.pages[address.page()].get(address.at())
+    }
+
+    #[inline]
+    pub(super) fn key(&self, address: Address) -> &[u8] {
+        self.pages[address.page()].key(address.at())
+    }
+
+    /// The leaf of the ordered index that has the record.
+    pub(super) fn leaf(&self, address: Address) -> u32 {
+        self.pages[address.page()].leaf(address.at())
+    }
+
+    #[inline]
+    pub(super) fn set_leaf(&mut self, address: Address, leaf: u32) {
+        self.pages[address.page()].set_leaf(address.at(), leaf);
+    }
+
+    /// Whether a record keeps its address if its key, value and attributes get `content_bytes` together.
+    #[inline]
+    pub(super) fn stays(&self, address: Address, content_bytes: usize) -> bool {
+        self.pages[address.page()].class() == page::class_by_size(content_bytes)
+    }
+
+    pub(super) fn begin_load(&mut self) {
+        self.is_loading = true;
+    }
+
+    /// Gives back the memory that was made resident for records that have not come.
+    pub(super) fn end_load(&mut self) {
+        self.is_loading = false;
+        for class in &mut self.classes {
+            if class.prepared_page().is_some()
+                && let Some(last) = class.pages.last()
+            {
+                self.pages[*last].release_unused();
+            }
+        }
+    }
+
+    /// Adds a record. The caller must set its leaf.
+    pub(super) fn add(&mut self, item: &Item<'_>) -> Address {
+        let number = page::class(item);
+        if self.classes.len() <= number {
+            self.classes.resize_with(number + 1, Class::default);
+        }
+        let class = &mut self.classes[number];
+        let address = class.holes.pop().unwrap_or_else(|| {
+            let (page, at) = (class.places / PAGE_RECORDS, class.places % PAGE_RECORDS);
+            if at == 0 {
+                let new = class.new_page(number, self.is_loading);
+                class.pages.push(self.pages.insert(new));
+            }
+            class.places += 1;
+            self.pages[class.pages[page]].grow();
+            Address::new(class.pages[page], at)
+        });
+        self.pages[address.page()].fill(address.at(), item);
+        address
+    }
+
+    /// Replaces a record by one with the same key. Returns false, and changes nothing, if their classes differ.
+    #[inline]
+    pub(super) fn overwrite(&mut self, address: Address, item: &Item<'_>) -> bool {
+        let page = &mut self.pages[address.page()];
+        let fits = page.class() == page::class(item);
+        if fits {
+            page.overwrite(address.at(), item);
+        }
+        fits
+    }
+
+    /// Removes a record. Another one may move into its place.
+    #[must_use]
+    pub(super) fn remove(&mut self, address: Address) -> Option<Moved> {
+        let page = &mut self.pages[address.page()];
+        page.clear(address.at());
+        let class = &mut self.classes[page.class()];
+        class.holes.push(address);
+        if class.holes.len() <= HOLES_MAX {
+            return None;
+        }
+        class.places -= 1;
+        let last = Address::new(class.pages[class.places / PAGE_RECORDS], class.places % PAGE_RECORDS);
+        let last_as_hole = class.holes.iter().position(|hole| *hole == last);
+        let hole = class.holes.swap_remove(last_as_hole.unwrap_or(HOLES_MAX));
+        if hole.page() == last.page() {
+            self.pages[last.page()].move_record(last.at(), None, hole.at());
+        } else {
+            let (from, to) = self.pages.get2_mut(last.page(), hole.page()).expect("both pages exist");
+            from.move_record(last.at(), Some(to), hole.at());
+        }
+        if last.at() == 0 {
+            class.pages.pop();
+            self.pages.remove(last.page());
+        } else {
+            self.pages[last.page()].truncate(last.at());
+        }
+        (hole != last).then_some(Moved { from: last, to: hole })
+    }
+
+    /// Loads the start of these records' keys into the processor's caches.
+    #[inline]
+    pub(super) fn look_at_keys(&self, addresses: impl Iterator<Item = Address>) {
+        let first_bytes = addresses.filter_map(|address| self.memory(address).0.first());
+        black_box(first_bytes.fold(0, |all, byte| all | byte));
+    }
+
+    /// Loads the first [`AHEAD`] of these records into the processor's caches.
+    pub(super) fn look_ahead(&self, addresses: impl Iterator<Item = Address>) {
+        let (mut found, mut count) = ([[].as_slice(); AHEAD], 0);
+        for (found, address) in found.iter_mut().zip(addresses) {
+            *found = self.memory(address).1;
+            count += 1;
+        }
+        found[..count].iter().for_each(|bytes| touch(bytes, LINES * LINE_BYTES));
+    }
+
+    #[inline]
+    fn memory(&self, address: Address) -> (&[u8], &[u8]) {
+        self.pages[address.page()].memory(address.at())
+    }
+
+    /// The number of pages, and that of the holes in them.
+    #[cfg(test)]
+    pub(super) fn pages_and_holes(&self) -> (usize, usize) {
+        assert!(self.classes.iter().all(|class| class.holes.len() <= HOLES_MAX));
+        (self.pages.len(), self.classes.iter().map(|class| class.holes.len()).sum())
+    }
+}

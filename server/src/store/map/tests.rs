@@ -1,0 +1,181 @@
+//! The map against a plain model.
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::extension::ValueKind;
+use quorate_protocol::limits;
+
+use super::page::PAGE_RECORDS;
+use super::*;
+use crate::store::Stored;
+
+/// A map, and a model that gets the same calls.
+#[derive(Default)]
+struct Both {
+    map: Map,
+    model: BTreeMap<Vec<u8>, Stored>,
+}
+
+impl Both {
+    fn put(&mut self, key: &[u8], record: Record<'_>) {
+        let existed = self.map.put(self.map.hash(key), &Item { key, record });
+        assert_eq!(existed, self.model.insert(key.to_vec(), Stored::new(record)).is_some());
+        assert_eq!(self.map.get(self.map.hash(key), key), Some(record));
+    }
+
+    fn load(&mut self, key: &[u8], record: Record<'_>) {
+        self.map.load(&Item { key, record });
+        self.model.insert(key.to_vec(), Stored::new(record));
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        assert_eq!(self.map.remove(self.map.hash(key), key), self.model.remove(key).is_some());
+        assert_eq!(self.map.get(self.map.hash(key), key), None);
+    }
+
+    /// Compares everything, and the scans that begin or end at `bound`.
+    fn check(&mut self, bound: &[u8]) {
+        self.map.end_load();
+        let map = &self.map;
+        let all: Vec<_> = self.model.iter().map(|(key, its)| Item { key, record: its.record() }).collect();
+        map.order.check(&map.records);
+        map.look_ahead(all.iter().map(|item| (map.hash(item.key), Change::Remove)));
+        assert!(all.iter().all(|item| map.get(map.hash(item.key), item.key) == Some(item.record)));
+        assert!(map.ascending(b"").eq(all.iter().copied()));
+        assert!(map.descending(None).eq(all.iter().rev().copied()));
+        let (before, after) = all.split_at(all.partition_point(|item| item.key < bound));
+        assert!(map.ascending(bound).eq(after.iter().copied()));
+        assert!(map.descending(Some(bound)).eq(before.iter().rev().copied()));
+
+        let mut expiring: Vec<_> =
+            all.iter().filter_map(|item| Some((item.record.deadline?, item.key))).collect();
+        let deadline = |key| map.get(map.hash(key), key).unwrap().deadline.unwrap();
+        let mut due: Vec<_> = map.due(Timestamp::MAX).map(|key| (deadline(key), key)).collect();
+        assert!(due.is_sorted_by_key(|(deadline, _)| *deadline));
+        due.sort();
+        expiring.sort();
+        assert_eq!(due, expiring);
+
+        let bytes: usize = all.iter().map(|item| item.key.len() + item.record.value.len()).sum();
+        let allocated: u64 = all.iter().map(|item| record_bytes(item.key, stored_bytes(&item.record))).sum();
+        assert_eq!((map.len(), map.bytes(), map.allocated), (all.len(), bytes as u64, allocated));
+    }
+}
+
+#[test]
+fn the_map_is_what_a_plain_model_says_while_it_grows_and_shrinks() {
+    let key = |number: u32| number.to_be_bytes().repeat(if number.is_multiple_of(7) { 6 } else { 1 });
+    let mut bytes = [0; 2000];
+    fastrand::Rng::with_seed(0).fill(&mut bytes);
+    // Few sizes give a class many pages, and many sizes make records change their class.
+    for (seed, sizes) in (0..).zip([0..9, 0..2000, 1000..1100]) {
+        let (mut random, mut both) = (fastrand::Rng::with_seed(seed), Both::default());
+        for step in 0..24_000_u64 {
+            let key = key(random.u32(..3000));
+            let removals_percent = [10, 95, 50, 100][step as usize / 6000];
+            let record = Record {
+                revision: if random.u8(..50) == 0 { step << 48 } else { step },
+                kind: if random.u8(..9) == 0 { ValueKind::HASH } else { ValueKind::STRING },
+                deadline: (random.u8(..3) == 0).then(|| random.u64(1..100)),
+                value: &bytes[bytes.len() - random.usize(sizes.clone())..],
+            };
+            match random.u8(..100) {
+                number if number < removals_percent => both.remove(&key),
+                99 => both.load(&key, record),
+                _ => both.put(&key, record),
+            }
+            if step % 1000 == 999 {
+                both.check(&key);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_record_of_any_size_and_revision_is_read_as_it_was_written() {
+    let (mut both, bytes) = (Both::default(), [0xFF; limits::KEY_BYTES_MAX]);
+    for size in (0..1100).chain([limits::KEY_BYTES_MAX]) {
+        for (revision, deadline) in [((1 << 48) - 1, None), (1, Some(limits::DEADLINE_MAX)), (1 << 48, None)]
+        {
+            both.put(&bytes[..size], Record { deadline, ..Record::plain(revision, b"") });
+            both.put(b"key", Record { deadline, ..Record::plain(revision, &bytes[..size]) });
+        }
+    }
+    both.check(b"key");
+}
+
+#[test]
+fn a_scan_begins_and_ends_at_any_key_and_between_any_two() {
+    let mut both = Both::default();
+    both.check(b"");
+    (0..300_u16).for_each(|key| both.load(&(2 * key + 1).to_be_bytes(), Record::plain(1, b"")));
+    both.map.end_load();
+    for bound in 0..=600_u16 {
+        let (key, before) = (bound.to_be_bytes(), usize::from(bound / 2));
+        assert_eq!(
+            (both.map.descending(Some(&key)).count(), both.map.ascending(&key).count()),
+            (before, 300 - before)
+        );
+    }
+}
+
+#[test]
+fn keys_that_extend_each_other_or_differ_in_one_bit_are_in_order() {
+    for (seed, prefix_bytes) in (0..).zip([0, 13, limits::KEY_BYTES_MAX - 5]) {
+        let (mut random, mut both) = (fastrand::Rng::with_seed(seed), Both::default());
+        let mut key = || {
+            let end: Vec<_> =
+                (0..random.usize(..=5)).map(|_| [0, 1, 0x80, 0xFF][random.usize(..4)]).collect();
+            [vec![0; prefix_bytes], end].concat()
+        };
+        for _ in 0..800 {
+            both.put(&key(), Record::plain(1, b""));
+            both.put(&key(), Record::plain(1, b""));
+            both.remove(&key());
+            let bound = [key(), key()[prefix_bytes..].to_vec()].concat();
+            let (after, before) =
+                (both.map.ascending(&bound).next(), both.map.descending(Some(&bound)).next());
+            let key_of = |(key, _): (&Vec<u8>, _)| key.clone();
+            assert_eq!(
+                after.map(|item| item.key.to_vec()),
+                both.model.range(bound.clone()..).next().map(key_of)
+            );
+            assert_eq!(
+                before.map(|item| item.key.to_vec()),
+                both.model.range(..bound).next_back().map(key_of)
+            );
+        }
+        both.check(&key());
+    }
+}
+
+#[test]
+fn a_bulk_load_fills_its_leaves_and_takes_keys_out_of_order_too() {
+    let mut both = Both::default();
+    both.map.begin_load(2560);
+    (0..2560_u16).for_each(|key| both.load(&key.to_be_bytes(), Record::plain(1, b"first")));
+    assert_eq!((both.map.order.check(&both.map.records), both.map.records.pages_and_holes()), (20, (5, 0)));
+    for key in [4000_u16, 4000, 7, 4001, 3500, 4002] {
+        both.load(&key.to_be_bytes(), Record::plain(2, b"a value of another class"));
+    }
+    both.remove(&4002_u16.to_be_bytes());
+    both.check(b"");
+}
+
+#[test]
+fn pages_and_leaves_are_given_back_whichever_keys_go() {
+    let (mut both, keys) = (Both::default(), 20 * PAGE_RECORDS as u32);
+    (0..keys).for_each(|key| both.put(&key.to_be_bytes(), Record::plain(1, &[1; 50])));
+    assert_eq!(both.map.records.pages_and_holes(), (20, 0));
+    (0..keys).filter(|key| key % 10 != 0).for_each(|key| both.remove(&key.to_be_bytes()));
+    assert_eq!(both.map.records.pages_and_holes(), (3, 64));
+    let leaves = both.map.order.check(&both.map.records);
+    assert!(leaves <= both.map.len() / 40, "{leaves} leaves");
+
+    (0..keys).step_by(10).for_each(|key| both.put(&key.to_be_bytes(), Record::plain(2, b"shorter")));
+    assert_eq!(both.map.records.pages_and_holes(), (1 + 2, 64), "the old class keeps only holes");
+    both.check(b"");
+    (0..keys).step_by(10).for_each(|key| both.remove(&key.to_be_bytes()));
+    both.check(b"");
+    assert_eq!((both.map.records.pages_and_holes(), both.map.order.check(&both.map.records)), ((2, 128), 1));
+}
