@@ -471,8 +471,10 @@ impl Replica {
         if self.batch.is_empty() {
             return outputs;
         }
-        let next = Vec::with_capacity(self.batch.len().min(limits::APPEND_BYTES_MAX));
-        let mut rest = Bytes::from(std::mem::replace(&mut self.batch, next));
+        // The tail keeps these bytes, and would also keep the unused half of a vector that has grown.
+        let mut rest = Bytes::copy_from_slice(&self.batch);
+        self.batch.clear();
+        self.batch.shrink_to(limits::APPEND_BYTES_MAX);
         while !rest.is_empty() {
             let first = self.batch_first;
             let (last, length) = match rest.len() {
