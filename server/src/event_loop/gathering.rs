@@ -6,9 +6,9 @@
 //! for less time than a sync takes.
 //!
 //! So the leader holds entries back while fewer writes are new than were lately unanswered together, and at most until
-//! the disk has rested that long. A single client never waits, and neither does a write that finds the disk idle for
-//! longer. If the writes do not come in time, the leader stops waiting for a while: they may arrive independently of
-//! the answers, or be so many that it is better to sync some while it reads the others.
+//! the disk has rested that long. A client that is alone and awaits each write is not kept waiting, nor is a write that
+//! finds the disk idle for longer. If the writes do not come in time, the leader stops waiting for a while: they may
+//! arrive independently of the answers, or be so many that it is better to sync some while it reads the others.
 //!
 //! The node does not know of this. To it, the disk and the network are a little slower.
 
@@ -73,16 +73,20 @@ impl Gathering {
         }
         (self.unanswered, self.expected) = (unanswered, self.expected.max(unanswered));
         let is_complete = new == 0 || new >= self.expected;
-        let is_late =
-            self.deadline.is_some_and(|deadline| now >= deadline) || self.held_bytes > HELD_BYTES_MAX;
-        if !is_complete && !is_late {
-            self.is_holding = now >= self.paused_until;
+        // The loop may notice the deadline late. A wait that lasted longer has not paid, whatever came meanwhile.
+        let is_late = self.deadline.is_some_and(|deadline| now >= deadline);
+        self.is_holding = !is_complete && !is_late && now >= self.paused_until;
+        if was_holding && is_late {
+            self.give_up(now);
         } else if was_holding && is_complete {
             self.pause /= 2;
-        } else if was_holding {
-            self.pause = (4 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-            self.paused_until = now + self.pause;
         }
+    }
+
+    /// Ends a wait that was in vain.
+    fn give_up(&mut self, now: Time) {
+        self.pause = (4 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+        (self.is_holding, self.paused_until) = (false, now + self.pause);
     }
 
     /// Ends the wait, because something must not wait that follows the entries.
@@ -101,6 +105,9 @@ impl Gathering {
 
     /// Takes the queued commands, unless they are held back or there are none.
     pub(super) fn release(&mut self, now: Time) -> Option<Drain<'_, LogCommand>> {
+        if self.is_holding && self.held_bytes > HELD_BYTES_MAX {
+            self.give_up(now);
+        }
         if self.is_holding || self.held.is_empty() {
             return None;
         }

@@ -120,6 +120,35 @@ fn a_turn_passes_over_few_of_the_keys_that_came_since_a_checkpoint_began() {
     );
 }
 
+/// A node alone, with a sync that never ends: its log has stopped.
+#[test]
+fn a_write_that_comes_during_a_sync_is_held_back_until_another_must_not_wait() {
+    let directory = tempfile::tempdir().unwrap();
+    let event_loop = alone(&directory);
+    turn_until(&event_loop, |_| event_loop.node.borrow().backlog(0).is_some_and(|its| its.stored == 1));
+    event_loop.effects.borrow_mut().writer.log.stop(DEADLINE);
+    let released_after = |value: &[u8]| {
+        write(&event_loop, Write::One(Mutation::Set { key: b"key", value }));
+        event_loop.turn(&mut Vec::new()).unwrap();
+        event_loop.effects.borrow().gathering.released()
+    };
+    assert_eq!([&b"first"[..], b"held", b"held", &[7; 40_000]].map(released_after), [2, 2, 2, 5]);
+}
+
+#[test]
+fn a_node_that_stops_writes_the_entries_that_it_has_held_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let event_loop = alone(&directory);
+    event_loop.turn(&mut Vec::new()).unwrap();
+    write(&event_loop, Write::One(Mutation::Set { key: b"key", value: b"held" }));
+    let mut effects = event_loop.effects.borrow_mut();
+    effects.gathering.begin_turn(Time::ZERO, Some(node::Backlog { stored: 0, unanswered: 2, new: 1 }));
+    event_loop.node.borrow_mut().finish_turn(Time::ZERO, &mut *effects).unwrap();
+    assert_eq!(effects.gathering.released(), 1);
+    assert_eq!(effects.end_threads(), Stopped::Finished);
+    assert_eq!(effects.writer.reader.last(), 2);
+}
+
 #[test]
 fn a_turn_does_not_wait_until_the_files_of_a_damaged_log_are_removed() {
     let directory = tempfile::tempdir().unwrap();

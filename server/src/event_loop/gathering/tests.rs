@@ -105,12 +105,12 @@ fn writes_that_arrive_independently_of_the_answers_hardly_wait() {
 }
 
 /// A leader whose first entry is being stored since the time 0, and that holds its second one back.
-fn holding(entry: &'static [u8]) -> Gathering {
+fn holding() -> Gathering {
     let mut gathering = Gathering::default();
     gathering.push(append(1, b"entry"));
     assert!(gathering.release(Time::ZERO).is_some());
     gathering.begin_turn(STEP, Some(Backlog { stored: 0, unanswered: 2, new: 1 }));
-    gathering.push(append(2, entry));
+    gathering.push(append(2, b"entry"));
     assert!(gathering.release(STEP).is_none());
     gathering
 }
@@ -119,7 +119,7 @@ fn holding(entry: &'static [u8]) -> Gathering {
 fn the_disk_rests_as_long_as_its_last_sync_took_but_not_longer_than_the_limit() {
     let backlog = Some(Backlog { stored: 1, unanswered: 1, new: 1 });
     for (sync, rest) in [(REST_MAX / 4, REST_MAX / 4), (100 * REST_MAX, REST_MAX)] {
-        let mut gathering = holding(b"entry");
+        let mut gathering = holding();
         gathering.begin_turn(sync, backlog);
         assert_eq!([gathering.take_alarm(), gathering.take_alarm()], [Some(sync + rest), None]);
         gathering.begin_turn(sync + rest, backlog);
@@ -129,7 +129,7 @@ fn the_disk_rests_as_long_as_its_last_sync_took_but_not_longer_than_the_limit() 
 
 #[test]
 fn another_command_takes_the_held_entries_along_in_their_order() {
-    let mut gathering = holding(b"entry");
+    let mut gathering = holding();
     gathering.push(LogCommand::Truncate { generation: 1, after: 1 });
     let released: Vec<_> = gathering.release(STEP).unwrap().collect();
     assert!(matches!(released[..], [LogCommand::Append { last: 2, .. }, LogCommand::Truncate { .. }]));
@@ -137,14 +137,27 @@ fn another_command_takes_the_held_entries_along_in_their_order() {
 
 #[test]
 fn a_node_that_no_longer_leads_holds_nothing_back() {
-    let mut gathering = holding(b"entry");
+    let mut gathering = holding();
     gathering.begin_turn(2 * STEP, None);
     assert_eq!(gathering.release(2 * STEP).unwrap().count(), 1);
 }
 
 #[test]
-fn large_entries_are_not_held_back_for_long() {
-    let mut gathering = holding(&[0; HELD_BYTES_MAX + 1]);
-    gathering.begin_turn(2 * STEP, Some(Backlog { stored: 0, unanswered: 2, new: 1 }));
-    assert_eq!(gathering.release(2 * STEP).unwrap().count(), 1);
+fn large_entries_are_not_held_back() {
+    let mut gathering = holding();
+    gathering.push(append(3, &[0; HELD_BYTES_MAX]));
+    assert_eq!(gathering.release(STEP).unwrap().count(), 2);
+}
+
+#[test]
+fn a_wait_has_not_paid_if_its_last_write_came_after_the_deadline() {
+    for (came, waits_again) in [(3 * STEP, true), (5 * STEP, false)] {
+        let mut gathering = holding();
+        gathering.begin_turn(2 * STEP, Some(Backlog { stored: 1, unanswered: 1, new: 1 }));
+        gathering.begin_turn(came, Some(Backlog { stored: 1, unanswered: 2, new: 2 }));
+        gathering.push(append(3, b"entry"));
+        assert_eq!(gathering.release(came).unwrap().count(), 2);
+        gathering.begin_turn(6 * STEP, Some(Backlog { stored: 1, unanswered: 3, new: 1 }));
+        assert_eq!(gathering.is_holding(), waits_again);
+    }
 }
