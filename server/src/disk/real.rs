@@ -40,8 +40,7 @@ impl Disk for RealDisk {
 
     #[cfg(target_os = "linux")]
     fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        // With O_DSYNC, a write returns as if fdatasync had followed it (open(2)).
-        Ok(Arc::new(private_file().custom_flags(libc::O_DIRECT | libc::O_DSYNC).open(path)?))
+        Ok(Arc::new(direct_file(path)?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -97,6 +96,21 @@ fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(0o600);
     options
+}
+
+/// Opens a file for direct writes, each of which returns as if `fdatasync` had followed it (open(2)).
+///
+/// Others read the same file through the page cache, which must then not keep what a write has replaced. Only ext4
+/// and XFS are trusted with that: btrfs got it wrong until 2025.
+#[cfg(target_os = "linux")]
+fn direct_file(path: &Path) -> io::Result<File> {
+    // These numbers are from statfs(2).
+    const EXT4: u32 = 0xEF53;
+    const XFS: u32 = 0x5846_5342;
+    if ![EXT4, XFS].contains(&(rustix::fs::statfs(path)?.f_type as u32)) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    private_file().custom_flags(libc::O_DIRECT | libc::O_DSYNC).open(path)
 }
 
 /// Whether every account has some access to a directory. Access for its group is taken to be intended.
@@ -175,6 +189,19 @@ impl DiskFile for File {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_direct_file_syncs_the_data_of_each_write_but_not_its_times() {
+        let named = tempfile::NamedTempFile::new().unwrap();
+        match direct_file(named.path()) {
+            Ok(file) => {
+                let flags = rustix::fs::fcntl_getfl(file).unwrap().bits().cast_signed();
+                assert_eq!(flags & (libc::O_DIRECT | libc::O_SYNC), libc::O_DIRECT | libc::O_DSYNC);
+            }
+            Err(error) => assert_eq!(error.kind(), io::ErrorKind::Unsupported),
+        }
+    }
 
     #[test]
     fn a_look_at_a_file_that_a_signal_has_interrupted_is_repeated() {

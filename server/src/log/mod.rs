@@ -566,9 +566,11 @@ impl Log {
 
     /// Writes the buffer at the end of the log, directly if possible.
     fn write_buffer(&mut self, sync: bool) -> Result<(), LogError> {
-        let Active { file, path, tail: Tail { offset, .. }, direct, .. } = &mut self.active;
+        let Active { file, path, tail: Tail { offset, size, .. }, direct, .. } = &mut self.active;
         // A direct write makes only its own bytes durable, so all earlier ones must be durable already.
-        let is_direct = sync && self.settings.durability == Durability::Fsync;
+        let are_all_synced = sync && self.settings.durability == Durability::Fsync;
+        // In some kernels before 6.7, ext4 does not sync the new length of a file that such a write has extended.
+        let is_direct = are_all_synced && *offset + self.buffer.len() as u64 <= *size;
         let open = || Direct::open(&*self.disk, path, &**file, *offset);
         if is_direct && let Some(its) = direct.get_or_insert_with(open) {
             match its.append(&self.buffer, *offset) {

@@ -64,6 +64,15 @@ fn a_direct_write_without_space_is_repeated_through_the_page_cache() {
 }
 
 #[test]
+fn a_batch_that_extends_its_file_is_synced_by_a_call_of_its_own() {
+    let disk = SimDisk::default();
+    let mut log = open_simulated(&disk, true);
+    append(&mut log, 1, 1..=300);
+    assert!(log.active.tail.offset > log.active.tail.size && !is_direct(&log));
+    assert_eq!(durable_contents(&disk), indexes(1, 1..=300));
+}
+
+#[test]
 fn nothing_is_written_after_a_failed_direct_write() {
     for (call, failure, for_ever) in [
         (Call::Write, Failure::Broken, false),
@@ -87,6 +96,7 @@ fn a_reader_sees_each_batch_although_it_has_read_the_same_block_before() {
     let (mut log, _) = open(directory.path());
     for last in 1..=40 {
         append(&mut log, 1, last..=last);
+        assert_eq!(is_direct(&log), RealDisk.open_direct(&log.active.path).is_ok());
         assert_eq!(contents(&log.reader()), indexes(1, 1..=last));
     }
 }

@@ -216,6 +216,9 @@ impl Machine {
         random: &mut Random,
     ) -> Result<Found, RecoveryError> {
         self.find_room(now);
+        if self.place.is_multiple_of(2) {
+            self.disk.allow_direct_writes();
+        }
         let settings = plan.node(self.place, random);
         let (directory, log) = (plan.directory(self.place), plan.log(random));
         let opened = process::open(&self.disk, &directory, self.incarnation, log, &settings)?;
