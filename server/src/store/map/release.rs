@@ -8,7 +8,9 @@ use std::mem::MaybeUninit;
 /// Returns the system's pages that lie wholly in `memory`. They can still be written, which maps them again.
 #[allow(unsafe_code, reason = "see the module's documentation")]
 pub(super) fn release(memory: &mut [MaybeUninit<u8>]) {
-    let page_bytes = rustix::param::page_size();
+    // The function of rustix for this crashes under Valgrind, which counts the instructions of the hot paths.
+    // SAFETY: The call has no precondition.
+    let Ok(page_bytes) = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }) else { return };
     let Some(aligned) = memory.get_mut(memory.as_ptr().align_offset(page_bytes)..) else { return };
     let bytes = aligned.len() / page_bytes * page_bytes;
     if bytes > 0 {
