@@ -199,13 +199,17 @@ async fn longest_time_between_writes(client: &Client, nodes: &[u32]) -> Duration
 #[test]
 fn the_time_without_writes_after_a_killed_leader_is_what_another_client_sees() {
     for quorum in sample_or_all(2..=2, 1..=3) {
+        // Only at this quorum does a successor take writes. The proxy of `--link` accepts connections for the dead
+        // leader, so the followers wait for their timeout. Otherwise the failover could be shorter than a stall of
+        // the machine, and this test's client would be redirected together with the load, and wait behind it.
+        let link = if quorum == 2 { "--link 3=0ms" } else { "" };
         // On a machine that stalls, one of the two clients may be held up, or the harness may end before this
         // test's client has seen the failover.
         wait_for("a run in which both see the same", || {
             let directory = tempfile::tempdir().unwrap();
             let arguments = format!(
                 "--quorum {quorum} --durability os --rate 1000 --clients 16 --keys 1000 --probes 0 --warmup 200ms \
-                 --fault 500ms_kill_leader --fault 1500ms_restart_leader --duration 4s"
+                 {link} --fault 500ms_kill_leader --fault 1500ms_restart_leader --duration 4s"
             );
             let child = harness(directory.path(), &arguments).spawn().unwrap();
             let nodes =
