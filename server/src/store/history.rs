@@ -154,7 +154,7 @@ impl History {
 
     /// Records what an entry did to a key. [`make_room`](Self::make_room) must have been called for
     /// that entry.
-    #[inline]
+    #[inline(always)]
     pub(super) fn record(&mut self, index: Index, key: &[u8], event: Event<'_>) {
         if index <= self.oldest || !self.is_kept() {
             return; // The history is disabled, or this entry is too large for it.

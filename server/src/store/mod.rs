@@ -175,16 +175,15 @@ impl Store {
     /// batch of up to [`AHEAD`] entries takes little longer than for one entry. Without prefetching, the
     /// processor would wait for memory at every entry.
     pub fn look_ahead<'a>(&self, entries: impl Iterator<Item = &'a Decoded<'a>> + Clone) {
-        let writes = entries.filter_map(|entry| match &entry.effect {
-            Effect::Write { write, hashes, .. } => Some((write, hashes)),
-            _ => None,
-        });
-        self.history.look_ahead(writes.clone().map(|(write, _)| self.history_bytes(write)).sum());
-        let changes = writes.flat_map(|(write, hashes)| {
+        let (mut changes, mut history_bytes) = (SmallVec::<[_; AHEAD]>::new(), 0);
+        for entry in entries {
+            let Effect::Write { write, hashes, .. } = &entry.effect else { continue };
+            history_bytes += self.history_bytes(write);
             let change = mutation::change(write);
-            hashes.iter().map(move |hash| (*hash, change))
-        });
-        self.map.look_ahead(changes);
+            hashes.iter().take(AHEAD - changes.len()).for_each(|hash| changes.push((*hash, change)));
+        }
+        self.history.look_ahead(history_bytes);
+        self.map.look_ahead(changes.iter().copied());
     }
 
     /// Prefetches for the key `at` of an entry with many keys, and for those after it. [`Self::look_ahead`] reaches
@@ -382,7 +381,7 @@ impl Store {
     }
 
     /// Sets a key. Returns whether it existed before.
-    #[inline]
+    #[inline(always)]
     fn put(&mut self, hash: u64, key: &[u8], record: Record<'_>) -> bool {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.set_aside(key, self.map.get(hash, key));

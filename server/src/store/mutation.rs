@@ -184,8 +184,8 @@ impl Store {
         if user::is_reserved(key) {
             self.reserved = index;
         }
-        let target = Target { index, now, hash: hashes[0], key };
-        WriteResult::Applied { existed: self.set(target, value, ValueKind::STRING, Expiry::Never).into() }
+        self.history.record(index, key, Event::Set { kind: ValueKind::STRING, deadline: None, value });
+        WriteResult::Applied { existed: self.put(hashes[0], key, Record::plain(index, value)).into() }
     }
 
     fn execute_steps(

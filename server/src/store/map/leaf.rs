@@ -9,6 +9,7 @@
 
 use std::cmp::Ordering;
 use std::hint::black_box;
+use std::ops::Range;
 
 use quorate_protocol::limits;
 use smallvec::SmallVec;
@@ -78,13 +79,13 @@ impl Leaf {
         }
     }
 
-    /// Moves all but the first `kept` slots to the end of `other`, whose keys sort before them.
-    pub(super) fn hand_over(&mut self, records: &Records, kept: usize, other: &mut Self) {
-        if let [first, rest @ ..] = &self.slots[kept..] {
+    /// Moves the first or the last slots to the end of `other`, whose keys sort before them.
+    pub(super) fn hand_over(&mut self, records: &Records, slots: Range<usize>, other: &mut Self) {
+        let mut slots = self.slots.drain(slots);
+        if let Some(first) = slots.next() {
             other.push(records, records.key(first.address), first.address);
-            other.slots.extend_from_slice(rest);
+            other.slots.extend(slots);
         }
-        self.slots.truncate(kept);
     }
 
     /// Loads the leaf into the processor's caches.

@@ -14,7 +14,7 @@
 //! - The hash table and the order of the keys have the address of every record, and no other. Only the last few
 //!   keys of a bulk load may be missing from the table.
 //! - The order of the deadlines has exactly the records with a deadline.
-//! - A call moves at most one other record, and splits or merges at most one leaf. So none takes long.
+//! - A call moves at most one other record, and reshapes at most two leaves. So none takes long.
 
 mod leaf;
 mod order;
@@ -140,20 +140,21 @@ impl Map {
     /// loads one of these for all keys. The loops are short, because the processor overlaps only loads that are at
     /// most a few hundred instructions apart.
     pub(super) fn look_ahead(&self, changes: impl Iterator<Item = (u64, Change)>) {
-        let changes: SmallVec<[_; AHEAD]> = changes.take(AHEAD).collect();
-        let mut found = [None; AHEAD];
-        for (found, (hash, _)) in found.iter_mut().zip(&changes) {
-            *found = self.table.guess(*hash);
-        }
-        let found =
-            found.iter().zip(&changes).filter_map(|(address, (_, change))| Some((*(*address)?, *change)));
-        self.records.look_ahead(found.clone().map(|(address, _)| address));
-        let leaves = found.filter(|(address, change)| match change {
-            Change::Set { content_bytes } => !self.records.stays(*address, *content_bytes),
-            Change::Remove => true,
-            Change::Other => false,
+        let (mut found, mut count) = ([(None, Change::Other); AHEAD], 0);
+        changes.take(AHEAD).for_each(|(hash, change)| {
+            found[count] = (self.table.guess(hash), change);
+            count += 1;
         });
-        let leaves: SmallVec<[_; AHEAD]> = leaves.map(|(address, _)| self.records.leaf(address)).collect();
+        let found = found[..count].iter().filter_map(|(address, change)| Some((*(*address)?, change)));
+        self.records.look_ahead(found.clone().map(|(address, _)| address));
+        let mut leaves = SmallVec::<[_; AHEAD]>::new();
+        for (address, change) in found {
+            match change {
+                Change::Set { content_bytes } if self.records.stays(address, *content_bytes) => {}
+                Change::Set { .. } | Change::Remove => leaves.push(self.records.leaf(address)),
+                Change::Other => {}
+            }
+        }
         self.order.look_ahead(&leaves);
     }
 
@@ -165,6 +166,14 @@ impl Map {
             self.insert(hash, item);
             return false;
         };
+        if !self.records.overwrite_alike(address, item) {
+            self.replace(hash, address, item);
+        }
+        true
+    }
+
+    #[inline(never)]
+    fn replace(&mut self, hash: u64, address: Address, item: &Item<'_>) {
         let old = self.records.get(address).record;
         let (old_bytes, old_deadline) = (Size::of(&old), old.deadline);
         let new_bytes = Size::of(&item.record);
@@ -178,7 +187,6 @@ impl Map {
         if !self.records.overwrite(address, item) {
             self.relocate(hash, address, item);
         }
-        true
     }
 
     /// Removes a key. Returns whether it existed.
@@ -229,6 +237,7 @@ impl Map {
         }
     }
 
+    #[inline(never)]
     fn insert(&mut self, hash: u64, item: &Item<'_>) {
         let address = self.add(item);
         self.order.insert(&mut self.records, item.key, address);

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::ops::Range;
 
 use slab::Slab;
 
@@ -21,13 +22,16 @@ use super::records::{Address, Moved, Records};
 /// Neighbours are merged if they have at most this many keys together. So a merge is not soon followed by a split.
 const MERGED_KEYS_MAX: usize = LEAF_KEYS_MAX / 4 * 3;
 
+/// A leaf that takes keys from a full neighbour ends with this many. The rest is for keys that come late.
+const FILLED_KEYS: usize = LEAF_KEYS_MAX - 8;
+
 /// A shrinking leaf looks at its neighbours whenever its number of keys is a multiple of this.
 const MERGE_STEP_KEYS: usize = 16;
 
 /// A scan loads this many records at once.
 const GROUP_KEYS: usize = 16;
 
-/// The memory of this index for each key, if leaves are 69 % full, as keys in random order leave them. Full leaves
+/// The memory of this index for each key, if leaves are about 70 % full, as keys in random order leave them. Full leaves
 /// take 7 bytes for each key, and half-full ones take 14.
 pub(in crate::store) const ORDER_KEY_BYTES: u64 = 10;
 
@@ -91,7 +95,7 @@ impl Order {
         }
         let mut leaf = self.leaf_for(key);
         if self.slots(leaf).len() == LEAF_KEYS_MAX {
-            self.split(records, leaf);
+            self.make_room(records, leaf);
             leaf = self.leaf_for(key);
         }
         self.leaf_mut(leaf).insert(records, key, address);
@@ -178,10 +182,21 @@ impl Order {
         number
     }
 
-    fn split(&mut self, records: &mut Records, leaf: u32) {
-        let half = LEAF_KEYS_MAX / 2;
-        let new = self.add_leaf(records.key(self.slots(leaf)[half].address));
-        self.hand_over(records, leaf, half, new);
+    /// Passes the first keys of a full leaf to the leaf before it, or else splits it. With splits alone, keys that
+    /// come almost in order would leave all leaves half full.
+    fn make_room(&mut self, records: &mut Records, leaf: u32) {
+        let before = self.between(Unbounded, Excluded(&self.leaves[leaf as usize].0)).next_back();
+        if let Some(before) = before.filter(|before| self.slots(*before).len() <= MERGED_KEYS_MAX) {
+            self.hand_over(records, leaf, 0..FILLED_KEYS - self.slots(before).len(), before);
+            let start = records.key(self.slots(leaf)[0].address);
+            self.starts.remove(&std::mem::replace(&mut self.leaves[leaf as usize].0, Start::of(start)));
+            self.starts.insert(Start::of(start), leaf);
+        } else {
+            let half = LEAF_KEYS_MAX / 2;
+            let new = self.add_leaf(records.key(self.slots(leaf)[half].address));
+            self.hand_over(records, leaf, half..LEAF_KEYS_MAX, new);
+            self.replace_last(leaf, new);
+        }
     }
 
     /// Merges a leaf with a neighbour, if it is empty or both are small.
@@ -192,17 +207,21 @@ impl Order {
         let after = || self.between(Excluded(start), Unbounded).next().filter(fits);
         let pair = before.map(|before| (before, leaf)).or_else(|| Some((leaf, after()?)));
         let Some((left, right)) = pair else { return };
-        self.hand_over(records, right, 0, left);
+        self.hand_over(records, right, 0..self.slots(right).len(), left);
+        self.replace_last(right, left);
         self.starts.remove(&self.leaves.remove(right as usize).0);
     }
 
-    /// Moves all but the first `kept` keys of the leaf `from` to the end of the leaf `to`.
-    fn hand_over(&mut self, records: &mut Records, from: u32, kept: usize, to: u32) {
+    /// Moves the first or the last slots of the leaf `from` to the end of the leaf `to`.
+    fn hand_over(&mut self, records: &mut Records, from: u32, slots: Range<usize>, to: u32) {
         let (source, target) = self.leaves.get2_mut(from as usize, to as usize).expect("both leaves exist");
-        source.1.slots()[kept..].iter().for_each(|slot| records.set_leaf(slot.address, to));
-        source.1.hand_over(records, kept, &mut target.1);
-        if self.last == from {
-            self.last = to;
+        source.1.slots()[slots.clone()].iter().for_each(|slot| records.set_leaf(slot.address, to));
+        source.1.hand_over(records, slots, &mut target.1);
+    }
+
+    fn replace_last(&mut self, old: u32, new: u32) {
+        if self.last == old {
+            self.last = new;
         }
     }
 

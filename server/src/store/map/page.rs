@@ -15,7 +15,7 @@ use std::mem;
 
 use quorate_protocol::extension::{Item, Record};
 
-use super::release::release;
+use super::release::{release, system_page_bytes};
 use crate::store::allocation::{allocation, key_bytes};
 use crate::store::stored::{attributes, stored_bytes, unpack};
 use crate::store::{Key, Stored};
@@ -46,8 +46,12 @@ const LARGE: usize = 0;
 /// The class of a record.
 #[inline]
 pub(super) fn class(Item { key, record }: &Item<'_>) -> usize {
-    let revision_fits = record.revision.leading_zeros() >= REVISION_SHIFT;
-    if revision_fits { class_by_size(key.len() + stored_bytes(record)) } else { LARGE }
+    if revision_fits(record) { class_by_size(key.len() + stored_bytes(record)) } else { LARGE }
+}
+
+#[inline]
+fn revision_fits(record: &Record<'_>) -> bool {
+    record.revision >> (u64::BITS - REVISION_SHIFT) == 0
 }
 
 /// The class of a record whose key, value and attributes have `content_bytes` together.
@@ -100,7 +104,7 @@ impl Page {
     pub(super) fn resident(class: usize) -> Self {
         let mut page = Self::new(class);
         if let Self::Cells { bytes, .. } = &mut page {
-            for system_page in bytes.spare_capacity_mut().chunks_mut(rustix::param::page_size()) {
+            for system_page in bytes.spare_capacity_mut().chunks_mut(system_page_bytes()) {
                 black_box(system_page[0].write(0));
             }
         }
@@ -141,7 +145,7 @@ impl Page {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn key(&self, at: usize) -> &[u8] {
         match self {
             Self::Cells { bytes, cell_bytes } => {
@@ -199,6 +203,28 @@ impl Page {
             }
             Self::Large(records) => records[at].stored.replace(record),
         }
+    }
+
+    /// Replaces a plain value in a cell by another one of the same size. Returns false, and changes nothing, in any
+    /// other case.
+    #[inline]
+    pub(super) fn overwrite_alike(&mut self, at: usize, Item { key, record }: &Item<'_>) -> bool {
+        let Self::Cells { bytes, cell_bytes } = self else { return false };
+        let cell = &mut bytes[at * *cell_bytes..][..*cell_bytes];
+        let shape = header(cell) % (1 << REVISION_SHIFT);
+        // With attributes, this is larger than any padding.
+        let padding = (shape >> PADDING_SHIFT) as usize;
+        let start = HEADER_BYTES + key.len();
+        let is_alike = padding <= PADDING_BYTES_MAX
+            && start + record.value.len() + padding == cell.len()
+            && record.is_plain()
+            && revision_fits(record);
+        if is_alike {
+            cell[LEAF_BYTES..HEADER_BYTES]
+                .copy_from_slice(&(record.revision << REVISION_SHIFT | shape).to_le_bytes());
+            cell[start..][..record.value.len()].copy_from_slice(record.value);
+        }
+        is_alike
     }
 
     /// Frees what a record has allocated. Its place must be filled before it is read again.

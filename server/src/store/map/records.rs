@@ -101,7 +101,7 @@ impl Records {
         self.pages[address.page()].get(address.at())
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn key(&self, address: Address) -> &[u8] {
         self.pages[address.page()].key(address.at())
     }
@@ -170,6 +170,12 @@ impl Records {
         fits
     }
 
+    /// A faster [`overwrite`](Self::overwrite), for a small plain value that keeps its size.
+    #[inline]
+    pub(super) fn overwrite_alike(&mut self, address: Address, item: &Item<'_>) -> bool {
+        self.pages[address.page()].overwrite_alike(address.at(), item)
+    }
+
     /// Removes a record. Another one may move into its place.
     #[must_use]
     pub(super) fn remove(&mut self, address: Address) -> Option<Moved> {
@@ -206,14 +212,10 @@ impl Records {
         black_box(first_bytes.fold(0, |all, byte| all | byte));
     }
 
-    /// Loads the first [`AHEAD`] of these records into the processor's caches.
+    /// Loads these records into the processor's caches.
+    #[inline]
     pub(super) fn look_ahead(&self, addresses: impl Iterator<Item = Address>) {
-        let (mut found, mut count) = ([[].as_slice(); AHEAD], 0);
-        for (found, address) in found.iter_mut().zip(addresses) {
-            *found = self.memory(address).1;
-            count += 1;
-        }
-        found[..count].iter().for_each(|bytes| touch(bytes, LINES * LINE_BYTES));
+        addresses.for_each(|address| touch(self.memory(address).1, LINES * LINE_BYTES));
     }
 
     #[inline]

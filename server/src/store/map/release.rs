@@ -5,12 +5,17 @@
 
 use std::mem::MaybeUninit;
 
+/// The size of the system's pages.
+#[allow(unsafe_code, reason = "rustix's `page_size` crashes under valgrind, which counts our instructions")]
+pub(super) fn system_page_bytes() -> usize {
+    // SAFETY: The call takes no pointer, and may be made from any thread.
+    usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("every system has a page size")
+}
+
 /// Returns the system's pages that lie wholly in `memory`. They can still be written, which maps them again.
 #[allow(unsafe_code, reason = "see the module's documentation")]
 pub(super) fn release(memory: &mut [MaybeUninit<u8>]) {
-    // The function of rustix for this crashes under Valgrind, which counts the instructions of the hot paths.
-    // SAFETY: The call has no precondition.
-    let Ok(page_bytes) = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }) else { return };
+    let page_bytes = system_page_bytes();
     let Some(aligned) = memory.get_mut(memory.as_ptr().align_offset(page_bytes)..) else { return };
     let bytes = aligned.len() / page_bytes * page_bytes;
     if bytes > 0 {

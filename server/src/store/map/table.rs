@@ -91,7 +91,7 @@ impl Table {
         self.places[end_of(hash) & (self.places.len() - 1)] as usize
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, records: &Records, hash: u64, key: &[u8]) -> Option<Address> {
         self.parts[self.part(hash)].keys.find(hash, |address| records.key(*address) == key).copied()
     }
@@ -115,6 +115,7 @@ impl Table {
     }
 
     /// Inserts a few records whose keys are new, and waits for the table's memory only once.
+    #[inline(never)]
     pub(super) fn insert_all(&mut self, records: &Records, new: &[(u64, Address)]) {
         for (hash, _) in new {
             black_box(self.guess(*hash));

@@ -163,6 +163,15 @@ fn a_bulk_load_fills_its_leaves_and_takes_keys_out_of_order_too() {
 }
 
 #[test]
+fn keys_that_come_almost_in_order_fill_their_leaves() {
+    let mut both = Both::default();
+    (0..12_000_u16).for_each(|key| both.put(&(key ^ 15).to_be_bytes(), Record::plain(1, b"")));
+    both.check(b"");
+    let leaves = both.map.order.check(&both.map.records);
+    assert!(leaves <= 12_000 / 96, "{leaves} leaves are less than three quarters full");
+}
+
+#[test]
 fn pages_and_leaves_are_given_back_whichever_keys_go() {
     let (mut both, keys) = (Both::default(), 20 * PAGE_RECORDS as u32);
     (0..keys).for_each(|key| both.put(&key.to_be_bytes(), Record::plain(1, &[1; 50])));
