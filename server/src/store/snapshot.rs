@@ -18,6 +18,8 @@ const KEYS_PASSED_MAX: usize = 1024;
 pub(super) struct Snapshot {
     /// The last key that was read. The snapshot has read all keys up to it.
     cursor: Option<Key>,
+    /// The last key of the snapshot; `None` if it has no keys.
+    last: Option<Key>,
     /// The number of keys that the snapshot has not read yet. When none is left, it ends without skipping the
     /// new keys that follow. There are many of these if keys are added in ascending order.
     keys_left: usize,
@@ -36,8 +38,9 @@ impl Snapshot {
     /// Saves a copy of the state of a key that is about to change, if the snapshot still needs it.
     pub(super) fn set_aside(&mut self, key: &[u8], old: Option<Record<'_>>) {
         let is_read = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
+        let is_beyond = self.last.as_deref().is_none_or(|last| key > last);
         // If a key changes several times, only its state before the first change belongs to the snapshot.
-        if !is_read && !self.aside.contains_key(key) {
+        if !is_read && !is_beyond && !self.aside.contains_key(key) {
             let old = old.map(Stored::new);
             self.aside_bytes += aside_bytes(key, old.as_ref());
             if old.is_none()
@@ -74,7 +77,8 @@ pub struct EndedSnapshot(Option<Snapshot>, Option<sessions::Snapshot>);
 impl Store {
     /// Begins a snapshot of the current state. There is only one at a time: a running snapshot is discarded.
     pub fn begin_snapshot(&mut self) {
-        self.snapshot = Some(Snapshot { keys_left: self.map.len(), ..Snapshot::default() });
+        let last = self.map.descending(None).next().map(|item| Key::from_slice(item.key));
+        self.snapshot = Some(Snapshot { last, keys_left: self.map.len(), ..Snapshot::default() });
         self.sessions.begin_snapshot();
     }
 
@@ -169,6 +173,7 @@ mod tests {
                 store.begin_snapshot();
             }
         }
+        assert_eq!(store.snapshot.as_ref().unwrap().memory_bytes(), 0, "it saves nothing for them");
         let mut revisions = Vec::new();
         let more = store.read_snapshot(|Item { record: Record { revision, .. }, .. }| {
             revisions.push(revision);
