@@ -183,7 +183,14 @@ impl<'a> Tally<'a> {
         };
         let events = self.injected.iter().map(|fault| format!("{:.1} s: {}", fault.t_s, fault.action));
         let live = self.turns.last().zip(self.sums.seconds.last()).map_or(live, of_turn);
-        LoadState { live, lag: self.sampler.lag(), events: events.collect(), ..LoadState::default() }
+        let is_first_turn = self.takes_turns && self.turns.is_empty();
+        LoadState {
+            live,
+            is_first_turn,
+            lag: self.sampler.lag(),
+            events: events.collect(),
+            ..LoadState::default()
+        }
     }
 
     /// Fails if no call succeeded.

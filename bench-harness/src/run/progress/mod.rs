@@ -40,6 +40,8 @@ pub struct LoadState {
     pub is_warmup: bool,
     /// Rate and latency of the calls in the last second.
     pub live: Live,
+    /// Whether this is the first turn of a case. Its figures come only when it has ended.
+    pub is_first_turn: bool,
     /// Each follower with its lag in entries and in microseconds.
     pub lag: Vec<(u8, u64, u64)>,
     /// The faults that have happened so far.
@@ -50,7 +52,8 @@ impl LoadState {
     /// Rate and latency of the calls in the last second. None until the first values arrive. If none have
     /// arrived after two seconds, the result is zeros.
     fn figures(&self) -> Option<Live> {
-        (self.live != Live::default() || self.elapsed >= 2 * INTERVAL).then_some(self.live)
+        let are_overdue = self.elapsed >= 2 * INTERVAL && !self.is_first_turn;
+        (self.live != Live::default() || are_overdue).then_some(self.live)
     }
 }
 
@@ -218,6 +221,9 @@ mod tests {
         let at =
             |seconds| words(&LoadState { elapsed: Duration::from_secs(seconds), ..LoadState::default() });
         assert_eq!([at(1), at(2)], ["measuring 1 s", "measuring 2 s, no call was answered"]);
+        let first =
+            LoadState { elapsed: Duration::from_secs(2), is_first_turn: true, ..LoadState::default() };
+        assert_eq!(words(&first), "measuring 2 s");
     }
 
     #[test]
