@@ -20,7 +20,7 @@ use thiserror::Error;
 use crate::extension::{self, MARK, Timestamp};
 use crate::message::{append, bounded};
 use crate::request::{SessionSequence, Write};
-use crate::{Configuration, Index, Member, MessageError, SessionId, Term, limits, parse};
+use crate::{Configuration, Index, Member, MessageError, SessionId, Term, limits, parse, shard};
 
 /// The size of the header, which precedes the payload.
 pub const HEADER_BYTES: usize = 24;
@@ -43,6 +43,9 @@ const SETTLE: u8 = 6;
 
 /// The second payload byte of an entry with [`extension::Payload::Write`].
 const TIMED_WRITE: u8 = 0;
+
+/// The second payload byte of an entry with [`extension::Payload::Shard`].
+const SHARD: u8 = 2;
 
 /// What an entry does.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -156,6 +159,13 @@ impl<'a> Entry<'a> {
     /// Decodes what the entry does if it has an [`extension::Payload`].
     pub fn extension(&self) -> Option<Result<extension::Payload<'a>, MessageError>> {
         self.is_extension().then(|| parse(&self.bytes[HEADER_BYTES + 1..]))
+    }
+
+    /// Decodes the entry's step if it has an [`extension::Payload::Shard`]. For other entries, this reads only two
+    /// bytes.
+    pub fn shard_step(&self) -> Option<shard::Step> {
+        let [MARK, SHARD, step @ ..] = self.bytes.get(HEADER_BYTES..)? else { return None };
+        parse(step).ok()
     }
 
     /// Like [`write`](Self::write), and also for the writes of [`extension::Payload`]. The bytes are those of an

@@ -10,6 +10,7 @@
 //! - [`handshake`]: the first message on a connection, and its answer.
 //! - [`request`] and [`response`]: what clients ask, and what they are answered.
 //! - [`extension`]: what was added after release 0.1.1: deadlines, conditions, counters, and a node's [`health`].
+//! - [`shard`]: slots, the map of the shards, and the messages with which slots move.
 //! - [`peer`]: the messages between replicas.
 //! - [`entry`]: one entry of the replicated log, with the same bytes on every connection and disk.
 //! - [`user`]: users, their rights, and the keys that hold them.
@@ -42,6 +43,7 @@ pub mod peer;
 pub mod request;
 pub mod response;
 mod settings;
+pub mod shard;
 mod status;
 pub mod user;
 
@@ -60,7 +62,7 @@ pub const VERSION: u16 = 5;
 
 /// The newest protocol version that two replicas use with each other. From version 7 on, a hello names the node
 /// that it is for, and replicas compare checksums of the entries that they have applied.
-pub const REPLICA_VERSION: u16 = 8;
+pub const REPLICA_VERSION: u16 = 9;
 
 /// The first protocol version whose replicas know users, and log entries that change the configuration.
 /// Replicas with an earlier version are accepted until the log has such an entry.
@@ -69,3 +71,7 @@ pub const CONFIGURATION_VERSION: u16 = 6;
 /// The first protocol version whose replicas know the log entries of [`extension::Payload`]. Replicas with an
 /// earlier version are accepted until the log has such an entry.
 pub const STEPS_VERSION: u16 = 8;
+
+/// The first protocol version whose replicas know the log entries of [`shard::Step`]. Replicas with an earlier
+/// version are accepted until the log has such an entry.
+pub const SHARDS_VERSION: u16 = 9;

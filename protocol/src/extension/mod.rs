@@ -20,6 +20,7 @@ use crate::limits;
 use crate::message::bounded;
 use crate::request::{Consistency, Range, SessionSequence, Token, WriteOptions};
 use crate::response::Receipt;
+use crate::shard::{self, Slots};
 
 pub use record::{Change, Event, Item, Record, Timestamp, ValueKind};
 pub use write::{Action, Condition, Expiry, InvalidWrite, Step, Write, WriteResult};
@@ -83,6 +84,36 @@ pub enum Operation<'a> {
         /// Report the changes after this entry; if none is given, after the last entry that the node has
         /// applied.
         after: Option<Token>,
+    },
+    /// Asks about the shard, or takes part in a move.
+    Shard(shard::Request),
+    /// Like [`Scan`](Self::Scan), for the keys in some slots. The shard must own them all.
+    ScanSlots {
+        /// How fresh the read must be.
+        consistency: Consistency,
+        /// The range to read.
+        #[serde(borrow)]
+        range: Range<'a>,
+        /// The most items on the page, at most [`limits::SCAN_ITEMS_MAX`].
+        items_max: u32,
+        /// Whether the page begins with the last key of the range, and descends.
+        reverse: bool,
+        /// Whether the answer has the values.
+        values: bool,
+        /// The slots.
+        slots: Slots,
+    },
+    /// Like [`Watch`](Self::Watch), at a shard. It reports the changes of all slots that the shard owns, and a
+    /// [`Departure`](shard::Departure) whenever some of them leave.
+    WatchShard {
+        /// The range to watch.
+        #[serde(borrow)]
+        range: Range<'a>,
+        /// Report the changes after this entry; if none is given, after the last entry that the node has
+        /// applied.
+        after: Option<Token>,
+        /// The slots that the shard must have owned at that entry.
+        owned: Slots,
     },
 }
 
@@ -161,9 +192,23 @@ pub enum Outcome<'a> {
         #[serde(borrow, deserialize_with = "bounded::<_, _, { limits::SCAN_ITEMS_MAX }>")]
         changes: Vec<Change<'a>>,
     },
+    /// The answer to [`Operation::Shard`].
+    Shard(shard::Answer),
+    /// The answer to [`Operation::ScanSlots`]. It may have no items although more follow, because a page passes
+    /// over a limited number of keys of other slots.
+    SlotsPage {
+        /// The last log entry that the read has seen.
+        token: Token,
+        /// The items in the order that was asked for.
+        #[serde(borrow, deserialize_with = "bounded::<_, _, { limits::SCAN_ITEMS_MAX }>")]
+        items: Vec<Item<'a>>,
+        /// The last key that the page covers; none if it covers the rest of the range.
+        #[serde(borrow, with = "serde_bytes")]
+        last: Option<&'a [u8]>,
+    },
 }
 
-/// What a log entry does that has the time of its leader. Replicas never read a clock of their own to apply it.
+/// What a log entry does. Replicas never read a clock of their own to apply it: it has the time of its leader.
 /// Only replicas from [`STEPS_VERSION`](crate::STEPS_VERSION) on know these entries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -187,6 +232,9 @@ pub enum Payload<'a> {
         #[serde(borrow)]
         keys: Keys<'a>,
     },
+    /// Changes what the shard owns or knows. Only replicas from [`SHARDS_VERSION`](crate::SHARDS_VERSION) on know
+    /// this entry.
+    Shard(Box<shard::Step>),
 }
 
 impl Outcome<'_> {

@@ -125,6 +125,8 @@ pub enum WriteResult {
     Overflow,
     /// [`Action::Add`] has found a value of another kind than [`ValueKind::STRING`].
     WrongKind,
+    /// The shard did not own the write's slot. Clients get this as the refusal [`moved`](crate::shard::moved).
+    Moved,
 }
 
 /// Why a write can never succeed unless it is changed.
@@ -249,7 +251,7 @@ impl WriteResult {
             Self::ConditionFailed { step, revision } => {
                 Some(response::WriteResult::ConditionFailed { mutation: step, revision })
             }
-            Self::Counted(_) | Self::NotANumber | Self::Overflow | Self::WrongKind => None,
+            Self::Counted(_) | Self::NotANumber | Self::Overflow | Self::WrongKind | Self::Moved => None,
         }
     }
 }
