@@ -81,6 +81,7 @@ impl Directory {
             members: Vec::new(),
             configuration: None,
             is_extended: false,
+            is_shard: false,
         };
         let mut writer =
             CheckpointWriter::create(self.disk.clone(), &self.path.join("checkpoint"), &header).unwrap();

@@ -167,6 +167,30 @@ pub(crate) enum Mutant {
     LeaseEndsWithConnections,
     /// A follower still takes its leader for gone after it has connected to it again.
     ReconnectionIgnored,
+    /// A leader releases slots although it does not hold back their writes.
+    ReleaseWithoutHold,
+    /// The slot of a write is checked when the write arrives, and not when it is applied.
+    WriteCheckedOnlyOnArrival,
+    /// The slot of a read is checked when the read arrives, and not when it is answered.
+    ReadCheckedOnlyOnArrival,
+    /// A session forgets that a write was sent on to another shard, so a late copy may still be executed.
+    MovedNotRemembered,
+    /// A leader sends a write on to another shard before it has looked for the result in the session.
+    OwnershipBeforeSession,
+    /// A shard that takes slots does not raise its revisions above those of their source.
+    OffsetNotRaised,
+    /// The target of a move stores a page although it is not the next one.
+    PageLoadedOutOfOrder,
+    /// The target begins a move although it knows a later move of the slots.
+    OldMoveExpected,
+    /// The source of a move still has the keys of the slots when they come back.
+    MoveBeforeSweep,
+    /// A shard owns the slots that a map gives it, without having taken them.
+    MapGrantsSlots,
+    /// A leader removes due keys of slots whose writes it holds back.
+    ExpiryDuringHold,
+    /// A scan shows keys of slots that it has not asked for.
+    HiddenKeysShown,
 }
 
 #[cfg(not(test))]

@@ -20,9 +20,12 @@ pub(super) use contents::Contents;
 /// size. Only the last block of sessions and the last block of records may be smaller.
 pub const BLOCK_BYTES: usize = 64 << 10;
 
-/// The format version of a checkpoint that may have deadlines, kinds and the results of increments. Each
-/// checkpoint has the lowest version that can hold it, so that older releases can read it for as long as possible.
-pub(super) const VERSION: u32 = 5;
+/// The format version of a shard's checkpoint, whose revisions may be above its index. Each checkpoint has the
+/// lowest version that can hold it, so that older releases can read it for as long as possible.
+pub(super) const VERSION: u32 = 6;
+
+/// The format version of any other checkpoint that may have deadlines, kinds and the results of increments.
+const VERSION_EXTENDED: u32 = 5;
 
 /// The format version of any other checkpoint that contains a configuration: all members, their addresses and
 /// the quorum.
@@ -145,9 +148,10 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 /// The format version of a checkpoint.
-fn version(is_extended: bool, has_configuration: bool) -> u32 {
+fn version(is_shard: bool, is_extended: bool, has_configuration: bool) -> u32 {
     match (is_extended, has_configuration) {
-        (true, _) => VERSION,
+        _ if is_shard => VERSION,
+        (true, _) => VERSION_EXTENDED,
         (false, true) => VERSION_WITH_CONFIGURATION,
         (false, false) => VERSION_WITHOUT_CONFIGURATION,
     }
@@ -155,11 +159,15 @@ fn version(is_extended: bool, has_configuration: bool) -> u32 {
 
 impl Header {
     pub(super) fn of(header: &CheckpointHeader) -> Self {
-        let version = version(header.is_extended, header.configuration.is_some());
+        let version = version(header.is_shard, header.is_extended, header.configuration.is_some());
         Self { version, index: header.index, term: header.term, cluster: header.cluster }
     }
 
     pub(super) fn is_extended(&self) -> bool {
+        self.version >= VERSION_EXTENDED
+    }
+
+    pub(super) fn is_shard(&self) -> bool {
         self.version == VERSION
     }
 
@@ -349,6 +357,7 @@ pub fn encode_session(id: SessionId, session: &Session, block: &mut Vec<u8>) {
             WriteResult::NotANumber => (4, 0, 0),
             WriteResult::Overflow => (5, 0, 0),
             WriteResult::WrongKind => (6, 0, 0),
+            WriteResult::Moved => (7, 0, 0),
             _ => unreachable!("the store has no other results"),
         };
         block.extend_from_slice(&sequence.to_le_bytes());
@@ -390,13 +399,14 @@ fn parse_result(bytes: &[u8]) -> Option<Done> {
     let result = match bytes[20] {
         0 if is_count && revision == 0 => WriteResult::Applied { existed: number },
         1 if is_place && revision == 0 => WriteResult::ConditionFailed { step: number, revision: None },
-        2 if is_place && (1..index).contains(&revision) => {
+        2 if is_place && revision > 0 => {
             WriteResult::ConditionFailed { step: number, revision: Some(revision) }
         }
         3 if number == 0 => WriteResult::Counted(revision.cast_signed()),
         4 if number == 0 && revision == 0 => WriteResult::NotANumber,
         5 if number == 0 && revision == 0 => WriteResult::Overflow,
         6 if number == 0 && revision == 0 => WriteResult::WrongKind,
+        7 if number == 0 && revision == 0 => WriteResult::Moved,
         _ => return None,
     };
     Some(Done { sequence: u64_at(bytes, 0), index, checksum: u32_at(bytes, 16), result })

@@ -184,6 +184,8 @@ pub struct CheckpointHeader {
     pub configuration: Option<Configuration>,
     /// Whether the store [is extended](crate::store::Store::is_extended).
     pub is_extended: bool,
+    /// Whether the store is that of a [shard](crate::store::Store::shard). It is extended then, too.
+    pub is_shard: bool,
 }
 
 /// The last entry, size and hash of a checkpoint that is intact and durable.

@@ -292,6 +292,7 @@ impl<'a> Reader<'a> {
                 members: contents.members,
                 configuration: contents.configuration,
                 is_extended: self.header.is_extended(),
+                is_shard: self.header.is_shard(),
             },
             CheckpointInfo {
                 index,

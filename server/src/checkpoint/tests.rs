@@ -36,6 +36,7 @@ fn header(index: Index) -> CheckpointHeader {
         members: members(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     }
 }
 
@@ -164,6 +165,7 @@ fn more_terms_than_one_block_holds_are_kept() {
         members: members(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     };
     CheckpointWriter::create(Arc::new(RealDisk), directory.path(), &header).unwrap().finish().unwrap();
     let loaded = load_newest(&RealDisk, directory.path(), of(Some(CLUSTER)), |_| {}).unwrap();

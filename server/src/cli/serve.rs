@@ -38,7 +38,7 @@ pub(super) fn serve(plan: Plan, remarks: &[String]) -> ExitCode {
 }
 
 fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
-    let Plan { mut server, unfinished_bytes_max, listen, peer_address, advertise, http, tls } = plan;
+    let Plan { mut server, unfinished_bytes_max, shard, listen, peer_address, advertise, http, tls } = plan;
     server.tls = tls.load(&server).map_err(|error| (error.to_string(), EXIT_WRONG_SETTING))?;
     let listen_peers = server.listen_peers.clone().or_else(|| peer_address.clone());
     // A cluster of one also starts without a port for replicas, because no other replica has to connect to
@@ -77,7 +77,7 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         if let Some(warning) = unencrypted(server.tls.as_ref(), addresses) {
             tracing::warn!("{warning}");
         }
-        server::run(ExtendedSettings { server, unfinished_bytes_max }, listeners, shutdown)
+        server::run(ExtendedSettings { server, unfinished_bytes_max, shard }, listeners, shutdown)
     };
     run().map_err(|error| (error.to_string(), exit_code(&error)))
 }

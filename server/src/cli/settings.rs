@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
 use quorate_command_line::arguments;
+use quorate_protocol::shard::{SHARD_MAX, ShardId};
 use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, Quorums, limits};
 use rustix::system::uname;
 
@@ -122,6 +123,10 @@ struct ClusterSettings {
     /// power cut empties (os)
     #[arg(long, value_enum, value_name = "HOW", env = "QUORATE_DURABILITY", default_value = "fsync")]
     durability: DurabilityName,
+    /// The number of the shard that these replicas are to be, from 1 to 4095. With 2 or more, they serve no key
+    /// until 'quorate shards add' has added them
+    #[arg(long, value_name = "NUMBER", env = "QUORATE_SHARD", default_value = "1")]
+    shard: Number<ShardId>,
     /// The cluster's name. Replicas and clients of another cluster are refused
     #[arg(long, value_name = "NAME", env = "QUORATE_CLUSTER", default_value = CLUSTER)]
     cluster: String,
@@ -258,6 +263,7 @@ pub(super) struct Plan {
     pub(super) server: ServerSettings,
     /// See [`server::ExtendedSettings`].
     pub(super) unfinished_bytes_max: usize,
+    pub(super) shard: ShardId,
     /// The address at which to listen for clients.
     pub(super) listen: String,
     /// The address at which the other replicas reach this one, if it was given. A cluster of one needs this
@@ -309,7 +315,10 @@ impl Settings {
         let (listen, advertise) = (self.replica.listen, self.replica.advertise);
         let unfinished = positive("unfinished-mib", self.machine.unfinished_mib)?;
         let unfinished_bytes_max = usize::try_from(unfinished.as_mib()).unwrap_or(usize::MAX);
-        Ok(Plan { server, unfinished_bytes_max, listen, peer_address, advertise, http, tls: self.tls })
+        let Number(shard @ 1..=SHARD_MAX) = self.cluster.shard else {
+            return wrong(format!("--shard is {}: use a number from 1 to {SHARD_MAX}", self.cluster.shard));
+        };
+        Ok(Plan { server, unfinished_bytes_max, shard, listen, peer_address, advertise, http, tls: self.tls })
     }
 
     /// Refuses quotes and line ends in names and addresses. Such characters get there only by mistake, for

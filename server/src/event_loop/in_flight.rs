@@ -32,7 +32,9 @@ impl InFlight {
     /// Like [`received`](Self::received).
     pub(super) fn received_extension(&self, request: &extension::Request<'_>) {
         match request.operation {
-            extension::Operation::Watch { .. } => self.begin_watch(request.id),
+            extension::Operation::Watch { .. } | extension::Operation::WatchShard { .. } => {
+                self.begin_watch(request.id)
+            }
             _ => self.count.set(self.count.get() + 1),
         }
     }

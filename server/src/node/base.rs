@@ -4,6 +4,7 @@ use quorate_protocol::entry::Payload;
 use quorate_protocol::handshake::ReplicaIdentity;
 use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Index, Member, NodeId, NodeSet};
 
 use super::access::Access;
@@ -21,6 +22,8 @@ use crate::replica::{ProposeError, Replica, Time};
 /// The parts of a node that need no replica.
 pub(super) struct Base {
     pub(super) settings: NodeSettings,
+    /// The shard that this node was started for. Once its cluster has joined, the log says which it is.
+    pub(super) shard: ShardId,
     pub(super) members: Members,
     pub(super) access: Access,
     pub(super) storage: Storage,
@@ -38,6 +41,7 @@ impl Base {
     pub(super) fn new(settings: NodeSettings, members: Members, storage: Storage) -> Self {
         Self {
             settings,
+            shard: 1,
             members,
             access: Access::new(&storage.store),
             storage,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
-use quorate_protocol::{CONFIGURATION_VERSION, Member, NodeId, NodeSet, STEPS_VERSION, VERSION};
+use quorate_protocol::{CONFIGURATION_VERSION, Member, NodeId, NodeSet, VERSION};
 
 use super::{ClientId, Credentials, Effects, LinkState, Node, Phase};
 use crate::mutant::{Mutant, is_on};
@@ -101,11 +101,9 @@ impl Node {
 
     /// The earliest protocol version whose replicas know all entries of the log. Older replicas must be refused.
     pub fn replica_version_min(&self) -> u16 {
-        match self.phase.running() {
-            Some(running) if running.is_extended(&self.base) => STEPS_VERSION,
-            Some(running) if running.replica.members().is_configured() => CONFIGURATION_VERSION,
-            _ => VERSION,
-        }
+        let Some(running) = self.phase.running() else { return VERSION };
+        let plain = if running.replica.members().is_configured() { CONFIGURATION_VERSION } else { VERSION };
+        running.version_of_extensions(&self.base).unwrap_or(plain)
     }
 
     /// The connected replicas that are too old for the log.

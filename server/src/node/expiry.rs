@@ -11,6 +11,7 @@ use quorate_protocol::{Index, Term};
 use super::base::{Base, Turn};
 use super::effects::Effects;
 use crate::replica::{Replica, Time};
+use crate::store::DuePlace;
 
 /// The most keys in one entry.
 const KEYS_MAX: usize = 1024;
@@ -28,6 +29,8 @@ pub(super) struct Expiry {
     last: (Term, Index),
     /// The ticks since then. The next entries make up for them.
     ticks: usize,
+    /// Where a shard goes on among the due keys. Those of a move stay there for long, and must not hide the others.
+    from: Option<DuePlace>,
 }
 
 impl Expiry {
@@ -40,12 +43,18 @@ impl Expiry {
             return;
         }
         let time = effects.wall_clock();
-        let mut due = base.storage.store.due(time);
+        let (store, mut last) = (&base.storage.store, None);
+        let mut examined =
+            store.due(self.from, time).take(ENTRIES_MAX * KEYS_MAX).inspect(|(at, _)| last = Some(*at));
+        let mut due = examined.by_ref().map(|(_, key)| key).filter(|key| store.may_expire(key));
         for _ in 0..std::mem::take(&mut self.ticks) {
             // After a refusal, a later tick tries again.
             let Ok(Some(index)) = remove(*now, replica, base, time, &mut due) else { break };
             self.last = (replica.term(), index);
         }
+        drop(examined);
+        self.from =
+            last.filter(|last| store.shard().is_some() && store.due(Some(*last), time).nth(1).is_some());
     }
 }
 
@@ -68,6 +77,11 @@ pub(super) fn remove<'a>(
     }
     if keys.is_empty() {
         return Ok(None);
+    }
+    if !keys.iter().all(|key| base.storage.store.may_expire(key)) {
+        return Err(Refusal::NotReady(
+            "a key has expired while its slot moves to another shard: try again".into(),
+        ));
     }
     base.check_disk(now, replica)?;
     let proposed = replica.propose_extension(now, &Payload::Expire { now: time, keys: Keys(keys) });

@@ -27,6 +27,7 @@ mod forming;
 mod health;
 mod members;
 mod metrics;
+mod moves;
 mod operation;
 mod reads;
 mod redirects;
@@ -45,6 +46,7 @@ use std::sync::Arc;
 use quorate_protocol::Index;
 use quorate_protocol::health::Health;
 use quorate_protocol::response::Status;
+use quorate_protocol::shard::ShardId;
 
 use crate::log::LogCounters;
 use crate::replica::{Recovered, Replica, Time};
@@ -99,6 +101,12 @@ impl Node {
             Self { base: Base::new(settings, members, storage), phase: Phase::Forming(recovered.into()) };
         node.run_if_formed();
         node
+    }
+
+    /// Says [which shard](crate::server::ExtendedSettings::shard) this node's cluster is to become.
+    pub fn of_shard(mut self, shard: ShardId) -> Self {
+        self.base.shard = shard;
+        self
     }
 
     /// Handles an event. Refusals and answers to reads are sent at once. All other effects follow in

@@ -2,33 +2,76 @@
 
 use quorate_protocol::extension::{self, Keys, Write};
 use quorate_protocol::request::{self, Consistency, Range, Token, WriteOptions};
-use quorate_protocol::{ConfigurationChange, NodeId, SessionId};
+use quorate_protocol::shard::{self, Slots};
+use quorate_protocol::{ConfigurationChange, NodeId, SessionId, user};
 
 /// What a client asks for. [`request::Operation`] and [`extension::Operation`] explain the variants.
 #[derive(Clone, Debug)]
 pub(super) enum Operation<'a> {
-    Read { consistency: Consistency, query: Query<'a> },
-    Write { options: WriteOptions, write: Write<'a> },
-    Watch { range: Range<'a>, after: Option<Token> },
-    Cancel { request: u64 },
+    Read {
+        consistency: Consistency,
+        query: Query<'a>,
+    },
+    Write {
+        options: WriteOptions,
+        write: Write<'a>,
+    },
+    /// Only a watch that knows shards says which slots must be `owned`.
+    Watch {
+        range: Range<'a>,
+        after: Option<Token>,
+        owned: Option<Slots>,
+    },
+    Cancel {
+        request: u64,
+    },
     OpenSession,
-    CloseSession { session: SessionId },
+    CloseSession {
+        session: SessionId,
+    },
     Ping,
-    Status { histograms: bool },
+    Status {
+        histograms: bool,
+    },
     Warnings,
     Health,
     Members,
-    Admit { node: NodeId },
-    HandOver { to: Option<NodeId> },
+    Admit {
+        node: NodeId,
+    },
+    HandOver {
+        to: Option<NodeId>,
+    },
     Configure(ConfigurationChange),
+    Shard(Box<shard::Request>),
+}
+
+impl Operation<'_> {
+    /// Whether the operation is about keys that are not reserved.
+    pub(super) fn has_slots(&self) -> bool {
+        let has_slot = |key: &[u8]| !user::is_reserved(key);
+        match self {
+            Self::Write { write, .. } => write.steps().any(|step| has_slot(step.key)),
+            Self::Read { query: Query::Key(key), .. } => has_slot(key),
+            Self::Read { query: Query::Keys { keys, .. }, .. } => keys.iter().any(|key| has_slot(key)),
+            Self::Read { query: Query::Range(range, ..), .. } | Self::Watch { range, .. } => {
+                has_slot(user::common_prefix(range))
+            }
+            _ => false,
+        }
+    }
 }
 
 /// What a read asks for.
 #[derive(Clone, Debug)]
 pub(super) enum Query<'a> {
     Key(&'a [u8]),
-    Keys { keys: Vec<&'a [u8]>, values: bool },
-    Range(Range<'a>, Paging),
+    Keys {
+        keys: Vec<&'a [u8]>,
+        values: bool,
+    },
+    /// Only a scan that knows shards names slots.
+    Range(Range<'a>, Paging, Option<Slots>),
 }
 
 /// Which keys of a range are on a page, and whether it has their values.
@@ -56,11 +99,11 @@ impl<'a> From<request::Request<'a>> for Request<'a> {
         let operation = match operation {
             Sent::Get { consistency, key } => Operation::Read { consistency, query: Query::Key(key) },
             Sent::Scan { consistency, range, items_max } => {
-                let query = Query::Range(range, Paging { items_max, reverse: false, values: true });
+                let query = Query::Range(range, Paging { items_max, reverse: false, values: true }, None);
                 Operation::Read { consistency, query }
             }
             Sent::Write { options, write } => Operation::Write { options, write: write.into() },
-            Sent::Watch { range, after } => Operation::Watch { range, after },
+            Sent::Watch { range, after } => Operation::Watch { range, after, owned: None },
             Sent::Cancel { request } => Operation::Cancel { request },
             Sent::OpenSession => Operation::OpenSession,
             Sent::CloseSession { session } => Operation::CloseSession { session },
@@ -88,9 +131,15 @@ impl<'a> From<extension::Request<'a>> for Request<'a> {
             }
             Sent::Scan { consistency, range, items_max, reverse, values } => Operation::Read {
                 consistency,
-                query: Query::Range(range, Paging { items_max, reverse, values }),
+                query: Query::Range(range, Paging { items_max, reverse, values }, None),
             },
-            Sent::Watch { range, after } => Operation::Watch { range, after },
+            Sent::ScanSlots { consistency, range, items_max, reverse, values, slots } => Operation::Read {
+                consistency,
+                query: Query::Range(range, Paging { items_max, reverse, values }, Some(slots)),
+            },
+            Sent::Watch { range, after } => Operation::Watch { range, after, owned: None },
+            Sent::WatchShard { range, after, owned } => Operation::Watch { range, after, owned: Some(owned) },
+            Sent::Shard(request) => Operation::Shard(request.into()),
             _ => unreachable!("the server is built with the same version of the protocol's crate"),
         };
         Self { id, deadline_ms, is_extension: true, operation }

@@ -18,7 +18,7 @@ pub(super) struct Requester {
     pub(super) request: u64,
     pub(super) deadline: Option<Time>,
     /// Whether the client can safely send the request again, to any leader. This is true for a write in a
-    /// session, and for a request that opens a session.
+    /// session, for a request that opens a session, and for the steps of a shard.
     pub(super) is_repeatable: bool,
     is_extension: bool,
     pub(super) call: Call,
@@ -34,7 +34,7 @@ impl Requester {
             deadline: (*deadline_ms > 0).then(|| now + Duration::from_millis((*deadline_ms).into())),
             is_repeatable: match operation {
                 Operation::Write { options, .. } => options.session.is_some(),
-                operation => matches!(operation, Operation::OpenSession),
+                operation => matches!(operation, Operation::OpenSession | Operation::Shard(_)),
             },
             is_extension: *is_extension,
             call: Call::new(operation, now),

@@ -4,6 +4,7 @@ use quorate_protocol::ConfiguredMember;
 use quorate_protocol::entry::{Entry, Payload};
 use quorate_protocol::extension::{self, Item, Keys, Timestamp, ValueKind, Write, WriteResult};
 use quorate_protocol::request::SessionSequence;
+use quorate_protocol::shard;
 
 use super::text::{self, quoted};
 use crate::store::mutation;
@@ -19,7 +20,31 @@ pub(super) fn entry(entry: &Entry<'_>, full: bool) -> String {
             let keys: Vec<_> = keys.iter().map(|key| quoted(key, full)).collect();
             format!("{}  removes if past their deadline: {}", time(now), keys.join(", "))
         }
+        (Some(Ok(extension::Payload::Shard(its))), _) => step(&its),
         (_, Ok(its)) => payload(its, full),
+        _ => UNKNOWN.into(),
+    }
+}
+
+/// This leaves out the secret of a move.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn step(step: &shard::Step) -> String {
+    use shard::Step::*;
+    let of = |id: &shard::MoveId| format!("move {} of shard {}", id.number, id.from);
+    match step {
+        Join { shard, .. } => format!("becomes shard {shard}"),
+        Learn(_) => "merges a map of the shards".into(),
+        Begin { slots, to, .. } => format!("begins to move the slots {slots} to shard {to}"),
+        Expect { id, slots, .. } => format!("expects the slots {slots} by {}", of(id)),
+        Load(page) => {
+            format!("stores page {} of {}: {} keys", page.number, of(&page.id), page.keys().count())
+        }
+        Release { id, .. } => format!("releases the slots of {}", of(id)),
+        Take(ticket) => format!("takes the slots of {}", of(&ticket.id)),
+        Finish(id) => format!("finishes {}", of(id)),
+        Abort(id) | Cancel(id) => format!("gives up {}", of(id)),
+        Sweep => "removes keys of other shards".into(),
+        Resume { slots, .. } => format!("serves again, with the slots {slots}"),
         _ => UNKNOWN.into(),
     }
 }
@@ -86,6 +111,7 @@ pub(super) fn result(result: WriteResult) -> String {
         WriteResult::NotANumber => "failed, as the value was no number".into(),
         WriteResult::Overflow => "failed, as the sum would not fit into 64 bits".into(),
         WriteResult::WrongKind => "failed, as the value was of another kind".into(),
+        WriteResult::Moved => "sent on, as its slot was in another shard".into(),
         _ => UNKNOWN.into(),
     }
 }

@@ -212,9 +212,11 @@ impl Replayed {
             members: Vec::new(), // The restored cluster has other members, and its own quorum.
             configuration: None,
             is_extended: self.store.is_extended(),
+            is_shard: self.store.shard().is_some(),
         };
         let mut writer = CheckpointWriter::create(disk.clone(), directory, &header)?;
         self.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
+        self.store.suspend_shard();
         self.store.begin_snapshot();
         let mut is_last = false;
         while !is_last {

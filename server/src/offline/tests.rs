@@ -395,6 +395,7 @@ fn sessions_are_printed_in_a_checkpoint_and_end_with_their_cluster() {
         members: Vec::new(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     };
     let checkpoints = checkpoints_of(&directory.path().join("data"));
     let mut writer = crate::checkpoint::CheckpointWriter::create(real, &checkpoints, &header).unwrap();

@@ -1,5 +1,7 @@
 //! The settings that were added after the fields of [`ServerSettings`] became fixed.
 
+use quorate_protocol::shard::ShardId;
+
 use super::ServerSettings;
 use crate::net::UNFINISHED_BYTES_MAX;
 
@@ -13,11 +15,14 @@ pub struct ExtendedSettings {
     /// Limit of the memory for all requests that have arrived only in part. Above it, the connections that have
     /// been silent longest are closed. One request always has room.
     pub unfinished_bytes_max: usize,
+    /// The number of the shard that this replica's cluster is, or is to become. With any other than 1, the replica
+    /// serves no key until its cluster was added as that shard.
+    pub shard: ShardId,
 }
 
 impl From<ServerSettings> for ExtendedSettings {
     /// Gives every further setting its default.
     fn from(server: ServerSettings) -> Self {
-        Self { server, unfinished_bytes_max: UNFINISHED_BYTES_MAX }
+        Self { server, unfinished_bytes_max: UNFINISHED_BYTES_MAX, shard: 1 }
     }
 }

@@ -11,6 +11,8 @@ mod joining;
 mod listeners;
 mod members;
 pub(crate) mod probe;
+#[cfg(feature = "testing")]
+pub(crate) mod shards;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -259,7 +261,7 @@ enum EndReason {
 async fn serve(
     executor: Rc<LocalExecutor<'static>>,
     reactor: Rc<Reactor>,
-    ExtendedSettings { server: settings, unfinished_bytes_max }: ExtendedSettings,
+    ExtendedSettings { server: settings, unfinished_bytes_max, shard }: ExtendedSettings,
     mut listeners: Listeners,
     stop_request: Rc<StopRequest>,
     killed: impl Future<Output = ()>,
@@ -291,7 +293,7 @@ async fn serve(
     listeners.need_peers(settings.node.nodes.len() > 1)?;
     let lock = opened.lock.place();
     let pulse = inquiries.pulse.clone();
-    let event_loop = open(&settings, opened, reactor.clone(), stop_request.clone(), pulse)?;
+    let event_loop = open(&settings, shard, opened, reactor.clone(), stop_request.clone(), pulse)?;
     event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
     let tasks = start_tasks(&executor, &settings, &event_loop, listeners, keeping_current, inquiries);
@@ -486,6 +488,7 @@ async fn recover(settings: &ServerSettings) -> Result<(Opened, u64, String), Ser
 /// Starts the log thread and the event loop of a recovered node.
 fn open(
     settings: &ServerSettings,
+    shard: quorate_protocol::shard::ShardId,
     opened: Opened,
     reactor: Rc<Reactor>,
     stop: Rc<StopRequest>,
@@ -514,7 +517,7 @@ fn open(
         pulse,
     };
     let in_flight_max = settings.node.in_flight_max;
-    let node = Node::new(settings.node.clone(), opened.state, counters);
+    let node = Node::new(settings.node.clone(), opened.state, counters).of_shard(shard);
     let tls = settings.tls.clone();
     Ok(EventLoop::new(node, writer, inbox, reactor, settings.connections_max, in_flight_max, tls))
 }

@@ -12,6 +12,8 @@ use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
 use quorate_protocol::request::{Consistency, Operation, Request, Token};
 use quorate_protocol::response::{Outcome, Refusal, Response};
+#[cfg(feature = "testing")]
+use quorate_protocol::{extension, shard};
 use quorate_protocol::{frame, parse, user};
 use quorate_tls::{Session, TlsError};
 use smol::Timer;
@@ -82,6 +84,19 @@ impl Probe {
         let asking = self.connection.exchange(|out| frame::encode(&request, out));
         let answer = within(self.patience, asking).await.ok_or(ProbeError::Deadline)??;
         parse::<Response<'_>>(&answer).map(|response| take(response.outcome)).or(Err(ProbeError::Malformed))
+    }
+
+    /// Sends a request that a shard answers with a report.
+    #[cfg(feature = "testing")]
+    pub(super) async fn ask_shard(&mut self, request: shard::Request) -> Result<shard::Report, ProbeError> {
+        let request = extension::Request::new(extension::Operation::Shard(request));
+        let asking = self.connection.exchange(|out| frame::encode(&request, out));
+        let answer = within(self.patience, asking).await.ok_or(ProbeError::Deadline)??;
+        match (parse(&answer).map(|its: extension::Response<'_>| its.outcome), parse(&answer)) {
+            (Ok(extension::Outcome::Shard(shard::Answer::Report(report))), _) => Ok(*report),
+            (_, Ok(Response { outcome: Outcome::Refused(refusal), .. })) => Err(ProbeError::Refused(refusal)),
+            _ => Err(ProbeError::Malformed),
+        }
     }
 }
 

@@ -102,6 +102,7 @@ fn checkpoint_of(log: &[Bytes], node: &SimNode) -> Checkpoint {
         members: Vec::new(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     };
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::default());
     let directory = Path::new("/other");

@@ -7,7 +7,7 @@
 use quorate_protocol::Index;
 use quorate_protocol::extension::{Event, Timestamp};
 
-use super::{Change, History, Store};
+use super::{Change, DuePlace, History, Store};
 use crate::mutant::{Mutant, is_on};
 
 impl Store {
@@ -21,9 +21,9 @@ impl Store {
         self.expired
     }
 
-    /// The keys whose deadline is before `now`, the earliest first.
-    pub fn due(&self, now: Timestamp) -> impl Iterator<Item = &[u8]> {
-        self.map.due(now)
+    /// The keys whose deadline is before `now`, the earliest first. They begin at the place `from`, if there is one.
+    pub fn due(&self, from: Option<DuePlace>, now: Timestamp) -> impl Iterator<Item = (DuePlace, &[u8])> {
+        self.map.due(from, now)
     }
 
     /// Whether the deadline of any key is before `now`.
@@ -46,7 +46,9 @@ impl Store {
         let mut due = Vec::new();
         for (at, (key, &hash)) in keys.zip(hashes).enumerate() {
             self.look_ahead_within(hashes, at, Change::Remove);
-            if self.map.get(hash, key).is_some_and(|its| its.is_due(now) && !is_spared(its.revision)) {
+            let is_due =
+                self.map.get(hash, key).is_some_and(|its| its.is_due(now) && !is_spared(its.revision));
+            if is_due && self.owns(key) {
                 due.push((hash, key));
             }
         }

@@ -97,6 +97,11 @@ impl History {
         *self = Self::new(applied, self.bytes_max);
     }
 
+    /// Lets no watch begin or go on before the entry `index`.
+    pub(super) fn forget_through(&mut self, index: Index) {
+        self.oldest = self.oldest.max(index);
+    }
+
     /// Whether the history is enabled.
     pub fn is_kept(&self) -> bool {
         self.bytes_max > 0
@@ -137,7 +142,7 @@ impl History {
         {
             self.first_number += 1;
             self.bytes -= chunk.bytes.len();
-            self.oldest = chunk.last;
+            self.oldest = self.oldest.max(chunk.last);
             freed = Some(chunk.bytes);
         }
         if self.bytes + capacity > bytes_max {

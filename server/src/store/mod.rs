@@ -16,7 +16,7 @@
 //! # Invariants
 //!
 //! - No entry is applied twice.
-//! - A key's revision is the index of the entry that last wrote it.
+//! - A key's revision is the index of the entry that last wrote it. A [`Shard`] adds its offset.
 //! - A batch changes everything or nothing. Its conditions refer to the state before the batch, without the keys
 //!   that are due.
 //! - An entry that executes a write of a session also records the result in that session. A checkpoint
@@ -30,6 +30,7 @@ mod memory;
 pub(crate) mod mutation;
 mod restoring;
 mod sessions;
+mod shard;
 mod snapshot;
 pub(crate) mod stored;
 
@@ -37,19 +38,22 @@ use quorate_protocol::entry::{EndedSession, Entry, Payload};
 use quorate_protocol::extension::{self, Item, Keys, Record, Timestamp, Write, WriteResult};
 use quorate_protocol::request::{self, Range, RangeEnd, SessionSequence};
 use quorate_protocol::response::SessionError;
+use quorate_protocol::shard::Step;
 use quorate_protocol::{Index, Member, MessageError, SessionId, parse, user};
 use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
 use map::{Change, Map};
 use sessions::Sessions;
+use shard::SlotCopy;
 use snapshot::Snapshot;
 use stored::Stored;
 
 pub use history::{Cursor, History};
-pub use map::AHEAD;
+pub use map::{AHEAD, DuePlace};
 pub use memory::Growth;
 pub use sessions::{Done, Session};
+pub use shard::{Eras, Shard};
 pub use snapshot::EndedSnapshot;
 
 /// Keys of up to this many bytes need no allocation of their own.
@@ -74,6 +78,11 @@ pub enum Applied {
     Repeated(Done),
     /// No effect: the session does not allow the write.
     Refused(SessionError),
+    /// The entry was a step of a shard.
+    Stepped {
+        /// Whether the shard lacks slots for the first time.
+        divides: bool,
+    },
 }
 
 /// An entry that was decoded completely.
@@ -109,6 +118,7 @@ enum Effect<'a> {
     Admit(Member),
     OpenSession,
     EndSessions(Vec<EndedSession>),
+    Step(Box<Step>),
 }
 
 /// Every key with its value and revision, and every session.
@@ -126,6 +136,10 @@ pub struct Store {
     is_extended: bool,
     snapshot: Option<Snapshot>,
     history: History,
+    shard: Option<Box<Shard>>,
+    /// What is added to the index of the next entry to make its revision.
+    offset: Index,
+    copy: Option<Box<SlotCopy>>,
 }
 
 impl Store {
@@ -150,6 +164,7 @@ impl Store {
             }
             (None, true) => match entry.extension().transpose()? {
                 Some(extension::Payload::Expire { now, keys }) => Effect::Expire(now, keys),
+                Some(extension::Payload::Shard(step)) => Effect::Step(step),
                 _ => return Err(MessageError::Unknown),
             },
             (None, false) => match entry.payload()? {
@@ -217,7 +232,8 @@ impl Store {
                         let result = self.execute(index, *now, write, hashes);
                         let done = Done { sequence: at.sequence, index, checksum: *checksum, result };
                         let forgets = is_on(Mutant::IncrementNotRemembered)
-                            && matches!(result, WriteResult::Counted(_));
+                            && matches!(result, WriteResult::Counted(_))
+                            || is_on(Mutant::MovedNotRemembered) && result == WriteResult::Moved;
                         self.sessions.update_results(at.session, (!forgets).then_some(done));
                         Applied::Written(result)
                     }
@@ -228,6 +244,13 @@ impl Store {
                 let hashes: Hashes = keys.iter().map(|key| self.map.hash(key)).collect();
                 self.remove_due(index, *now, keys.iter().copied(), &hashes, 0);
                 Applied::Nothing
+            }
+            Effect::Step(step) => {
+                self.advance(index);
+                let is_divided = |store: &Self| store.shard().is_some_and(Shard::is_divided);
+                let was_divided = is_divided(self);
+                self.apply_step(step);
+                Applied::Stepped { divides: is_divided(self) && !was_divided }
             }
             Effect::Nothing => Applied::Nothing,
             Effect::Admit(member) => Applied::Admitted(*member),
@@ -386,6 +409,7 @@ impl Store {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.set_aside(key, self.map.get(hash, key));
         }
+        self.note_for_copy(key);
         self.map.put(hash, &Item { key, record })
     }
 
@@ -395,6 +419,7 @@ impl Store {
         {
             snapshot.set_aside(key, Some(old));
         }
+        self.note_for_copy(key);
         self.map.remove(hash, key)
     }
 }

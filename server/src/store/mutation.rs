@@ -167,6 +167,9 @@ impl Store {
         write: &Write<'_>,
         hashes: &[u64],
     ) -> WriteResult {
+        if !self.owns_all(write) && !is_on(Mutant::WriteCheckedOnlyOnArrival) {
+            return WriteResult::Moved;
+        }
         // Due keys go even if a condition then fails, because that result tells the client that they are gone.
         if self.has_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
             self.remove_due(
@@ -185,7 +188,8 @@ impl Store {
             self.reserved = index;
         }
         self.history.record(index, key, Event::Set { kind: ValueKind::STRING, deadline: None, value });
-        WriteResult::Applied { existed: self.put(hashes[0], key, Record::plain(index, value)).into() }
+        let record = Record::plain(index + self.offset, value);
+        WriteResult::Applied { existed: self.put(hashes[0], key, record).into() }
     }
 
     fn execute_steps(
@@ -289,7 +293,7 @@ impl Store {
         let old =
             if expiry == Expiry::Keep { self.map.get(hash, key).and_then(|old| old.deadline) } else { None };
         let deadline = expiry.deadline(now, old);
-        let record = Record { revision: index, kind, deadline, value };
+        let record = Record { revision: index + self.offset, kind, deadline, value };
         // A write never leaves a due key. Otherwise writers could keep a read waiting for ever.
         if record.is_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
             return self.expire(index, hash, key);

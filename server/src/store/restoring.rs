@@ -34,6 +34,7 @@ impl Store {
         self.map.end_load();
         self.applied = index;
         self.history.begin_after(index);
+        self.load_shard();
     }
 }
 

@@ -48,6 +48,10 @@
 //! [`join`](TestCluster::join) starts one more node, as `quorate-server --join` does. The node becomes a
 //! member when a client tells the cluster its [`peer_address`](TestCluster::peer_address).
 //!
+//! # Shards
+//!
+//! [`start_shards`](TestClusterBuilder::start_shards) starts a sharded cluster, as one [`TestCluster`] for each shard.
+//!
 //! # Invariants
 //!
 //! - A node keeps its addresses as long as the cluster exists, and no other process can take them.
@@ -62,6 +66,7 @@
 //! cluster.
 
 mod node;
+mod shards;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -70,6 +75,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_protocol::request::{Consistency, Token};
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, QuorumError, Quorums};
 use tempfile::TempDir;
 use thiserror::Error;
@@ -179,6 +185,7 @@ pub struct TestClusterBuilder {
     name: String,
     durability: Durability,
     node: NodeSettings,
+    shard: ShardId,
     tls: Option<PathBuf>,
     /// Where the cluster creates its temporary directory.
     parent: PathBuf,
@@ -257,7 +264,8 @@ impl TestClusterBuilder {
         let directory =
             TempDir::with_prefix_in("quorate-test-", &self.parent).map_err(TestError::Directory)?;
         let nodes = self.nodes(quorums, directory.path(), change)?;
-        let mut cluster = TestCluster { nodes, tls: self.tls, patience: self.patience, directory };
+        let mut cluster =
+            TestCluster { nodes, shard: self.shard, tls: self.tls, patience: self.patience, directory };
         cluster.nodes.values_mut().try_for_each(TestNode::start)?;
         cluster.wait_until_ready()?;
         Ok(cluster)
@@ -285,7 +293,7 @@ impl TestClusterBuilder {
                 settings.peers.remove(&node);
                 settings.tls = load_tls(self.tls.as_deref(), node)?;
                 change(&mut settings);
-                Ok((node, TestNode::new(settings, free_port()?, port)))
+                Ok((node, TestNode::new(settings, self.shard, free_port()?, port)))
             })
             .collect()
     }
@@ -312,6 +320,7 @@ impl TestClusterBuilder {
 #[must_use = "dropping the cluster ends its nodes"]
 pub struct TestCluster {
     nodes: BTreeMap<NodeId, TestNode>,
+    shard: ShardId,
     /// The directory with the certificates of all nodes.
     tls: Option<PathBuf>,
     patience: Duration,
@@ -337,6 +346,7 @@ impl TestCluster {
             name: "test".into(),
             durability: Durability::Fsync,
             node: NodeSettings::new(NodeSet::default()),
+            shard: 1,
             tls: None,
             parent: tempfile::env::temp_dir(),
             patience: DEFAULT_PATIENCE,
@@ -419,7 +429,7 @@ impl TestCluster {
         let any = self.going().next().or_else(|| self.nodes.values().next()).expect("a cluster has a node");
         let tls = load_tls(self.tls.as_deref(), node)?;
         let settings = any.settings_of_new(node, tls, self.directory());
-        let mut joining = TestNode::new(settings, free_port()?, free_port()?);
+        let mut joining = TestNode::new(settings, self.shard, free_port()?, free_port()?);
         joining.start()?;
         self.nodes.insert(node, joining);
         Ok(())

@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate_protocol::NodeId;
+use quorate_protocol::shard::ShardId;
 use smol::channel::{self, Receiver, Sender};
 
 use super::{POLL_PAUSE, TestError};
@@ -33,6 +34,7 @@ enum Order {
 /// A node of a cluster.
 pub(super) struct TestNode {
     settings: ServerSettings,
+    shard: ShardId,
     pub(super) clients: Port,
     /// The port for the other replicas.
     pub(super) peers: Port,
@@ -53,9 +55,9 @@ struct Running {
 
 impl TestNode {
     /// Creates a node that does not run yet.
-    pub(super) fn new(mut settings: ServerSettings, clients: Port, peers: Port) -> Self {
+    pub(super) fn new(mut settings: ServerSettings, shard: ShardId, clients: Port, peers: Port) -> Self {
         settings.node.advertise = clients.address.to_string();
-        Self { settings, clients, peers, running: None }
+        Self { settings, shard, clients, peers, running: None }
     }
 
     /// The settings of a new node that joins the cluster of this one. `directory` holds the data directories
@@ -100,7 +102,7 @@ impl TestNode {
     pub(super) fn start(&mut self) -> Result<(), TestError> {
         let [clients, peers] = [&self.clients, &self.peers].map(|port| port.address.to_string());
         let listeners = Listeners::bind(&clients, Some(&peers))?;
-        self.running = Some(Running::start(self.settings.clone(), listeners)?);
+        self.running = Some(Running::start(self.settings.clone(), self.shard, listeners)?);
         Ok(())
     }
 
@@ -163,10 +165,11 @@ impl TestNode {
 }
 
 impl Running {
-    fn start(mut settings: ServerSettings, listeners: Listeners) -> Result<Self, TestError> {
+    fn start(mut settings: ServerSettings, shard: ShardId, listeners: Listeners) -> Result<Self, TestError> {
         let node = settings.identity.node;
         let cut = Cut::default();
         settings.disk = Arc::new(CutDisk::new(settings.disk, cut.clone()));
+        let settings = server::ExtendedSettings { shard, ..settings.into() };
         let (stop, stopped) = channel::bounded(1);
         // Nothing is ever sent through this channel. The future ends when the sender is dropped.
         let shutdown = async move {

@@ -1,12 +1,13 @@
 //! Checks that the blocks of a checkpoint fit together: their order, their sizes, and their keys.
 
-use quorate_protocol::extension::Item;
+use quorate_protocol::extension::{Item, WriteResult};
 use quorate_protocol::{Configuration, Incarnation, Index, Member, NodeId, SessionId, Term, limits, parse};
 
 use super::{
     BLOCK_BYTES, BlockProblem, Header, Kind, MEMBER_BYTES, PAYLOAD_BYTES_MAX, RESULT_BYTES,
     SESSION_HEADER_BYTES, TERM_BYTES, TERMS_PER_BLOCK, record_bytes, records, sessions, u64_at, version,
 };
+use crate::store::Done;
 
 /// A summary of the checkpoint's blocks that were written or read so far. The next block is checked against
 /// this summary.
@@ -14,6 +15,7 @@ pub(in crate::checkpoint) struct Contents {
     index: Index,
     term: Term,
     is_extended: bool,
+    is_shard: bool,
     pub(in crate::checkpoint) terms: Vec<(Index, Term)>,
     pub(in crate::checkpoint) members: Vec<Member>,
     pub(in crate::checkpoint) configuration: Option<Configuration>,
@@ -36,6 +38,7 @@ impl Contents {
             index: header.index,
             term: header.term,
             is_extended: header.is_extended(),
+            is_shard: header.is_shard(),
             terms: Vec::new(),
             members: Vec::new(),
             configuration: None,
@@ -71,7 +74,8 @@ impl Contents {
 
     /// Checks at the end of a checkpoint file that it has a configuration if and only if its header says so.
     pub(in crate::checkpoint) fn check_version(&self, header: &Header) -> Result<(), BlockProblem> {
-        let is_right = header.version == version(self.is_extended, self.configuration.is_some());
+        let is_right =
+            header.version == version(self.is_shard, self.is_extended, self.configuration.is_some());
         if is_right { Ok(()) } else { Err(BlockProblem::Configuration) }
     }
 
@@ -137,9 +141,7 @@ impl Contents {
         let (mut last_start, mut end) = (0, 0);
         for session in sessions(payload) {
             let (id, session) = session?;
-            let fits_version =
-                self.is_extended || session.results().all(|done| done.result.released().is_some());
-            if session.last_used > self.index || !fits_version {
+            if session.last_used > self.index || !session.results().all(|done| self.can_have(done)) {
                 return Err(BlockProblem::Session);
             }
             if id <= self.last_session || self.sessions == limits::SESSIONS_MAX as u64 {
@@ -157,6 +159,16 @@ impl Contents {
         Ok(())
     }
 
+    /// Whether a checkpoint of this version can have a result.
+    fn can_have(&self, done: &Done) -> bool {
+        match done.result {
+            _ if self.is_shard => true,
+            WriteResult::Moved => false,
+            WriteResult::ConditionFailed { revision, .. } => revision < Some(done.index),
+            result => self.is_extended || result.released().is_some(),
+        }
+    }
+
     fn take_records(&mut self, payload: &[u8]) -> Result<(), BlockProblem> {
         if self.keys == 0 {
             self.check_terms()?;
@@ -172,7 +184,8 @@ impl Contents {
         let mut end = 0;
         for item in records(payload) {
             let item @ Item { key, record } = item?;
-            if !(1..=self.index).contains(&record.revision) || !(self.is_extended || record.is_plain()) {
+            let revision_max = if self.is_shard { Index::MAX >> 1 } else { self.index };
+            if !(1..=revision_max).contains(&record.revision) || !(self.is_extended || record.is_plain()) {
                 return Err(BlockProblem::Record);
             }
             // `last_key` is empty before the first record. No valid key is empty, so the first key is always

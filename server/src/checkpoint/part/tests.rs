@@ -76,6 +76,7 @@ fn checkpoint(index: Index) -> Vec<u8> {
         members: Vec::new(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     };
     CheckpointWriter::create(disk.clone(), directory, &header).unwrap().finish().unwrap();
     disk.open(&path(directory, index)).unwrap().read_all(1 << 20).unwrap()

@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use quorate_protocol::request::Consistency;
 use quorate_protocol::response::{Refusal, SessionError};
+use quorate_protocol::shard;
 use quorate_protocol::user::{self, ANONYMOUS, User};
 use quorate_protocol::{Index, NodeId, SessionId, Term};
 
@@ -354,7 +355,7 @@ fn is_change(operation: &Operation<'_>) -> bool {
             | Operation::Admit { .. }
             | Operation::HandOver { .. }
             | Operation::Configure(_)
-    )
+    ) || matches!(operation, Operation::Shard(request) if **request != shard::Request::Report)
 }
 
 /// Whether only the leader can carry out an operation.

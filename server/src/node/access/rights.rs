@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use quorate_protocol::shard;
 use quorate_protocol::user::{self, ANONYMOUS, Right, User};
 
 use crate::node::operation::{Operation, Query};
@@ -41,7 +42,7 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
             let user = known(user)?;
             keys.iter().try_for_each(|key| may_read(user, key))
         }
-        Operation::Read { query: Query::Range(range, _), .. } | Operation::Watch { range, .. } => {
+        Operation::Read { query: Query::Range(range, ..), .. } | Operation::Watch { range, .. } => {
             match known(user)?.may_read_range(range) {
                 true => Ok(()),
                 false if user::begins_reserved(range) => Err(MissingRight::Administer),
@@ -60,12 +61,19 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         // Only writes need a session, and the number of sessions is limited. So the user must be allowed to
         // write.
         Operation::OpenSession | Operation::CloseSession { .. } => may_write_any(known(user)?),
-        Operation::Admit { .. } | Operation::HandOver { .. } | Operation::Configure(_) => {
-            match known(user)?.administers() {
-                true => Ok(()),
-                false => Err(MissingRight::Administer),
-            }
+        // Each client has to find the shards, and to end a move whose mover has died.
+        Operation::Shard(request)
+            if matches!(**request, shard::Request::Report | shard::Request::Take(_)) =>
+        {
+            known(user).map(|_| ())
         }
+        Operation::Admit { .. }
+        | Operation::HandOver { .. }
+        | Operation::Configure(_)
+        | Operation::Shard(_) => match known(user)?.administers() {
+            true => Ok(()),
+            false => Err(MissingRight::Administer),
+        },
     }
 }
 
@@ -170,6 +178,7 @@ pub(super) fn name(operation: &Operation<'_>) -> &'static str {
         Operation::Members => "members",
         Operation::Configure(_) => "configure",
         Operation::Warnings => "warnings",
+        Operation::Shard(_) => "shards",
     }
 }
 
@@ -205,7 +214,7 @@ mod tests {
         let everything = Range { start: b"", end: RangeEnd::Open };
         let scan = Operation::Read {
             consistency: Consistency::Local,
-            query: Query::Range(everything, Paging { items_max: 1, reverse: false, values: true }),
+            query: Query::Range(everything, Paging { items_max: 1, reverse: false, values: true }, None),
         };
         let told = check(Some(&app()), &scan).unwrap_err().told_to(ANONYMOUS);
         assert!(told.starts_with("a client without a token may not read all keys"), "{told}");
@@ -238,7 +247,7 @@ mod tests {
         let key = user::key_of("app");
         let get = Operation::Read { consistency: Consistency::Local, query: Query::Key(&key) };
         let delete = write(vec![Mutation::Delete { key: &key }]);
-        let watch = Operation::Watch { range: user::USERS_RANGE, after: None };
+        let watch = Operation::Watch { range: user::USERS_RANGE, after: None, owned: None };
         for operation in [get, delete, watch] {
             assert_eq!(check(Some(&everything), &operation), Err(MissingRight::Administer));
             assert_eq!(check(None, &operation), Err(MissingRight::Any));

@@ -14,6 +14,7 @@ use super::base::Turn;
 use super::effects::Effects;
 use super::operation::Query;
 use super::requester::Requester;
+use crate::mutant::{Mutant, is_on};
 use crate::replica::Recovered;
 use freshness::Freshness;
 use source::Condition;
@@ -50,6 +51,9 @@ impl Reads {
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
         check(query)?;
+        if is_on(Mutant::ReadCheckedOnlyOnArrival) {
+            query::check_owned(&turn.base.storage.store, query)?;
+        }
         let condition = Condition::request(turn, consistency)?;
         self.waiting.read(turn, &self.freshness, requester, condition, query, effects)
     }

@@ -3,6 +3,7 @@
 use quorate_protocol::extension::{self, Item, Record, Timestamp};
 use quorate_protocol::request::{OwnedRange, Range, Token};
 use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::shard::{self, Slots};
 use quorate_protocol::{limits, user};
 
 use super::range;
@@ -16,12 +17,15 @@ use crate::store::Store;
 /// time that is needed to find the key.
 const ITEM_BYTES: usize = 256;
 
+/// The most keys of other slots that one page passes over. A shard has many of them during a move.
+const PASSED_MAX: usize = if cfg!(test) { 4 } else { 8192 };
+
 /// A copy of a [`Query`], for a read that waits.
 #[derive(Debug)]
 pub(super) enum OwnedQuery {
     Key(Vec<u8>),
     Keys { keys: Vec<Box<[u8]>>, values: bool },
-    Range(OwnedRange, Paging),
+    Range(OwnedRange, Paging, Option<Slots>),
 }
 
 impl OwnedQuery {
@@ -31,7 +35,9 @@ impl OwnedQuery {
             Query::Keys { keys, values } => {
                 Self::Keys { keys: keys.iter().map(|key| Box::from(*key)).collect(), values: *values }
             }
-            Query::Range(range, paging) => Self::Range(range::bounded_copy(range), *paging),
+            Query::Range(range, paging, slots) => {
+                Self::Range(range::bounded_copy(range), *paging, slots.clone())
+            }
         }
     }
 
@@ -41,7 +47,7 @@ impl OwnedQuery {
             Self::Keys { keys, values } => {
                 Query::Keys { keys: keys.iter().map(|key| &key[..]).collect(), values: *values }
             }
-            Self::Range(range, paging) => Query::Range(range.borrowed(), *paging),
+            Self::Range(range, paging, slots) => Query::Range(range.borrowed(), *paging, slots.clone()),
         }
     }
 
@@ -51,9 +57,22 @@ impl OwnedQuery {
             Self::Key(key) => key.len(),
             // A key takes its place in the list, and the allocator adds up to 32 bytes to it.
             Self::Keys { keys, .. } => keys.iter().map(|key| size_of_val(key) + 32 + key.len()).sum(),
-            Self::Range(range, _) => range::bytes(range),
+            Self::Range(range, _, slots) => range::bytes(range) + range::slots_bytes(slots.as_ref()),
         }
     }
+}
+
+/// Refuses a read unless this cluster owns all that it asks for (R33).
+#[inline]
+pub(super) fn check_owned(store: &Store, query: &Query<'_>) -> Result<(), Refusal> {
+    let Some(own) = store.shard() else { return Ok(()) };
+    let is_owned = match query {
+        Query::Key(key) => store.owns(key),
+        Query::Keys { keys, .. } => keys.iter().all(|key| store.owns(key)),
+        Query::Range(range, _, None) => store.has_all_of(range),
+        Query::Range(_, _, Some(slots)) => own.owned().covers(slots),
+    };
+    if is_owned { Ok(()) } else { Err(shard::moved()) }
 }
 
 /// Answers a read from the store as it is, at the entry `token`. Returns how many bytes the answer counts as.
@@ -85,18 +104,25 @@ pub(super) fn answer(
             requester.tell_result(extension::Outcome::Records { token, now, records }, effects);
             Ok(ITEM_BYTES * keys.len() + bytes)
         }
-        Query::Range(range, paging) => {
-            let (mut found, mut page, mut items) =
-                (visible(store, range, *paging), Page::new(*paging), Vec::new());
+        Query::Range(range, paging, slots) => {
+            let (mut found, mut page) = (visible(store, range, *paging), Page::new(*paging, slots.as_ref()));
+            let (mut items, mut last) = (Vec::new(), None);
             while !page.is_full()
                 && let Some(item) = found.next()
             {
-                page.add(&item);
-                items.push(item);
+                if page.shows(&item) {
+                    page.add(&item);
+                    items.push(item);
+                }
+                last = Some(item.key);
             }
-            let (now, more) = (effects.wall_clock(), found.next().is_some());
-            requester.tell_result(extension::Outcome::Page { token, now, items, more }, effects);
-            Ok(ITEM_BYTES * page.items + page.bytes)
+            let more = found.next().is_some();
+            let outcome = match slots {
+                None => extension::Outcome::Page { token, now: effects.wall_clock(), items, more },
+                Some(_) => extension::Outcome::SlotsPage { token, items, last: last.filter(|_| more) },
+            };
+            requester.tell_result(outcome, effects);
+            Ok(ITEM_BYTES * (page.items + page.passed) + page.bytes)
         }
     }
 }
@@ -111,17 +137,18 @@ pub(super) fn due<'a>(
     match query {
         Query::Key(key) => Box::new([*key].into_iter().filter(is_due)),
         Query::Keys { keys, .. } => Box::new(keys.iter().copied().filter(is_due)),
-        Query::Range(range, paging) => {
+        Query::Range(range, paging, slots) => {
             // Due keys leave no mark on the page, so the search goes on until the others fill it.
-            let mut page = Page::new(*paging);
-            let met = visible(store, range, *paging).take_while(move |item| {
-                let is_met = !page.is_full();
-                if !item.record.is_due(time) {
-                    page.add(item);
+            let mut page = Page::new(*paging, slots.as_ref());
+            let met = visible(store, range, *paging).map_while(move |item| {
+                let (is_met, is_shown, is_due) =
+                    (!page.is_full(), page.shows(&item), item.record.is_due(time));
+                if is_shown && !is_due {
+                    page.add(&item);
                 }
-                is_met
+                is_met.then_some((is_shown && is_due).then_some(item.key))
             });
-            Box::new(met.filter(move |item| item.record.is_due(time)).map(|item| item.key))
+            Box::new(met.flatten())
         }
     }
 }
@@ -140,20 +167,31 @@ fn shown(record: Record<'_>, with_value: bool) -> Record<'_> {
     if with_value { record } else { Record { value: &[], ..record } }
 }
 
-/// How full a page of a scan is. A page takes at least one item.
-struct Page {
+/// How full a page of a scan is. A page covers at least one key.
+struct Page<'a> {
+    slots: Option<&'a Slots>,
+    /// The number of keys of other slots that the page has passed over.
+    passed: usize,
     items: usize,
     items_max: usize,
     bytes: usize,
 }
 
-impl Page {
-    fn new(paging: Paging) -> Self {
-        Self { items: 0, items_max: (paging.items_max as usize).clamp(1, limits::SCAN_ITEMS_MAX), bytes: 0 }
+impl<'a> Page<'a> {
+    fn new(paging: Paging, slots: Option<&'a Slots>) -> Self {
+        let items_max = (paging.items_max as usize).clamp(1, limits::SCAN_ITEMS_MAX);
+        Self { slots, passed: 0, items: 0, items_max, bytes: 0 }
+    }
+
+    /// Whether a key is of the page's slots. Otherwise it counts as passed.
+    fn shows(&mut self, item: &Item<'_>) -> bool {
+        let shows = self.slots.is_none_or(|slots| slots.has_key(item.key)) || is_on(Mutant::HiddenKeysShown);
+        self.passed += usize::from(!shows);
+        shows
     }
 
     fn is_full(&self) -> bool {
-        self.items >= self.items_max || self.bytes >= limits::SCAN_PAGE_BYTES_MAX
+        self.items >= self.items_max || self.bytes >= limits::SCAN_PAGE_BYTES_MAX || self.passed >= PASSED_MAX
     }
 
     fn add(&mut self, item: &Item<'_>) {

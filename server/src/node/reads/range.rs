@@ -1,6 +1,7 @@
 //! What a node does with the ranges of waiting reads and watches: it limits their size, and matches keys.
 
 use quorate_protocol::request::{InvalidRequest, OwnedRange, Range, RangeEnd};
+use quorate_protocol::shard::{Slot, Slots};
 use quorate_protocol::{limits, user};
 
 /// Copies a range, with its start and end shortened to one byte more than the longest allowed key. The copy
@@ -22,6 +23,11 @@ fn shorten(bound: &[u8]) -> &[u8] {
 pub(super) fn bytes(range: &OwnedRange) -> usize {
     let range = range.borrowed();
     range.start.len() + end_bytes(range.end)
+}
+
+/// Bytes of memory that a set of slots takes.
+pub(super) fn slots_bytes(slots: Option<&Slots>) -> usize {
+    slots.map_or(0, |slots| slots.ranges().count() * 2 * size_of::<Slot>())
 }
 
 fn end_bytes(end: RangeEnd<'_>) -> usize {

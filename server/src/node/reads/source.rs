@@ -3,6 +3,7 @@
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::request::{Consistency, Token};
 use quorate_protocol::response::Refusal;
+use quorate_protocol::shard;
 
 use super::freshness::Freshness;
 use super::query;
@@ -84,13 +85,15 @@ impl Source<'_> {
             Condition::Removed(..) => ReadState::Lost,
             _ if self.turn.base.members.is_left_behind(replica) => ReadState::Lost,
             Condition::Nothing => ReadState::Ready,
-            Condition::Applied(token) if token.index > replica.applied() => {
-                let is_lost = replica.terms().rule_out(token.term, token.index, replica.applied());
-                // If the entry that the client knows of is lost, waiting is useless. The read then counts as
-                // ready, and `position` refuses it.
-                if is_lost { ReadState::Ready } else { ReadState::Waiting }
+            Condition::Applied(token) => {
+                // If the entry that the client knows of is lost or in another shard, waiting is useless. The read
+                // then counts as ready, and `position` refuses it.
+                let is_to_come = |Token { term, index }| {
+                    index > replica.applied() && !replica.terms().rule_out(term, index, replica.applied())
+                };
+                let waits = self.turn.base.storage.store.local(*token).is_some_and(is_to_come);
+                if waits { ReadState::Waiting } else { ReadState::Ready }
             }
-            Condition::Applied(_) => ReadState::Ready,
         }
     }
 
@@ -103,12 +106,14 @@ impl Source<'_> {
             self.freshness.check_complete(self.turn)?;
         }
         let term = |index| replica.terms().term(index);
-        if let Condition::Applied(token) = condition
-            && (token.index > replica.applied() || term(token.index) != Some(token.term))
-        {
-            return Err(Refusal::TokenLost); // The client has seen an entry that is lost (R23).
+        let store = &self.turn.base.storage.store;
+        if let Condition::Applied(token) = condition {
+            let token = store.local(*token).ok_or_else(shard::moved)?;
+            if token.index > replica.applied() || term(token.index) != Some(token.term) {
+                return Err(Refusal::TokenLost); // The client has seen an entry that is lost (R23).
+            }
         }
-        Ok(Token { term: term(replica.applied()).unwrap_or(0), index: replica.applied() })
+        Ok(store.public(Token { term: term(replica.applied()).unwrap_or(0), index: replica.applied() }))
     }
 
     /// The refusal of a read whose condition is not met in time.

@@ -139,6 +139,9 @@ impl WaitingReads {
         query: &Query<'_>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
+        if !is_on(Mutant::ReadCheckedOnlyOnArrival) {
+            query::check_owned(&turn.base.storage.store, query)?;
+        }
         if let Some(removal) = condition.remove_due(turn, query, effects).transpose() {
             self.answered += REMOVAL_BYTES;
             let condition = removal?;

@@ -13,6 +13,7 @@ use super::base::{Base, Turn};
 use super::effects::Effects;
 use super::events::{Event, NodeError};
 use super::expiry::Expiry;
+use super::moves::Moves;
 use super::reads::Reads;
 use super::redirects::Redirects;
 use super::storage::Storage;
@@ -28,6 +29,7 @@ pub(super) struct Running {
     pub(super) reads: Reads,
     redirects: Redirects,
     expiry: Expiry,
+    moves: Moves,
     pub(super) administration: Administration,
     /// The term in which this node led at the end of the last turn of the event loop; `None` if it did not
     /// lead.
@@ -82,12 +84,14 @@ impl Running {
             reads,
             redirects: Redirects::default(),
             expiry: Expiry::default(),
+            moves: Moves::default(),
             administration: Administration::default(),
             led: None,
             promised: None,
             hands_over_to_stop: false,
             outputs: Vec::new(),
         };
+        running.writes.acknowledgements.follow_eras(&base.storage.store);
         running.restart_lag(base);
         running.notice_leadership(base);
         for member in base.members.links.outgoing().collect::<Vec<_>>() {
@@ -198,9 +202,9 @@ impl Running {
         self.replica.is_handing_over() || self.hands_over_to_stop && self.replica.leader().is_none()
     }
 
-    /// Whether the log has entries with the leader's time, as far as this node knows.
-    pub(super) fn is_extended(&self, base: &Base) -> bool {
-        self.writes.extension.is_extended(&base.storage.store)
+    /// The earliest protocol version whose replicas know the extensions in the log; none if it has none.
+    pub(super) fn version_of_extensions(&self, base: &Base) -> Option<u16> {
+        self.writes.extension.version(&base.storage.store)
     }
 
     /// Whether committed entries are not applied yet, or reads that are ready are not answered yet.
@@ -250,6 +254,8 @@ impl Running {
         }
         self.reads.freshness.tick(now, &self.replica);
         self.expiry.tick(&mut Turn { now, replica: &mut self.replica, base }, effects);
+        self.moves.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
+        self.resume_held(base, now, effects);
         let is_sweep = base.is_sweep_due(now);
         self.answer_overdue(now, is_sweep, effects);
         if !is_sweep {

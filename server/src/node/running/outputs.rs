@@ -12,7 +12,7 @@ use crate::node::effects::Effects;
 use crate::node::events::NodeError;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{Input, Output, PieceCommand, Time};
-use crate::store::AHEAD;
+use crate::store::{AHEAD, Applied};
 
 impl Running {
     pub(super) fn carry_out(
@@ -133,9 +133,13 @@ impl Running {
                 let applied = base.storage.store.apply_decoded(decoded);
                 if base.storage.store.reserved_written_at() == entry.index {
                     base.access.users_changed(entry, &base.storage.store);
-                    self.reads
-                        .watches
-                        .end_forbidden(&mut Turn { now, replica: &mut self.replica, base }, effects);
+                    self.end_forbidden_watches(base, now, effects);
+                }
+                if let Applied::Stepped { divides } = applied {
+                    self.answer_stepped(base, entry.index, effects);
+                    if divides {
+                        self.end_forbidden_watches(base, now, effects);
+                    }
                 }
                 self.answer_applied(
                     now,
@@ -147,6 +151,10 @@ impl Running {
                 base.storage.applied(entry, &self.replica, base.members.identity(), effects);
             }
         }
+    }
+
+    fn end_forbidden_watches(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
+        self.reads.watches.end_forbidden(&mut Turn { now, replica: &mut self.replica, base }, effects);
     }
 
     /// Replaces the store by the one that was loaded from the received checkpoint. If `generation` is given,
@@ -169,7 +177,8 @@ impl Running {
         );
         base.access.store_replaced(&base.storage.store, &self.replica);
         self.reads.watches.store_replaced();
-        self.reads.watches.end_forbidden(&mut Turn { now, replica: &mut self.replica, base }, effects);
+        self.end_forbidden_watches(base, now, effects);
+        self.writes.acknowledgements.follow_eras(&base.storage.store);
         self.writes.skipped(index, effects);
         if let Some(generation) = generation {
             // The log also drops the entries after the checkpoint.

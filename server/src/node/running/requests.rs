@@ -1,7 +1,7 @@
 //! Hands each request of a client to the part that carries it out.
 
-use quorate_protocol::extension;
 use quorate_protocol::response::{Outcome, Refusal, Status};
+use quorate_protocol::{extension, parse};
 
 use super::Running;
 use crate::node::access::is_about_this_node;
@@ -22,7 +22,35 @@ impl Running {
         effects: &mut impl Effects,
     ) {
         let requester = Requester::new(now, client, request);
-        match self.begin(base, now, requester, &request.operation, effects) {
+        self.resume_held(base, now, effects);
+        self.serve(base, now, requester, &request.operation, effects);
+    }
+
+    /// Takes up the writes that have waited for the end of a hold.
+    #[inline]
+    pub(super) fn resume_held(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
+        while let Some(held) = self.moves.hold.next_to_resume(&base.storage.store) {
+            let write = parse(&held.bytes).expect("the hold has encoded it");
+            self.serve(
+                base,
+                now,
+                held.requester,
+                &Operation::Write { options: held.options, write },
+                effects,
+            );
+        }
+    }
+
+    #[inline]
+    fn serve(
+        &mut self,
+        base: &mut Base,
+        now: Time,
+        requester: Requester,
+        operation: &Operation<'_>,
+        effects: &mut impl Effects,
+    ) {
+        match self.begin(base, now, requester, operation, effects) {
             Ok(()) => {}
             Err(Refusal::NotLeader { leader: None }) if self.replica.expects_successor(now) => {
                 self.redirects.hold(now, requester);
@@ -59,8 +87,12 @@ impl Running {
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
         self.accept(base, now, requester.client, operation)?;
+        self.moves.check(base, &self.replica, operation)?;
         let turn = &mut Turn { now, replica: &mut self.replica, base };
         match operation {
+            Operation::Write { options, write } if turn.base.storage.store.holds_back(write) => {
+                self.moves.hold.keep(requester, *options, write)?
+            }
             Operation::Write { options, write } => {
                 self.writes.write(turn, requester, options, write, effects)?
             }
@@ -69,8 +101,12 @@ impl Running {
             Operation::Read { consistency, query } => {
                 self.reads.read(turn, requester, consistency, query, effects)?;
             }
-            Operation::Watch { range, after } => {
-                self.reads.watches.begin(base.storage.store.history(), requester, range, *after)?;
+            Operation::Watch { range, after, owned } => {
+                self.reads.watches.begin(&base.storage.store, requester, range, *after, owned.clone())?;
+            }
+            Operation::Shard(request) => {
+                self.moves.request(turn, &mut self.writes, requester, request, effects)?;
+                self.resume_held(base, now, effects);
             }
             Operation::Cancel { request } => {
                 self.cancel(requester.client, *request, effects);

@@ -8,6 +8,9 @@
 //! | change of the members or n | the member's answer at a new address; the change to settle |
 //! | read | the confirmation of the leader, an entry, the removal of due keys, or room in the client's buffer |
 //! | watch | the next changes |
+//! | step of a shard | its entry to be applied |
+//! | write to a slot that is about to leave | the end of the hold |
+//! | page of a move | the entries from before the hold to be applied |
 //! | leadership transfer | the next leader |
 //! | any request for the leader, at a follower whose leader is gone | the next leader, which its refusal names |
 
@@ -59,6 +62,14 @@ impl Running {
         self.administration.admissions.applied(member, entry.index, asked);
     }
 
+    /// Answers the mover that waits for the step at `index`, which is now applied.
+    pub(super) fn answer_stepped(&mut self, base: &mut Base, index: Index, effects: &mut impl Effects) {
+        self.writes.acknowledgements.follow_eras(&base.storage.store);
+        if let Some(requester) = self.writes.acknowledgements.take(index) {
+            self.moves.applied(base, &self.replica, index, requester, effects);
+        }
+    }
+
     /// Answers the requests that are due at the end of a turn.
     pub(super) fn answer_due(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         let turn = &mut Turn { now, replica: &mut self.replica, base };
@@ -66,6 +77,7 @@ impl Running {
         self.administration.admissions.answer_due(turn, effects);
         self.administration.changes.answer_due(turn, effects);
         self.reads.answer_due(turn, effects);
+        self.moves.hold.answer_due(turn, effects);
         self.administration.hand_overs.answer_due(now, turn.replica, effects);
         self.redirects.answer_due(turn, effects);
     }
@@ -95,6 +107,7 @@ impl Running {
         self.reads.watches.forget(client);
         self.administration.hand_overs.forget(client);
         self.redirects.forget(client);
+        self.moves.hold.forget(client);
     }
 
     /// Whether requests wait that this node must answer before it stops. Watches count only while it is
@@ -106,6 +119,7 @@ impl Running {
             || !self.administration.changes.is_empty()
             || !self.reads.waiting.is_empty()
             || !self.redirects.is_empty()
+            || !self.moves.hold.is_empty()
             || is_stopping && self.reads.watches.count() > 0
     }
 }

@@ -295,6 +295,7 @@ impl Storage {
             members,
             configuration,
             is_extended,
+            is_shard: self.store.shard().is_some(),
         });
     }
 
@@ -428,6 +429,7 @@ mod tests {
             members,
             configuration,
             is_extended: false,
+            is_shard: false,
         };
         let replaced = Member { node, incarnation: Incarnation(12) };
         let founder = Member { node, incarnation };

@@ -127,6 +127,8 @@ impl MemoryLimit {
                     self.appended(entry.index, growth(&write, session.is_some(), store));
                 } else if let Ok(Payload::OpenSession) = entry.payload() {
                     self.opens_session(entry.index);
+                } else if let Some(step) = entry.shard_step() {
+                    self.appended(entry.index, Store::growth_by(&step));
                 }
             }
         }
@@ -208,5 +210,8 @@ impl MemoryLimit {
 #[inline]
 pub(crate) fn growth(write: &Write<'_>, is_in_session: bool, store: &Store) -> Growth {
     let result = if is_in_session { Growth::of_result() } else { Growth::default() };
+    if !store.owns_all(write) {
+        return result; // Otherwise a full shard could not tell its clients that their slots have left.
+    }
     write.steps().map(|step| mutation::growth(&step, store)).fold(result, Growth::and)
 }

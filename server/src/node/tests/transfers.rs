@@ -354,6 +354,7 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
         members: Vec::new(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     };
     let node = &mut world.machine(3).node;
     node.base.storage.checkpoints = storage::Checkpoints::new(0, 0, 0, 0);

@@ -25,6 +25,7 @@ fn write_checkpoint(disk: &SimDisk, directory: &str, index: Index) {
         members: Vec::new(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     };
     let mut writer = CheckpointWriter::create(Arc::new(disk.clone()), directory.as_ref(), &header).unwrap();
     let mut records = Vec::new();

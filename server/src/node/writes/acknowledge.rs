@@ -37,15 +37,15 @@ use std::time::Duration;
 
 use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::WriteResult;
-use quorate_protocol::request::SessionSequence;
-use quorate_protocol::response::{Outcome, Receipt, Refusal};
-use quorate_protocol::{Durability, Index, NodeId, NodeSet, SequenceNumber, SessionId, Term};
+use quorate_protocol::request::{SessionSequence, Token};
+use quorate_protocol::response::{Outcome, Receipt, Refusal, SessionError};
+use quorate_protocol::{Durability, Index, NodeId, NodeSet, SequenceNumber, SessionId, Term, shard};
 
 use super::durable_positions::DurablePositions;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{Replica, Time};
-use crate::store::Applied;
+use crate::store::{Applied, Eras, Store};
 
 /// The greatest number of writes whose clients wait for a number of copies other than the quorum, or for
 /// progress messages. The node refuses further such writes as overloaded.
@@ -129,12 +129,27 @@ pub(crate) struct Acknowledgements {
     unapplied: BTreeSet<(SessionId, SequenceNumber)>,
     /// How far the replicas had stored their logs when this node last checked the writes in `tracked`.
     positions: DurablePositions,
+    /// How clients are told the entries of writes, if the cluster is a shard.
+    eras: Option<Eras>,
 }
 
 impl Acknowledgements {
     pub(super) fn new(node: NodeId, durability: Durability) -> Self {
         let (waiting, tracked, unapplied, positions) = Default::default();
-        Self { node, durability, waiting, tracked, unapplied, positions }
+        Self { node, durability, waiting, tracked, unapplied, positions, eras: None }
+    }
+
+    /// Takes the eras of the store's shard. This has to follow each change of them.
+    pub(crate) fn follow_eras(&mut self, store: &Store) {
+        self.eras = store.shard().map(|own| own.eras().clone());
+    }
+
+    /// The receipt of a write, as its client is told it.
+    #[inline]
+    pub(super) fn public(&self, receipt: Receipt) -> Receipt {
+        let Some(eras) = &self.eras else { return receipt };
+        let Token { term, index } = eras.public(Token { term: receipt.term, index: receipt.index });
+        Receipt { term, index, ..receipt }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -245,6 +260,10 @@ impl Acknowledgements {
                     self.track(now, replica, index, requester, copies, false);
                     self.applied_tracked(replica, entry, applied, effects);
                 }
+                // The receipt of a new session has its id, which is an index and no revision.
+                Ok((receipt, result)) if self.eras.is_some() && entry.any_write().is_some() => {
+                    requester.tell_written((self.public(receipt), result), found, effects)
+                }
                 Ok(written) => requester.tell_written(written, found, effects),
                 Err(refusal) => requester.refuse(refusal, effects),
             }
@@ -290,10 +309,19 @@ impl Acknowledgements {
     ) -> Result<(Receipt, WriteResult), Refusal> {
         let (index, result) = match applied {
             Applied::Written(result) => (index, result),
-            Applied::Nothing | Applied::Admitted(_) => (index, WriteResult::Applied { existed: 0 }),
+            Applied::Nothing | Applied::Admitted(_) | Applied::Stepped { .. } => {
+                (index, WriteResult::Applied { existed: 0 })
+            }
             Applied::Repeated(done) => (done.index, done.result),
             Applied::Refused(error) => return Err(error.into()),
         };
+        if let Some(eras) = &self.eras {
+            if result == WriteResult::Moved {
+                return Err(shard::moved());
+            } else if index < eras.oldest() {
+                return Err(SessionError::SequencePassed.into()); // Its revision is no longer known.
+            }
+        }
         // The answer has the term of the entry, which may be older than the node's term. The client sends
         // this term and index with its session reads, so that these reads see the write (R23).
         let term = replica.terms().term(index).expect("what was done is in the log");
@@ -344,7 +372,7 @@ impl Acknowledgements {
             let is_on_all = write.holders.len() >= usize::from(replica.quorums().replicas());
             let update = write.next_update(!learns || is_on_all);
             let is_committed = write.result.is_some();
-            let receipt = self.receipt(replica, write.place, write.holders, is_committed);
+            let receipt = self.public(self.receipt(replica, write.place, write.holders, is_committed));
             match update {
                 AckUpdate::Nothing => {}
                 AckUpdate::Progress => write.requester.tell(Outcome::Progress { receipt }, effects),
@@ -460,7 +488,7 @@ impl Acknowledgements {
         let Tracked { requester, place, holders, result, .. } = *write;
         match result {
             Some(result) => {
-                let receipt = self.receipt(replica, place, holders, true);
+                let receipt = self.public(self.receipt(replica, place, holders, true));
                 requester.tell_written((receipt, result), None, effects);
             }
             None => requester.tell_unknown(index, holders.len() as u8, effects),

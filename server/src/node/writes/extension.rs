@@ -1,14 +1,16 @@
-//! Which kind of log entry a write becomes.
+//! Which kind of log entry a write becomes, and which releases can read the log.
 //!
 //! Releases before 0.1.2 cannot read entries that have the leader's time. So the log has none until a client
 //! sends steps, and the leader takes the first steps only if all members know them. From then on the cluster is
-//! *extended*: older replicas are refused, and each write has the time, because any key may have a deadline.
+//! *extended*: older replicas are refused, and each write has the time, because any key may have a deadline. The
+//! same rule guards the entries of a shard.
 
 use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::extension::{self, Write};
 use quorate_protocol::request::SessionSequence;
 use quorate_protocol::response::Refusal;
-use quorate_protocol::{Index, STEPS_VERSION};
+use quorate_protocol::shard::Step;
+use quorate_protocol::{Index, SHARDS_VERSION, STEPS_VERSION, Term};
 
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
@@ -16,31 +18,49 @@ use crate::node::effects::Effects;
 use crate::replica::Replica;
 use crate::store::Store;
 
-/// The first entry with a time that this node has appended, or has found in its log when it began to lead.
+/// The entries of extensions that this node has appended, or has found in its log when it began to lead.
 #[derive(Debug, Default)]
-pub(crate) struct ExtensionInLog(Option<Index>);
+pub(crate) struct ExtensionInLog {
+    /// The first entry of an extension, and the first of a shard.
+    first: [Option<Index>; 2],
+    /// The last entry that may change the shard's slots, as this node knows it as the leader of this term.
+    new_era: (Term, Index),
+}
 
 impl ExtensionInLog {
-    pub(crate) fn is_extended(&self, store: &Store) -> bool {
-        store.is_extended() || self.0.is_some()
+    /// The earliest protocol version whose replicas know all extensions in the log; none if it has none.
+    pub(crate) fn version(&self, store: &Store) -> Option<u16> {
+        match self.first {
+            [_, shard] if shard.is_some() || store.shard().is_some() => Some(SHARDS_VERSION),
+            [any, _] => (any.is_some() || store.is_extended()).then_some(STEPS_VERSION),
+        }
+    }
+
+    /// Whether a write that is appended now finds the slots and the offset that the store has now.
+    pub(super) fn is_in_last_era(&mut self, replica: &Replica) -> bool {
+        self.begin_to_lead(replica); // The node may have been elected in this turn.
+        self.new_era.1 <= replica.applied()
     }
 
     pub(crate) fn begin_to_lead(&mut self, replica: &Replica) {
-        let mut batches = replica.unapplied();
-        self.0 = batches
-            .find_map(|entries| {
-                entry::iterate(&entries).flatten().find(|its| its.is_extension()).map(|its| its.index)
-            })
-            .or(self.0);
+        if self.new_era.0 == replica.term() {
+            return;
+        }
+        self.new_era = (replica.term(), 0);
+        for entries in replica.unapplied() {
+            for entry in entry::iterate(&entries).flatten().filter(|its| its.is_extension()) {
+                self.note(entry.index, entry.shard_step().map(|step| begins_era(&step)));
+            }
+        }
     }
 
     /// A checkpoint has replaced the entries up to `through`. If the entry was committed, the new store says so.
     pub(super) fn skipped(&mut self, through: Index) {
-        self.0.take_if(|index| *index <= through);
+        self.first = self.first.map(|first| first.filter(|index| *index > through));
     }
 
     pub(super) fn truncated(&mut self, after: Index) {
-        self.0.take_if(|index| *index > after);
+        self.first = self.first.map(|first| first.filter(|index| *index <= after));
     }
 
     /// Appends a write to the log of this leader.
@@ -52,35 +72,70 @@ impl ExtensionInLog {
         write: &Write<'_>,
         effects: &impl Effects,
     ) -> Result<Index, Refusal> {
-        if !self.is_extended(&turn.base.storage.store) {
+        if self.first[0].is_none() && !turn.base.storage.store.is_extended() {
             match write.released() {
                 Some(write) => return turn.propose(&Payload::Write { session, write }),
                 None if is_on(Mutant::VersionsIgnored) => {}
-                None => check_versions(turn)?,
+                None => {
+                    check_versions(turn, STEPS_VERSION, "deadlines, increments and the newer conditions")?
+                }
             }
         }
         let payload = extension::Payload::Write { now: effects.wall_clock(), session, write: write.clone() };
-        let proposed = turn.replica.propose_extension(turn.now, &payload);
+        self.append(turn, &payload, None)
+    }
+
+    /// Appends a step of a shard to the log of this leader.
+    pub(crate) fn propose_step(&mut self, turn: &mut Turn<'_>, step: Step) -> Result<Index, Refusal> {
+        if self.version(&turn.base.storage.store) < Some(SHARDS_VERSION) {
+            check_versions(turn, SHARDS_VERSION, "shards")?;
+        }
+        self.begin_to_lead(turn.replica);
+        let begins_era = begins_era(&step);
+        self.append(turn, &extension::Payload::Shard(step.into()), Some(begins_era))
+    }
+
+    #[inline]
+    fn append(
+        &mut self,
+        turn: &mut Turn<'_>,
+        payload: &extension::Payload<'_>,
+        begins_era: Option<bool>,
+    ) -> Result<Index, Refusal> {
+        let proposed = turn.replica.propose_extension(turn.now, payload);
         let index = proposed.map_err(|error| turn.base.refusal(turn.replica, error))?;
-        self.0.get_or_insert(index);
+        self.note(index, begins_era);
         Ok(index)
+    }
+
+    /// `begins_era` is none if the entry is no step of a shard.
+    #[inline]
+    fn note(&mut self, index: Index, begins_era: Option<bool>) {
+        self.first[0].get_or_insert(index);
+        self.first[1] = self.first[1].or(begins_era.map(|_| index));
+        if begins_era == Some(true) {
+            self.new_era.1 = index;
+        }
     }
 }
 
-/// Refuses the first steps unless each member has last connected with a release that knows them.
-fn check_versions(turn: &Turn<'_>) -> Result<(), Refusal> {
-    const STEPS: &str = "deadlines, increments and the newer conditions";
+fn begins_era(step: &Step) -> bool {
+    matches!(step, Step::Join { .. } | Step::Release { .. } | Step::Take(_) | Step::Resume { .. })
+}
+
+/// Refuses the first use of `what` unless each member has last connected with a release that knows it.
+fn check_versions(turn: &Turn<'_>, needed: u16, what: &str) -> Result<(), Refusal> {
     let (members, others) = (&turn.base.members, turn.base.members.others(turn.replica.nodes()));
     let version = |node| members.links.versions.get(&node).copied();
-    let mut older = others.iter().filter(|node| version(*node).is_some_and(|its| its < STEPS_VERSION));
-    if let Some(node) = older.next().or_else(|| members.links.older_than(STEPS_VERSION).next()) {
+    let mut older = others.iter().filter(|node| version(*node).is_some_and(|its| its < needed));
+    if let Some(node) = older.next().or_else(|| members.links.older_than(needed).next()) {
         return Err(Refusal::Unsupported(format!(
-            "node {node} runs an older release, which does not know {STEPS}: upgrade it first"
+            "node {node} runs an older release, which does not know {what}: upgrade it first"
         )));
     }
     match others.iter().find(|node| version(*node).is_none()) {
         Some(node) => Err(Refusal::NotReady(format!(
-            "it has not heard from node {node} since it started, and all members must know {STEPS} before their \
+            "it has not heard from node {node} since it started, and all members must know {what} before their \
              first use: start that node with this release, or remove it"
         ))),
         None => Ok(()),

@@ -6,11 +6,11 @@ mod durable_positions;
 mod extension;
 mod sessions;
 
-use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::Write;
 use quorate_protocol::request::{Acks, WriteOptions};
 use quorate_protocol::response::{Obstacle, Refusal};
+use quorate_protocol::{Index, shard};
 
 use super::access::changes_users;
 use super::base::Turn;
@@ -20,7 +20,7 @@ use super::storage::growth;
 use crate::directory::Identity;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
-use crate::store::{Applied, History};
+use crate::store::{Applied, History, Shard};
 use ack_level::{AckLevel, ack_level};
 use acknowledge::Acknowledgements;
 use extension::ExtensionInLog;
@@ -55,9 +55,13 @@ impl Writes {
         write: &Write<'_>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
+        if is_on(Mutant::OwnershipBeforeSession) && !turn.base.storage.store.owns_all(write) {
+            return Err(shard::moved());
+        }
         if let Some(known) = self.known_in_session(turn, options, write) {
-            let known = known?;
-            requester.tell_written(known, turn.base.storage.store.found(write, known.1), effects);
+            let (receipt, result) = known?;
+            let found = turn.base.storage.store.found(write, result);
+            requester.tell_written((self.acknowledgements.public(receipt), result), found, effects);
             return Ok(());
         }
         let changes_users = changes_users(write);
@@ -105,6 +109,15 @@ impl Writes {
                 History::ENTRY_BYTES_MAX >> 20
             )));
         }
+        if storage.store.shard().is_some_and(Shard::is_divided) && is_across_slots(write) {
+            return Err(shard::across_slots());
+        }
+        // A write for another shard is appended, too. Its session then remembers that it was sent on, so a late
+        // copy is not executed if the slot comes back (R33).
+        let is_owned = storage.store.owns_all(write);
+        if !is_owned && is_on(Mutant::WriteCheckedOnlyOnArrival) {
+            return Err(shard::moved());
+        }
         let growth = growth(write, is_in_session, &storage.store);
         if !storage.memory.admits(turn.now, &storage.store, growth, is_in_session) {
             return Err(Obstacle::MemoryFull.into());
@@ -116,6 +129,13 @@ impl Writes {
                 if copies < turn.replica.quorums().quorum() && self.acknowledgements.is_repeated(at) {
                     ack_level = AckLevel::Commit { copies };
                 }
+            }
+            // Nothing may be said before the commit if the write may still be sent on, or get another revision.
+            if !is_owned || !self.extension.is_in_last_era(turn.replica) {
+                ack_level = match copies < turn.replica.quorums().quorum() {
+                    true => AckLevel::Commit { copies },
+                    false => AckLevel::Copies { copies, progress: false },
+                };
             }
         }
         let index = self.extension.propose(turn, options.session, write, effects)?;
@@ -158,6 +178,12 @@ impl Writes {
         self.extension.truncated(after);
         self.acknowledgements.answer_truncated(after, effects);
     }
+}
+
+/// Whether the keys of a write are in more than one slot.
+pub(super) fn is_across_slots(write: &Write<'_>) -> bool {
+    let mut slots = write.steps().filter_map(|step| shard::slot_of(step.key));
+    write.steps().len() > 1 && slots.next().is_some_and(|first| slots.any(|slot| slot != first))
 }
 
 /// Refuses a write that no node would take.

@@ -68,6 +68,7 @@ fn add_checkpoint(directory: &TempDir, identity: &Identity, term: Term, index: I
         members: Vec::new(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     };
     let checkpoints = checkpoints_of(&directory.path().join("data"));
     CheckpointWriter::create(Arc::new(RealDisk), &checkpoints, &header).unwrap().finish().unwrap();

@@ -25,6 +25,7 @@ mod table;
 
 use std::collections::BTreeSet;
 use std::hint::black_box;
+use std::ops::Bound::{Included, Unbounded};
 
 use quorate_protocol::extension::{Item, Record, Timestamp};
 use smallvec::SmallVec;
@@ -62,6 +63,10 @@ pub(super) enum Change {
     Remove,
     Other,
 }
+
+/// A place in the order of the deadlines.
+#[derive(Clone, Copy, Debug)]
+pub struct DuePlace((Timestamp, Address));
 
 #[derive(Debug, Default)]
 pub(super) struct Map {
@@ -128,10 +133,15 @@ impl Map {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// The keys whose deadline is before `now`, the earliest first.
-    pub(super) fn due(&self, now: Timestamp) -> impl Iterator<Item = &[u8]> {
-        let due = self.deadlines.iter().take_while(move |(deadline, _)| *deadline < now);
-        due.map(|(_, address)| self.records.key(*address))
+    /// The keys whose deadline is before `now`, the earliest first. They begin at the place `from`, if there is one.
+    pub(super) fn due(
+        &self,
+        from: Option<DuePlace>,
+        now: Timestamp,
+    ) -> impl Iterator<Item = (DuePlace, &[u8])> {
+        let later = self.deadlines.range((from.map_or(Unbounded, |from| Included(from.0)), Unbounded));
+        let due = later.take_while(move |(deadline, _)| *deadline < now);
+        due.map(|place| (DuePlace(*place), self.records.key(place.1)))
     }
 
     /// Loads the data for the first [`AHEAD`] of these changes into the processor's caches.

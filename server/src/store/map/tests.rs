@@ -50,7 +50,7 @@ impl Both {
         let mut expiring: Vec<_> =
             all.iter().filter_map(|item| Some((item.record.deadline?, item.key))).collect();
         let deadline = |key| map.get(map.hash(key), key).unwrap().deadline.unwrap();
-        let mut due: Vec<_> = map.due(Timestamp::MAX).map(|key| (deadline(key), key)).collect();
+        let mut due: Vec<_> = map.due(None, Timestamp::MAX).map(|(_, key)| (deadline(key), key)).collect();
         assert!(due.is_sorted_by_key(|(deadline, _)| *deadline));
         due.sort();
         expiring.sort();

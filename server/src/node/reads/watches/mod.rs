@@ -43,6 +43,7 @@ mod table;
 use quorate_protocol::limits;
 use quorate_protocol::request::{Range, Token};
 use quorate_protocol::response::Refusal;
+use quorate_protocol::shard::Slots;
 
 use super::freshness::Freshness;
 use super::range;
@@ -50,7 +51,7 @@ use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::Operation;
 use crate::node::requester::Requester;
-use crate::store::History;
+use crate::store::Store;
 use reader::Reader;
 use round::Round;
 use table::{Table, Watch};
@@ -94,11 +95,14 @@ impl Watches {
         self.table.remove((client, request));
     }
 
-    /// Ends the watches of ranges that their users may not read any more.
+    /// Ends the watches of ranges that their users may not read any more, and those that cannot follow a division.
     pub(crate) fn end_forbidden(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
         for id in self.table.ids(..) {
-            let watch = Operation::Watch { range: self.table.get(id).range.borrowed(), after: None };
-            if let Err(refusal) = turn.check_rights(id.0, &watch) {
+            let watch = self.table.get(id);
+            let operation = Operation::Watch { range: watch.range.borrowed(), after: None, owned: None };
+            if let Err(refusal) =
+                turn.check_rights(id.0, &operation).and(watch.check_complete(&turn.base.storage.store))
+            {
                 self.table.end(id, refusal, effects);
             }
         }
@@ -138,20 +142,22 @@ impl Watches {
     /// begin then.
     pub(crate) fn begin(
         &mut self,
-        history: &History,
+        store: &Store,
         requester: Requester,
         range: &Range<'_>,
         after: Option<Token>,
+        owned: Option<Slots>,
     ) -> Result<(), Refusal> {
         range::check(range).map_err(|error| Refusal::BadRequest(error.to_string()))?;
-        if !history.is_kept() {
+        if !store.history().is_kept() {
             return Err(Refusal::Unsupported(
                 "it keeps no changes for watches; ask another replica, or restart it with a --watch-history-mib \
                  above 0"
                     .into(),
             ));
         }
-        let watch = Watch::new(requester, range::bounded_copy(range), after);
+        let watch = Watch::new(requester, range::bounded_copy(range), after, owned);
+        watch.check_complete(store)?;
         self.check_bounds(&watch)?;
         self.table.insert(watch);
         Ok(())
@@ -170,8 +176,7 @@ impl Watches {
         };
         match may_serve {
             Ok(()) => {
-                Round { watches: self, now: *now, replica, history: base.storage.store.history(), effects }
-                    .run();
+                Round { watches: self, now: *now, replica, store: &base.storage.store, effects }.run();
             }
             // The clients must continue at another node.
             Err(refusal) => {

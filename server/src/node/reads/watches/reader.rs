@@ -3,10 +3,10 @@
 use std::cell::OnceCell;
 
 use quorate_protocol::extension::{Change, Event};
-use quorate_protocol::request::OwnedRange;
+use quorate_protocol::shard::Departure;
 use quorate_protocol::{Index, limits, user};
 
-use super::table::count_work;
+use super::table::{Watch, count_work};
 use crate::node::reads::range;
 use crate::store::{Cursor, History};
 
@@ -36,6 +36,8 @@ pub(super) struct Look<'a> {
     pub(super) after: Index,
     pub(super) through: Index,
     changes: Vec<Change<'a>>,
+    /// The places in `changes` that are departures of slots.
+    departures: Vec<usize>,
     /// The sum of [`bytes_of`] the changes.
     pub(super) bytes: usize,
     /// The places in `changes`, in the order of their keys. Most looks concern no watch, and need not sort.
@@ -75,7 +77,8 @@ impl Reader {
             cursor = next;
         };
         self.cursor = Some(cursor);
-        Look { after, through: self.through, changes, bytes, by_key: OnceCell::new() }
+        let departures = (0..changes.len()).filter(|at| changes[*at].key == Departure::KEY).collect();
+        Look { after, through: self.through, changes, departures, bytes, by_key: OnceCell::new() }
     }
 }
 
@@ -84,8 +87,16 @@ impl<'a> Look<'a> {
         self.changes.iter().map(|change| change.key)
     }
 
-    /// The places of the changes in a range that come after the entry `after`, in the order of their keys.
-    pub(super) fn find(&self, range: &OwnedRange, after: Index) -> impl Iterator<Item = usize> {
+    /// Whether slots leave the shard in this look. That concerns every watch.
+    pub(super) fn has_departures(&self) -> bool {
+        !self.departures.is_empty()
+    }
+
+    /// The places of the changes for a watch that come after the entry `after`, in no order.
+    pub(super) fn find(&self, watch: &Watch, after: Index) -> impl Iterator<Item = usize> {
+        let range = &watch.range;
+        let is_wanted = watch.owned.is_some() && !range::includes(range, Departure::KEY);
+        let departures = self.departures.iter().copied().filter(move |_| is_wanted);
         let by_key = self.by_key.get_or_init(|| {
             let mut places: Vec<_> = (0..self.changes.len()).collect();
             places.sort_unstable_by_key(|at| self.changes[*at].key);
@@ -96,14 +107,13 @@ impl<'a> Look<'a> {
         let from_lowest = &by_key[by_key.partition_point(|at| self.changes[*at].key < lowest)..];
         let within =
             from_lowest.iter().copied().take_while(move |at| bounds.end.includes(self.changes[*at].key));
-        within.filter(move |at| {
-            self.changes[*at].index > after && range::includes(range, self.changes[*at].key)
-        })
+        let included = within.filter(move |at| range::includes(range, self.changes[*at].key));
+        included.chain(departures).filter(move |at| self.changes[*at].index > after)
     }
 
     /// The same changes, in log order.
-    pub(super) fn page(&self, range: &OwnedRange, after: Index) -> Vec<Change<'a>> {
-        let mut places: Vec<_> = self.find(range, after).collect();
+    pub(super) fn page(&self, watch: &Watch, after: Index) -> Vec<Change<'a>> {
+        let mut places: Vec<_> = self.find(watch, after).collect();
         places.sort_unstable();
         places.into_iter().map(|at| self.changes[at]).collect()
     }

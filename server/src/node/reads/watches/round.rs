@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use quorate_protocol::Index;
 use quorate_protocol::extension::{Change, Outcome};
 use quorate_protocol::request::Token;
 use quorate_protocol::response::Refusal;
+use quorate_protocol::{Index, shard};
 
 use super::Watches;
 use super::reader::{LOOK_BYTES, Look, Reader, bytes_of};
 use super::table::{Stage, WatchId};
 use crate::node::effects::Effects;
 use crate::replica::{Replica, Time};
-use crate::store::History;
+use crate::store::Store;
 
 /// The limit of bytes of changes that a reader sends in a turn, and that the first reader reads. The last page and
 /// the last look may go beyond the limit.
@@ -29,7 +29,7 @@ pub(super) struct Round<'a, E> {
     pub(super) watches: &'a mut Watches,
     pub(super) now: Time,
     pub(super) replica: &'a Replica,
-    pub(super) history: &'a History,
+    pub(super) store: &'a Store,
     pub(super) effects: &'a mut E,
 }
 
@@ -72,7 +72,7 @@ impl<E: Effects> Round<'_, E> {
     /// Ends the watches whose next changes the history has dropped. A client that reads too slowly must learn
     /// that, so this does not wait for room.
     fn end_lost(&mut self) {
-        let oldest = self.history.oldest();
+        let oldest = self.store.history().oldest();
         let Some(last_lost) = oldest.checked_sub(1) else { return };
         if self.watches.catching_up.through() < oldest {
             self.move_all(Stage::CatchingUp, Stage::Parked);
@@ -92,7 +92,8 @@ impl<E: Effects> Round<'_, E> {
         let (applied, terms) = (self.replica.applied(), self.replica.terms());
         let table = &mut self.watches.table;
         let watch = table.get(id);
-        let Token { term, index } = watch.after.unwrap_or_else(|| token(self.replica, applied));
+        let after = watch.after.map_or(Some(token(self.replica, applied)), |after| self.store.local(after));
+        let Some(Token { term, index }) = after else { return table.end(id, shard::moved(), self.effects) };
         let refusal = if index > applied {
             if terms.rule_out(term, index, applied) {
                 Refusal::TokenLost
@@ -105,8 +106,15 @@ impl<E: Effects> Round<'_, E> {
             }
         } else if terms.term(index) != Some(term) {
             Refusal::TokenLost // The client has seen an entry that is lost (R23).
-        } else if index < self.history.oldest() {
-            Refusal::HistoryLost { after: index, oldest: self.history.oldest() }
+        } else if index < self.store.history().oldest() {
+            Refusal::HistoryLost { after: index, oldest: self.store.history().oldest() }
+        } else if self
+            .store
+            .shard()
+            .zip(watch.owned.as_ref())
+            .is_some_and(|(own, slots)| !own.has_owned(slots, index))
+        {
+            shard::moved()
         } else {
             let stage = if index < self.watches.live.through() { Stage::Parked } else { Stage::Live };
             table.put(id, (stage, index));
@@ -135,7 +143,7 @@ impl<E: Effects> Round<'_, E> {
 
     /// Lets the reader of a stage read until it reaches the entry `end`, or has read `bytes_max`.
     fn read(&mut self, stage: Stage, end: Index, bytes_max: usize) {
-        let (history, terms) = (self.history, self.replica.terms());
+        let (history, terms) = (self.store.history(), self.replica.terms());
         let (mut read, mut sent) = (0, 0);
         while read < bytes_max
             && let Some(reader) = self.reader(stage).filter(|reader| reader.through() < end)
@@ -144,7 +152,8 @@ impl<E: Effects> Round<'_, E> {
             // its term and index.
             let look = reader.look(history, end.min(terms.last_of_same_term(reader.through() + 1)));
             read += look.bytes;
-            let mut ids = self.watches.table.concerned(look.keys());
+            let table = &self.watches.table;
+            let mut ids = if look.has_departures() { table.ids(..) } else { table.concerned(look.keys()) };
             if stage == Stage::CatchingUp {
                 // Otherwise the same watches would use up each turn, or the room of their client.
                 ids.sort_by_cached_key(|id| self.watches.table.get(*id).place());
@@ -160,14 +169,14 @@ impl<E: Effects> Round<'_, E> {
     fn serve(&mut self, id: WatchId, stage: Stage, look: &Look<'_>, may_send: bool) -> usize {
         let watch = self.watches.table.get(id);
         let (its_stage, after) = watch.place();
-        if its_stage != stage || look.find(&watch.range, after).next().is_none() {
+        if its_stage != stage || look.find(watch, after).next().is_none() {
             return 0;
         }
         if !may_send || !self.effects.has_room(id.0) {
             self.watches.table.put(id, (Stage::Parked, after.max(look.after)));
             return 0;
         }
-        let page = look.page(&watch.range, after);
+        let page = look.page(watch, after);
         let bytes = page.iter().map(bytes_of).sum();
         self.send(id, look.through, page);
         bytes
@@ -190,10 +199,11 @@ impl<E: Effects> Round<'_, E> {
         }
     }
 
-    fn send(&mut self, id: WatchId, through: Index, changes: Vec<Change<'_>>) {
+    fn send(&mut self, id: WatchId, through: Index, mut changes: Vec<Change<'_>>) {
         let watch = self.watches.table.get(id);
         watch.told = (through, self.now);
-        let through = token(self.replica, through);
+        let through = self.store.public(token(self.replica, through));
+        changes.iter_mut().for_each(|change| change.index = self.store.revision(change.index));
         watch.requester.tell_result(Outcome::Changes { through, changes }, self.effects);
     }
 }

@@ -7,6 +7,7 @@ use std::ops::RangeBounds;
 
 use quorate_protocol::request::{OwnedRange, Token};
 use quorate_protocol::response::Refusal;
+use quorate_protocol::shard::{self, Slots};
 use quorate_protocol::{Index, user};
 
 use super::prefixes::Prefixes;
@@ -14,6 +15,7 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::reads::range;
 use crate::node::requester::Requester;
 use crate::replica::Time;
+use crate::store::Store;
 
 /// A client, and its request that has begun the watch.
 pub(super) type WatchId = (ClientId, u64);
@@ -26,6 +28,8 @@ pub(super) struct Watch {
     /// The entry after which the client wants to begin. `None` stands for the last entry that is applied when
     /// the turn of the request ends.
     pub(super) after: Option<Token>,
+    /// The slots that the shard must have owned at that entry. `None` if the client knows nothing of shards.
+    pub(super) owned: Option<Slots>,
     /// The last position that the client was told, and when.
     pub(super) told: (Index, Time),
     place: Place,
@@ -60,8 +64,21 @@ pub(super) struct Table {
 }
 
 impl Watch {
-    pub(super) fn new(requester: Requester, range: OwnedRange, after: Option<Token>) -> Self {
-        Self { requester, range, after, told: (0, Time::ZERO), place: (Stage::Waiting, 0), alarm: Time::MAX }
+    pub(super) fn new(
+        requester: Requester,
+        range: OwnedRange,
+        after: Option<Token>,
+        owned: Option<Slots>,
+    ) -> Self {
+        Self {
+            requester,
+            range,
+            after,
+            owned,
+            told: (0, Time::ZERO),
+            place: (Stage::Waiting, 0),
+            alarm: Time::MAX,
+        }
     }
 
     pub(super) fn id(&self) -> WatchId {
@@ -74,7 +91,16 @@ impl Watch {
 
     /// The memory that the range and the copy of its prefix take.
     pub(super) fn bytes(&self) -> usize {
-        range::bytes(&self.range) + self.prefix().len()
+        range::bytes(&self.range) + self.prefix().len() + range::slots_bytes(self.owned.as_ref())
+    }
+
+    /// Refuses a watch whose client would take the changes of one shard for all.
+    pub(super) fn check_complete(&self, store: &Store) -> Result<(), Refusal> {
+        if self.owned.is_some() || store.has_all_of(&self.range.borrowed()) {
+            Ok(())
+        } else {
+            Err(shard::moved())
+        }
     }
 
     fn prefix(&self) -> &[u8] {

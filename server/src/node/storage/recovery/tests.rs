@@ -105,7 +105,16 @@ fn write_configured_checkpoint(
     let members = voters.map(|(node, incarnation)| Member { node, incarnation }).collect();
     let identity = Identity::load(disk, Path::new("/data")).unwrap().into_formed();
     let cluster = identity.cluster_id().unwrap_or(ClusterId([1; 16]));
-    let header = CheckpointHeader { index, term, cluster, terms, members, configuration, is_extended: false };
+    let header = CheckpointHeader {
+        index,
+        term,
+        cluster,
+        terms,
+        members,
+        configuration,
+        is_extended: false,
+        is_shard: false,
+    };
     let directory = Path::new(CHECKPOINTS);
     CheckpointWriter::create(Arc::new(disk.clone()), directory, &header).unwrap().finish().unwrap();
 }

@@ -114,6 +114,7 @@ fn a_leader_begins_no_older_checkpoint_than_one_that_was_just_installed() {
         members: Vec::new(),
         configuration: None,
         is_extended: false,
+        is_shard: false,
     };
     let info = checkpoint::CheckpointInfo { index, term, sessions: 0, keys: 0, bytes: 0, hash: [0; 32] };
     let mut store = Store::default();

@@ -1,0 +1,207 @@
+//! The end of a copy: the source's leader holds back the writes to the slots, until the target has their last page.
+//!
+//! The writes wait here and are not refused, so that their clients need not poll. A hold exists only in the
+//! leader's memory. So it ends with its leader, and by itself if the mover dies.
+//!
+//! # Invariant
+//!
+//! A release is appended only if the pages that the target has stored give the state of the slots after all
+//! earlier entries of the log (R35).
+
+use std::collections::VecDeque;
+
+use quorate_protocol::extension::{Outcome, Write};
+use quorate_protocol::request::WriteOptions;
+use quorate_protocol::response::Refusal;
+use quorate_protocol::shard::{Answer, MoveId, Stage};
+use quorate_protocol::{Index, Term};
+
+use crate::node::base::Turn;
+use crate::node::effects::{ClientId, Effects};
+use crate::node::requester::Requester;
+use crate::replica::Time;
+use crate::store::Store;
+
+/// A hold ends this long after the mover has last asked for a page.
+const HOLD_MAX: Time = Time::from_millis(500);
+
+/// The most bytes of writes that wait. Further ones are refused as overloaded.
+const WRITES_BYTES_MAX: usize = 32 << 20;
+
+/// A hold begins once at most this many keys are left to read, or if this many pages in a row have not lowered
+/// their number. So a move ends even if keys change faster than they are copied.
+const NOTED_FEW: usize = if cfg!(test) { 4 } else { 256 };
+const PAGES_IN_VAIN: u32 = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct Hold {
+    active: Option<Active>,
+    /// The fewest keys that were left to read in this move, and the number of pages since.
+    fewest: Option<(MoveId, usize, u32)>,
+    writes: VecDeque<HeldWrite>,
+    writes_bytes: usize,
+    /// The movers that wait for a page, each with its number.
+    readers: Vec<(Requester, MoveId, u64)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Active {
+    id: MoveId,
+    term: Term,
+    /// No entry after this one changes the slots.
+    last: Index,
+    until: Time,
+}
+
+/// A write that waits for the end of the hold.
+#[derive(Debug)]
+pub(crate) struct HeldWrite {
+    pub(crate) requester: Requester,
+    pub(crate) options: WriteOptions,
+    /// The encoded [`Write`].
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl HeldWrite {
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.bytes.len()
+    }
+}
+
+impl Hold {
+    /// Keeps a write until the hold ends.
+    pub(crate) fn keep(
+        &mut self,
+        requester: Requester,
+        options: WriteOptions,
+        write: &Write<'_>,
+    ) -> Result<(), Refusal> {
+        if self.writes_bytes > WRITES_BYTES_MAX {
+            return Err(Refusal::Overloaded(
+                "too many writes wait for a slot that is moving: try again".into(),
+            ));
+        }
+        let bytes = postcard::to_stdvec(write).expect("writes serialise");
+        let write = HeldWrite { requester, options, bytes };
+        self.writes_bytes += write.memory_bytes();
+        self.writes.push_back(write);
+        Ok(())
+    }
+
+    /// The write that has waited longest, if the hold has ended. All of them must come before any new one.
+    #[inline]
+    pub(crate) fn next_to_resume(&mut self, store: &Store) -> Option<HeldWrite> {
+        let next = self.writes.pop_front_if(|_| store.copy_progress().is_none_or(|copy| !copy.is_held))?;
+        self.writes_bytes -= next.memory_bytes();
+        Some(next)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.writes.is_empty() && self.readers.is_empty()
+    }
+
+    pub(crate) fn forget(&mut self, client: ClientId) {
+        self.readers.retain(|(requester, ..)| requester.client != client);
+    }
+
+    /// Answers the movers that wait for a page, once all entries from before the hold are applied. Otherwise they
+    /// would need one more page, and the hold would last one commit longer.
+    pub(crate) fn answer_due(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+        if self.readers.is_empty()
+            || self.current(turn).is_some_and(|hold| hold.last > turn.replica.applied())
+        {
+            return;
+        }
+        for (requester, id, number) in std::mem::take(&mut self.readers) {
+            let store = &mut turn.base.storage.store;
+            let page =
+                store.copy_progress().filter(|copy| copy.id == id).and_then(|_| store.read_copy(number));
+            let answer = page.zip(store.copy_progress()).map_or(Answer::Missing, |(page, copy)| {
+                let stage = match copy.has_walked {
+                    false => Stage::Walking,
+                    true if self.may_release(turn, id, number.saturating_add(1)) => Stage::Complete,
+                    true => Stage::CatchingUp,
+                };
+                Answer::Page {
+                    page,
+                    stage,
+                    revision: turn.base.storage.store.revision(turn.replica.applied()),
+                }
+            });
+            requester.tell_result(Outcome::Shard(answer), effects);
+        }
+    }
+
+    /// Takes a mover's request for a page, and begins the hold if it is time for it.
+    pub(super) fn read(
+        &mut self,
+        turn: &mut Turn<'_>,
+        requester: Requester,
+        id: MoveId,
+        number: u64,
+        effects: &mut impl Effects,
+    ) -> Result<(), Refusal> {
+        let copy = turn.base.storage.store.copy_progress();
+        if let Some(copy) = copy.filter(|copy| copy.id == id && copy.pages == number && copy.has_walked) {
+            let until = turn.now + HOLD_MAX;
+            let last = match self.current(turn) {
+                Some(hold) => Some(hold.last),
+                None => self.is_due(id, copy.noted).then(|| turn.replica.last()),
+            };
+            if let Some(last) = last {
+                self.active = Some(Active { id, term: turn.replica.term(), last, until });
+                turn.base.storage.store.set_held(true);
+            }
+        }
+        self.readers.push((requester, id, number));
+        self.answer_due(turn, effects);
+        Ok(())
+    }
+
+    /// Whether the slots can be released now, if the target has stored this number of pages.
+    pub(super) fn may_release(&self, turn: &Turn<'_>, id: MoveId, pages: u64) -> bool {
+        let copy = turn.base.storage.store.copy_progress();
+        self.current(turn).is_some_and(|hold| hold.id == id && hold.last <= turn.replica.applied())
+            && copy.is_some_and(|copy| copy.pages == pages && copy.has_walked && copy.noted == 0)
+    }
+
+    pub(super) fn end(&mut self, store: &mut Store) {
+        self.active = None;
+        store.set_held(false);
+    }
+
+    /// Ends a hold that has lasted too long or is of no use, and refuses the writes whose deadline has passed.
+    pub(super) fn tick(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+        if !turn.goes_on_leading() {
+            turn.base.storage.store.end_copy();
+        }
+        if self.current(turn).is_none_or(|hold| turn.now >= hold.until) {
+            self.end(&mut turn.base.storage.store);
+        }
+        self.writes.retain(|write| {
+            let is_overdue = write.requester.is_overdue(turn.now);
+            if is_overdue {
+                self.writes_bytes -= write.memory_bytes();
+                let why = "the key's slot is moving to another shard: try again";
+                write.requester.refuse(Refusal::NotReady(why.into()), effects);
+            }
+            !is_overdue
+        });
+    }
+
+    /// The hold, if it is of this node's present leadership and copy.
+    fn current(&self, turn: &Turn<'_>) -> Option<Active> {
+        let id = turn.base.storage.store.copy_progress()?.id;
+        self.active
+            .filter(|hold| turn.replica.is_leader() && (hold.term, hold.id) == (turn.replica.term(), id))
+    }
+
+    fn is_due(&mut self, id: MoveId, noted: usize) -> bool {
+        let (fewest, in_vain) = match self.fewest {
+            Some((its, fewest, in_vain)) if its == id && fewest <= noted => (fewest, in_vain + 1),
+            _ => (noted, 0),
+        };
+        self.fewest = Some((id, fewest, in_vain));
+        noted <= NOTED_FEW || in_vain >= PAGES_IN_VAIN
+    }
+}

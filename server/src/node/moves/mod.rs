@@ -1,0 +1,188 @@
+//! A leader's part in the moves of slots between shards. The store applies the steps, and a mover outside the
+//! cluster says which come next. `docs/internals/shards.md` tells the whole story.
+
+mod hold;
+
+use quorate_protocol::extension::Outcome;
+use quorate_protocol::request::Token;
+use quorate_protocol::response::{Obstacle, Refusal};
+use quorate_protocol::shard::{self, Answer, Report, Request, Step};
+use quorate_protocol::{Index, Term};
+
+use super::base::{Base, Turn};
+use super::effects::Effects;
+use super::operation::Operation;
+use super::requester::Requester;
+use super::writes::{Writes, is_across_slots};
+use crate::mutant::{Mutant, is_on};
+use crate::replica::Replica;
+use crate::store::Store;
+use hold::Hold;
+
+/// How many entries of a sweep one tick appends while no client writes. Otherwise it appends one.
+const IDLE_SWEEPS: usize = 8;
+
+/// What a leader knows about its shard's moves, beyond what the store says.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    pub(super) hold: Hold,
+    /// The last entry of a sweep that this node has appended.
+    swept: (Term, Index),
+    batches_across_slots: u64,
+}
+
+impl Moves {
+    /// Answers a request, or lets it wait.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(super) fn request(
+        &mut self,
+        turn: &mut Turn<'_>,
+        writes: &mut Writes,
+        requester: Requester,
+        request: &Request,
+        effects: &mut impl Effects,
+    ) -> Result<(), Refusal> {
+        let is_answered_by_any = *request == Request::Report && turn.replica.leader().is_none();
+        if !turn.replica.is_leader() && !is_answered_by_any {
+            return Err(turn.not_leader());
+        }
+        let store = &turn.base.storage.store;
+        let step = match request {
+            Request::Report => None,
+            Request::Read { id, pages } => return self.hold.read(turn, requester, *id, *pages, effects),
+            Request::Secret(id) => {
+                let secret = store.shard().and_then(|own| own.secret_of(*id));
+                requester
+                    .tell_result(Outcome::Shard(secret.map_or(Answer::Missing, Answer::Secret)), effects);
+                return Ok(());
+            }
+            // A ticket that is of no use takes no entry, as users without the right to write can send one.
+            Request::Take(ticket) => {
+                store.shard().filter(|own| own.accepts(ticket)).map(|_| Step::Take(*ticket))
+            }
+            Request::Step(Step::Release { id, pages, .. })
+                if !self.hold.may_release(turn, *id, *pages) && !is_on(Mutant::ReleaseWithoutHold) =>
+            {
+                None
+            }
+            Request::Step(step) => Some(step.clone()),
+            _ => unreachable!("the server is built with the same version of the protocol's crate"),
+        };
+        let Some(step) = step else {
+            self.report(turn.base, turn.replica, requester, effects);
+            return Ok(());
+        };
+        let releases = matches!(step, Step::Release { .. });
+        let index = propose(turn, writes, step)?;
+        writes.acknowledgements.wait(index, requester, 0);
+        if releases {
+            // The writes that have waited come after the release now, and are sent on to the target.
+            self.hold.end(&mut turn.base.storage.store);
+        }
+        Ok(())
+    }
+
+    /// Answers the mover whose step is now applied, as the entry `index`.
+    pub(super) fn applied(
+        &self,
+        base: &mut Base,
+        replica: &Replica,
+        index: Index,
+        requester: Requester,
+        effects: &mut impl Effects,
+    ) {
+        let store = &mut base.storage.store;
+        // Only the process that has appended this entry gets here. So a move never has pages of two copies.
+        if let Some(own) = store.shard()
+            && own.is_source_of(shard::MoveId { from: own.id(), number: store.revision(index) })
+        {
+            store.begin_copy();
+        }
+        self.report_at(base, replica, index, requester, effects);
+    }
+
+    /// Ends what has waited too long, and goes on with a sweep.
+    pub(super) fn tick(&mut self, turn: &mut Turn<'_>, writes: &mut Writes, effects: &mut impl Effects) {
+        self.hold.tick(turn, effects);
+        let is_sweeping = turn.base.storage.store.shard().is_some_and(|own| own.is_sweeping());
+        let (term, applied) = (turn.replica.term(), turn.replica.applied());
+        if is_sweeping && turn.replica.is_leader() && self.swept <= (term, applied) {
+            let is_idle = self.swept == (term, turn.replica.last());
+            for _ in 0..if is_idle { IDLE_SWEEPS } else { 1 } {
+                // After a refusal, a later tick tries again.
+                let Ok(index) = propose(turn, writes, Step::Sweep) else { break };
+                self.swept = (term, index);
+            }
+        }
+    }
+
+    /// Refuses an operation on keys if this node's shard serves none yet. Counts the batches that a division
+    /// would refuse.
+    #[inline]
+    pub(super) fn check(
+        &mut self,
+        base: &Base,
+        replica: &Replica,
+        operation: &Operation<'_>,
+    ) -> Result<(), Refusal> {
+        let why = match base.storage.store.shard() {
+            None if base.shard == 1 => return Ok(()),
+            None => "its shard was not added yet: run 'quorate shards add'",
+            Some(own) if own.is_restored() => {
+                "its shard was restored from a backup: run 'quorate shards repair'"
+            }
+            Some(own) => {
+                if let Operation::Write { write, .. } = operation
+                    && !own.is_divided()
+                    && replica.is_leader()
+                {
+                    self.batches_across_slots += u64::from(is_across_slots(write));
+                }
+                return Ok(());
+            }
+        };
+        if operation.has_slots() { Err(Refusal::NotReady(why.into())) } else { Ok(()) }
+    }
+
+    fn report(&self, base: &Base, replica: &Replica, requester: Requester, effects: &mut impl Effects) {
+        self.report_at(base, replica, replica.applied(), requester, effects);
+    }
+
+    /// `index` is the last entry that the store has applied.
+    fn report_at(
+        &self,
+        base: &Base,
+        replica: &Replica,
+        index: Index,
+        requester: Requester,
+        effects: &mut impl Effects,
+    ) {
+        let (store, mut welcome) = (&base.storage.store, base.members.welcome(0));
+        base.members.complete(&mut welcome, replica);
+        let report = Report {
+            cluster: base.members.identity().cluster_id().expect("the cluster has formed"),
+            name: welcome.cluster,
+            addresses: welcome.nodes.into_iter().map(|node| node.address).collect(),
+            shard: store.shard().map_or(base.shard, |own| own.id()),
+            token: store.public(Token { term: replica.terms().term(index).unwrap_or(0), index }),
+            keys: store.application_keys(),
+            batches_across_slots: self.batches_across_slots,
+            state: store.shard().map(|own| own.state()),
+        };
+        requester.tell_result(Outcome::Shard(Answer::Report(report.into())), effects);
+    }
+}
+
+fn propose(turn: &mut Turn<'_>, writes: &mut Writes, step: Step) -> Result<Index, Refusal> {
+    if !step.is_valid() {
+        return Err(Refusal::BadRequest("a key, a value or a revision in the step is over its limit".into()));
+    }
+    turn.base.check_disk(turn.now, turn.replica)?;
+    let (growth, storage) = (Store::growth_by(&step), &mut turn.base.storage);
+    if !storage.memory.admits(turn.now, &storage.store, growth, false) {
+        return Err(Obstacle::MemoryFull.into());
+    }
+    let index = writes.extension.propose_step(turn, step)?;
+    turn.base.storage.memory.appended(index, growth);
+    Ok(index)
+}

@@ -1,0 +1,171 @@
+//! [`SlotCopy`]: reads the keys of the slots that are leaving, while they are written.
+//!
+//! A cursor walks through the keys in order. If a key changes after the cursor has passed it, the copy notes the
+//! key, and a later page has its state at that time. So a key that is written all the time costs one note, and the
+//! copy does not depend on how much history the store keeps.
+//!
+//! Only the leader that has begun the move has a copy. If it is lost, the move is aborted and begins again.
+//!
+//! # Invariant
+//!
+//! The pages so far, applied in order, give the present state of each key of the slots that the cursor has passed
+//! and that is not noted.
+
+use std::collections::BTreeSet;
+
+use quorate_protocol::extension::Write;
+use quorate_protocol::shard::{Copied, MoveId, Page, Slots};
+
+use crate::mutant::{Mutant, is_on};
+use crate::store::{Key, Store};
+
+/// A page ends with the key that brings it to this size. Small pages keep the target's turns short.
+const PAGE_BYTES: usize = if cfg!(test) { 256 } else { 128 << 10 };
+
+/// The most keys that the cursor passes for one page.
+const PAGE_EXAMINES: usize = 4096;
+
+/// From this much memory of notes on, they get every second page. Before, the walk comes first, so that busy keys
+/// are not copied again and again.
+const NOTED_BYTES_URGENT: usize = if cfg!(test) { 256 } else { 8 << 20 };
+
+/// With more memory of notes the copy is given up. Its mover is gone, or too slow for so many slots.
+const NOTED_BYTES_MAX: usize = 128 << 20;
+
+#[derive(Debug)]
+pub(in crate::store) struct SlotCopy {
+    slots: Slots,
+    /// The key from which the walk goes on; none once it has passed all.
+    next: Option<Key>,
+    noted: BTreeSet<Key>,
+    noted_bytes: usize,
+    /// The last page, in case that its answer was lost. Before the first it has the number `u64::MAX`.
+    last: Page,
+    /// Whether the leader appends nothing that changes these slots.
+    is_held: bool,
+}
+
+impl SlotCopy {
+    pub(super) fn id(&self) -> MoveId {
+        self.last.id
+    }
+
+    /// Returns false if the copy has to be given up.
+    #[inline(never)]
+    fn note(&mut self, key: &[u8]) -> bool {
+        let is_passed = self.next.as_deref().is_none_or(|next| key < next);
+        if is_passed && self.slots.has_key(key) && self.noted.insert(Key::from_slice(key)) {
+            self.noted_bytes += note_bytes(key);
+        }
+        self.noted_bytes <= NOTED_BYTES_MAX
+    }
+
+    fn read_noted(&mut self, store: &Store) {
+        while self.last.bytes.len() < PAGE_BYTES
+            && let Some(key) = self.noted.pop_first()
+        {
+            self.noted_bytes -= note_bytes(&key);
+            self.last.push(&Copied { key: &key, record: store.get(&key) });
+        }
+    }
+
+    fn walk(&mut self, store: &Store) {
+        let Some(next) = self.next.take() else { return };
+        for (at, item) in store.map.ascending(&next).enumerate() {
+            if at == PAGE_EXAMINES || self.last.bytes.len() >= PAGE_BYTES {
+                return self.next = Some(Key::from_slice(item.key));
+            }
+            if self.slots.has_key(item.key) {
+                self.last.push(&Copied { key: item.key, record: Some(item.record) });
+            }
+        }
+    }
+}
+
+fn note_bytes(key: &[u8]) -> usize {
+    2 * size_of::<Key>() + key.len()
+}
+
+/// How far a copy has come.
+#[derive(Clone, Copy, Debug)]
+pub struct CopyProgress {
+    /// The move.
+    pub id: MoveId,
+    /// The number of pages that were read.
+    pub pages: u64,
+    /// Whether the cursor has passed all keys.
+    pub has_walked: bool,
+    /// The number of keys that have changed since they were read.
+    pub noted: usize,
+    /// Whether the leader holds back all changes of the slots.
+    pub is_held: bool,
+}
+
+impl Store {
+    /// Begins to copy the slots of the move that this shard has just begun as its source.
+    pub fn begin_copy(&mut self) {
+        self.copy = self.shard().and_then(|shard| shard.moving()).map(|moving| {
+            let last = Page { id: moving.id, number: u64::MAX, bytes: Vec::new() };
+            let (slots, noted) = (moving.slots.clone(), BTreeSet::new());
+            Box::new(SlotCopy { slots, next: Some(Key::new()), noted, noted_bytes: 0, last, is_held: false })
+        });
+    }
+
+    /// Tells the copy that a key is about to change.
+    #[inline]
+    pub(in crate::store) fn note_for_copy(&mut self, key: &[u8]) {
+        self.copy.take_if(|copy| !copy.note(key));
+    }
+
+    /// Gives up the copy, if there is one.
+    pub fn end_copy(&mut self) {
+        self.copy = None;
+    }
+
+    /// How far the copy has come; none if there is no copy.
+    pub fn copy_progress(&self) -> Option<CopyProgress> {
+        self.copy.as_ref().map(|copy| CopyProgress {
+            id: copy.id(),
+            pages: copy.last.number.wrapping_add(1),
+            has_walked: copy.next.is_none(),
+            noted: copy.noted.len(),
+            is_held: copy.is_held,
+        })
+    }
+
+    /// The page with this number, if it is the next or the last one.
+    pub fn read_copy(&mut self, number: u64) -> Option<Page> {
+        let mut copy = self.copy.take()?;
+        if number == copy.last.number.wrapping_add(1) {
+            copy.last.number = number;
+            copy.last.bytes.clear();
+            match copy.next {
+                Some(_) if copy.noted_bytes < NOTED_BYTES_URGENT || number.is_multiple_of(2) => {
+                    copy.walk(self)
+                }
+                _ => copy.read_noted(self),
+            }
+        }
+        Some(self.copy.insert(copy).last.clone()).filter(|page| page.number == number)
+    }
+
+    /// Records whether the leader holds back all changes of the slots that are being copied.
+    pub fn set_held(&mut self, is_held: bool) {
+        self.copy.iter_mut().for_each(|copy| copy.is_held = is_held);
+    }
+
+    /// Whether the leader must not append this write now.
+    #[inline]
+    pub fn holds_back(&self, write: &Write<'_>) -> bool {
+        self.copy.is_some() && write.steps().any(|step| self.is_held(step.key))
+    }
+
+    fn is_held(&self, key: &[u8]) -> bool {
+        self.copy.as_ref().is_some_and(|copy| copy.is_held && copy.slots.has_key(key))
+    }
+
+    /// Whether the leader may append an entry now that removes this key for its deadline.
+    pub fn may_expire(&self, key: &[u8]) -> bool {
+        self.owns(key) && (!self.is_held(key) || is_on(Mutant::ExpiryDuringHold))
+    }
+}

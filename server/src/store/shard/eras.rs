@@ -1,0 +1,76 @@
+//! [`Eras`]: the offset of a shard's revisions and its slots, at each of its latest entries.
+
+use quorate_protocol::Index;
+use quorate_protocol::request::Token;
+use quorate_protocol::shard::{self, ShardId, Slots};
+use serde::{Deserialize, Serialize};
+
+/// The most eras that are kept, and the most ranges of slots in them. With these limits they fit into a value.
+const ERAS_MAX: usize = 1024;
+const RANGES_MAX: usize = 64 << 10;
+
+/// How a shard names its log entries. A new era begins whenever its slots change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Eras {
+    /// The shard's number, once it marks its terms with it.
+    pub(super) marks: Option<ShardId>,
+    /// The oldest first. There is always one.
+    list: Vec<Era>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Era {
+    /// The entry with which the era begins.
+    pub(super) first: Index,
+    /// What is added to the indexes of its entries.
+    pub(super) offset: Index,
+    /// The slots that have come or gone.
+    pub(super) changed: Slots,
+    /// The entry from which that counts for watches. Slots that come cannot change after their last page, so it
+    /// is that page's entry for them.
+    pub(super) watched_from: Index,
+}
+
+impl Eras {
+    pub(super) fn new(marks: Option<ShardId>) -> Self {
+        Self { marks, list: vec![Era::default()] }
+    }
+
+    /// The first entry whose revision is still known.
+    pub fn oldest(&self) -> Index {
+        self.list[0].first
+    }
+
+    /// The revision of an entry from [`oldest`](Self::oldest) on.
+    pub fn revision(&self, index: Index) -> Index {
+        index + self.list.iter().rfind(|era| era.first <= index).map_or(0, |era| era.offset)
+    }
+
+    /// An entry, as clients are told it.
+    pub fn public(&self, Token { term, index }: Token) -> Token {
+        Token { term: self.marks.map_or(term, |shard| shard::mark(term, shard)), index: self.revision(index) }
+    }
+
+    /// The entry with the revision in a token. All that are too old to be known count as the start of the log.
+    pub(super) fn local(&self, token: Token) -> Token {
+        let Some(at) = self.list.iter().rposition(|era| era.first + era.offset <= token.index) else {
+            return Token::default();
+        };
+        let last = self.list.get(at + 1).map_or(Index::MAX, |next| next.first - 1);
+        Token { index: last.min(token.index - self.list[at].offset), ..token }
+    }
+
+    /// The slots that the shard had at an entry, if it has `owned` now.
+    pub(super) fn owned_at(&self, index: Index, owned: &Slots) -> Slots {
+        let later = self.list.iter().rev().take_while(|era| era.watched_from > index);
+        later.fold(owned.clone(), |owned, era| owned.difference(&era.changed))
+    }
+
+    pub(super) fn begin(&mut self, era: Era) {
+        self.list.push(era);
+        let ranges = |list: &[Era]| list.iter().map(|era| era.changed.ranges().count()).sum::<usize>();
+        while self.list.len() > ERAS_MAX || ranges(&self.list) > RANGES_MAX {
+            self.list.remove(0);
+        }
+    }
+}

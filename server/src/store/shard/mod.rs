@@ -1,0 +1,205 @@
+//! What a shard owns, and the keys that it holds of slots on their way in or out.
+//!
+//! All of it follows from the log (`steps`), and is kept in three reserved keys. So checkpoints and backups have
+//! it. Only the `copy` of the slots that are leaving belongs to one process.
+//!
+//! # Invariants
+//!
+//! - A write changes only keys of slots that the shard owns when the write is applied (R33).
+//! - The store has keys of other slots only during a move, and until the sweep after it has ended.
+//! - The revisions of a slot rise, also from one shard to the next (R34).
+
+mod copy;
+mod eras;
+mod steps;
+
+use quorate_protocol::Index;
+use quorate_protocol::extension::{Record, Write};
+use quorate_protocol::request::{Range, RangeEnd, Token};
+use quorate_protocol::shard::{self, Map, Move, Secret, ShardId, Slots, State, slot_of};
+use quorate_protocol::{parse, user};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::Store;
+
+pub(super) use copy::SlotCopy;
+pub use eras::Eras;
+
+const STANDING_KEY: &[u8] = b"\0quorate\0shard\0standing";
+const ERAS_KEY: &[u8] = b"\0quorate\0shard\0eras";
+const MAP_KEY: &[u8] = b"\0quorate\0shard\0map";
+
+/// What the log says about a cluster that is a shard.
+#[derive(Debug)]
+pub struct Shard {
+    standing: Standing,
+    eras: Eras,
+    map: Map,
+}
+
+/// The small part of a shard, which each step may change. [`State`] explains most fields.
+#[derive(Debug, Serialize, Deserialize)]
+struct Standing {
+    id: ShardId,
+    owned: Slots,
+    is_restored: bool,
+    last_move: Index,
+    moving: Option<Move>,
+    /// The secret of that move.
+    secret: Secret,
+    /// At the target: the last entry that has changed a key of that move.
+    loaded: Index,
+    /// The key from which the sweep goes on; none if there is no sweep.
+    sweep: Option<Vec<u8>>,
+}
+
+impl Shard {
+    /// The shard's number.
+    pub fn id(&self) -> ShardId {
+        self.standing.id
+    }
+
+    /// The slots that the shard owns.
+    pub fn owned(&self) -> &Slots {
+        &self.standing.owned
+    }
+
+    /// The move in which the shard takes part.
+    pub fn moving(&self) -> Option<&Move> {
+        self.standing.moving.as_ref()
+    }
+
+    /// Whether the shard has ever lacked a slot.
+    pub fn is_divided(&self) -> bool {
+        self.eras.marks.is_some()
+    }
+
+    /// Whether the shard was restored from a backup, and has not resumed.
+    pub fn is_restored(&self) -> bool {
+        self.standing.is_restored
+    }
+
+    /// Whether keys of other slots are still to be removed.
+    pub fn is_sweeping(&self) -> bool {
+        self.standing.sweep.is_some()
+    }
+
+    /// How the shard names its log entries.
+    pub fn eras(&self) -> &Eras {
+        &self.eras
+    }
+
+    /// Whether a watch after the entry `index` gets all later changes of these slots, or learns where they went.
+    pub fn has_owned(&self, slots: &Slots, index: Index) -> bool {
+        self.eras.owned_at(index, self.owned()).covers(slots)
+    }
+
+    /// What clients may know of the shard.
+    pub fn state(&self) -> State {
+        State {
+            map: self.map.clone(),
+            owned: self.owned().clone(),
+            is_divided: self.is_divided(),
+            is_restored: self.is_restored(),
+            is_sweeping: self.is_sweeping(),
+            last_move: self.standing.last_move,
+            moving: self.moving().cloned(),
+        }
+    }
+}
+
+impl Store {
+    /// What the log says about this cluster as a shard; none if it is no shard.
+    #[inline]
+    pub fn shard(&self) -> Option<&Shard> {
+        self.shard.as_deref()
+    }
+
+    /// Whether this cluster answers for a key.
+    #[inline]
+    pub fn owns(&self, key: &[u8]) -> bool {
+        self.shard().is_none_or(|shard| slot_of(key).is_none_or(|slot| shard.owned().contains(slot)))
+    }
+
+    /// Whether this cluster answers for all keys of a write.
+    #[inline]
+    pub fn owns_all(&self, write: &Write<'_>) -> bool {
+        self.shard.is_none() || write.steps().all(|step| self.owns(step.key))
+    }
+
+    /// Whether a scan or a watch that knows nothing of shards can be served.
+    pub fn has_all_of(&self, range: &Range<'_>) -> bool {
+        !self.shard().is_some_and(Shard::is_divided) || user::is_reserved(user::common_prefix(range))
+    }
+
+    /// The revision of an applied entry.
+    pub fn revision(&self, index: Index) -> Index {
+        self.shard().map_or(index, |shard| shard.eras.revision(index))
+    }
+
+    /// An applied entry, as clients are told it.
+    #[inline]
+    pub fn public(&self, token: Token) -> Token {
+        self.shard().map_or(token, |shard| shard.eras.public(token))
+    }
+
+    /// The entry that a client's token names; none if the token is from another shard. If the entry is not applied
+    /// yet, the index may be too high, as the offset may rise before it.
+    #[inline]
+    pub fn local(&self, token: Token) -> Option<Token> {
+        let unmarked = Token { term: shard::unmark(token.term).0, ..token };
+        match self.shard() {
+            // A follower of the first shard may not know yet that it is one.
+            None => Some(if shard::shard_of(token) == 1 { unmarked } else { token }),
+            Some(own) if token == Token::default() || shard::shard_of(token) == own.id() => {
+                Some(own.eras.local(unmarked))
+            }
+            Some(_) => None,
+        }
+    }
+
+    /// The number of keys that are not reserved.
+    pub fn application_keys(&self) -> u64 {
+        let reserved = Range { start: user::RESERVED, end: RangeEnd::Prefix(user::RESERVED) };
+        self.keys() - self.scan(&reserved).count() as u64
+    }
+
+    /// Makes a shard serve nothing until it resumes, because it is restored from a backup. The other shards may be
+    /// from other times.
+    pub fn suspend_shard(&mut self) {
+        let Some(mut shard) = self.shard.take() else { return };
+        let standing = &mut shard.standing;
+        // The target's backup may lack released slots, and their keys are still here.
+        if let Some(released) = standing.moving.take().filter(|moving| moving.ticket.is_some()) {
+            standing.owned = standing.owned.with(&released.slots);
+        }
+        (standing.is_restored, standing.sweep) = (true, Some(Vec::new()));
+        self.save(STANDING_KEY, &shard.standing);
+        self.shard = Some(shard);
+    }
+
+    /// Reads the shard from its keys, after a checkpoint was loaded.
+    pub(super) fn load_shard(&mut self) {
+        let shard = || {
+            let standing = self.load(STANDING_KEY)?;
+            Some(Box::new(Shard { standing, eras: self.load(ERAS_KEY)?, map: self.load(MAP_KEY)? }))
+        };
+        self.shard = self.is_extended.then(shard).flatten();
+        self.offset = self.revision(self.applied) - self.applied;
+    }
+
+    fn load<T: DeserializeOwned>(&self, key: &[u8]) -> Option<T> {
+        Some(
+            parse(self.get(key)?.value).expect("only `save` writes this key, and checkpoints have checksums"),
+        )
+    }
+
+    fn save(&mut self, key: &[u8], part: &impl Serialize) {
+        let value = postcard::to_stdvec(part).expect("a shard serialises");
+        self.put(self.map.hash(key), key, Record::plain(self.applied + self.offset, &value));
+    }
+}
+
+#[cfg(test)]
+mod tests;
