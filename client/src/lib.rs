@@ -102,6 +102,7 @@
 //! | [`acks`](WriteCall::acks), [`progress`](WriteCall::progress) | how many durable copies a write waits for; a receipt for each further copy |
 //! | [`Consistency`], [`SessionToken`] | how fresh reads are; what a client has seen, to hand on to another process |
 //! | [`members`](Client::members), [`configure`](Client::configure) | the members of the cluster and its quorum; changes of them while the cluster runs |
+//! | [`shards`](Client::shards), [`shard::slot_of`] | adds and removes shards, and moves slots. Other calls find the shards by themselves |
 //! | [`blocking`] | the same calls without async |
 //! | [`Builder`] | deadlines, limits, which replicas answer reads, and the token of a user |
 //!
@@ -135,6 +136,8 @@
 //! - Dropping a call does not take it back: a write may still happen.
 //! - A [`batch`](Client::batch) is atomic. Several calls together are not, and the pages of a scan are not a
 //!   snapshot.
+//! - In a sharded cluster, all keys of a batch need the same `{tag}`, and a watch keeps the order of changes only
+//!   within a slot.
 //! - "At most once" ends with the process: if the process dies, no other client can find out what became of
 //!   the calls in flight. Use a [condition](Conditional) where that matters.
 //! - Keys expire by the leader's clock, so they expire early if it jumps forward. Session and local reads may see
@@ -176,6 +179,8 @@ mod cluster;
 #[cfg(feature = "load")]
 pub mod load;
 mod model;
+#[doc(hidden)]
+pub mod shards;
 
 pub use api::Data;
 pub use api::blocking;
@@ -187,8 +192,9 @@ pub use api::expiry::Ttl;
 pub use api::increment::{Increment, IncrementError};
 pub use api::lock::{Held, Holder, Holders, Lock, LockGuard};
 pub use api::range::{KeyRange, exactly, prefix, starting_with};
-pub use api::read::{Consistency, GetCall};
+pub use api::read::GetCall;
 pub use api::scan::{Entries, Scan};
+pub use api::shards::{Repaired, Shards};
 pub use api::table::{self, Table};
 pub use api::typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
 pub use api::watch::{Events, Watch};
@@ -201,7 +207,7 @@ pub use model::event::Event;
 pub use model::reply::{
     Change, Entry, EntryPage, KeyValue, Lookup, Lookups, NodeStatus, Page, Value, Written,
 };
-pub use model::settings::{ReadFrom, WhenFull};
+pub use model::settings::{Consistency, ReadFrom, WhenFull};
 pub use model::token::{InvalidToken, SessionToken};
 pub use quorate_protocol::extension::ValueKind;
 pub use quorate_protocol::handshake::HelloRefusal;
@@ -211,7 +217,11 @@ pub use quorate_protocol::response::{Obstacle, Receipt, Refusal, Role, SessionEr
 pub use quorate_protocol::{
     Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, MemberRole, Members,
 };
-pub use quorate_protocol::{Durability, Incarnation, Index, NodeId, NodeSet, Quorums, Term, limits};
+pub use quorate_protocol::{Durability, Incarnation, Index, NodeId, NodeSet, Quorums, Term, limits, shard};
+#[doc(inline)]
+pub use shards::plan::PlannedMove;
+#[doc(inline)]
+pub use shards::{InvalidPosition, MoveProgress, MoveStage, WatchPosition};
 
 /// Makes `cargo test` run the code examples in `README.md`.
 #[cfg(doctest)]

@@ -32,6 +32,17 @@ fn is_never_in_names(c: char) -> bool {
     c.is_whitespace() || c.is_control() || "/:,;@[]\"'".contains(c)
 }
 
+/// Checks lists of addresses with commas between them, and returns the addresses. There must be at least one.
+pub(crate) fn all_checked(lists: impl IntoIterator<Item = impl Into<String>>) -> Result<Vec<String>, Error> {
+    let mut servers = Vec::new();
+    for list in lists {
+        for server in list.into().split(',') {
+            servers.push(checked(server)?.into());
+        }
+    }
+    if servers.is_empty() { Err(Error::NoServers) } else { Ok(servers) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

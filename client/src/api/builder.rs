@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::address;
+use crate::api::client::Core;
 use crate::cluster::shared::Shared;
 use crate::model::credentials::{AccessToken, TlsFiles};
 use crate::model::settings::{Settings, WhenFull};
@@ -89,9 +90,7 @@ impl Builder {
     /// `HOST:PORT`, and an IPv6 address needs brackets. An item may list several addresses, with commas between
     /// them: `["a:7401,b:7401"]`. Spaces around an address are ignored.
     pub fn servers(mut self, servers: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        for list in servers {
-            self.settings.servers.extend(list.into().split(',').map(String::from));
-        }
+        self.settings.servers.extend(servers.into_iter().map(Into::into));
         self
     }
 
@@ -231,17 +230,12 @@ impl Builder {
     /// can never be valid, and with [`Error::Refused`] if the [token](Self::token) does not have the form
     /// `NAME.SECRET`. Host names are not resolved yet.
     pub fn build(mut self) -> Result<(Client, Driver), Error> {
-        if self.settings.servers.is_empty() {
-            return Err(Error::NoServers);
-        }
-        for server in &mut self.settings.servers {
-            *server = address::checked(server)?.into();
-        }
+        self.settings.servers = address::all_checked(self.settings.servers)?;
         self.settings.token.as_ref().map_or(Ok(()), AccessToken::check)?;
         let (handle, driver) = Shared::start(self.settings);
-        handle.shared.sessions.saw(self.seen.0);
         let client =
-            Client { handle: Arc::new(handle), deadline: self.deadline, consistency: self.consistency };
+            Client { handle: Core::new(handle), deadline: self.deadline, consistency: self.consistency };
+        client.see(self.seen);
         Ok((client, driver))
     }
 

@@ -5,16 +5,19 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use quorate_protocol::health::Health;
-use quorate_protocol::request::Operation;
+use quorate_protocol::request::{Operation, Token};
 use quorate_protocol::response::{Refusal, Role};
-use quorate_protocol::{ConfigurationChange, Members, NodeId, Term, extension};
+use quorate_protocol::shard::{mark, shard_of};
+use quorate_protocol::{ClusterId, ConfigurationChange, Members, NodeId, Term, extension};
 
+use crate::api::shards::routing::Routing;
 use crate::api::watch::Watch;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::link::Outgoing;
-use crate::cluster::shared::Handle;
+use crate::cluster::shared::{Handle, Shared};
 use crate::model::reply::Reply;
+use crate::shards::join_all;
 use crate::{Consistency, Error, KeyRange, NodeStatus, SessionToken, Written};
 
 /// The longest time for ending the session when a client is closed. A session that cannot be ended expires
@@ -38,12 +41,36 @@ const NEEDS_NEWER_SERVER: &str =
 /// you can do next. Dropping a call does not take it back: a write may still happen.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) handle: Arc<Handle>,
+    pub(crate) handle: Arc<Core>,
     pub(crate) deadline: Duration,
     pub(crate) consistency: Consistency,
 }
 
+/// What all clones of a client share.
+pub(crate) struct Core {
+    /// The cluster whose addresses the application has named.
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) routing: Arc<Routing>,
+    /// Dropping it closes the client.
+    _handle: Handle,
+}
+
+impl Core {
+    pub(super) fn new(handle: Handle) -> Arc<Self> {
+        Arc::new(Self {
+            shared: handle.shared.clone(),
+            routing: Routing::new(handle.shared.clone()),
+            _handle: handle,
+        })
+    }
+}
+
 impl Client {
+    /// Returns a client of another cluster, with the same settings. It works only as long as this one does.
+    pub(crate) fn beside(&self, servers: Vec<String>, cluster: Option<ClusterId>) -> Self {
+        Self { handle: Core::new(self.handle.shared.start_beside(servers, cluster)), ..*self }
+    }
+
     /// Returns the same client with another deadline for its calls.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }
@@ -58,12 +85,24 @@ impl Client {
     /// Another client can [start](crate::Builder::session_token) with the token, even in another process.
     /// That client's [`Consistency::Session`] reads then see the log at least up to this position.
     pub fn session_token(&self) -> SessionToken {
-        SessionToken(self.handle.shared.sessions.seen())
+        let seen = self.handle.shared.sessions.seen();
+        // One token cannot name an entry of each shard. The mark makes its receiver ask their leaders.
+        let term =
+            if self.handle.routing.router.is_plain() { seen.term } else { mark(seen.term, shard_of(seen)) };
+        SessionToken(Token { term, ..seen })
     }
 
     /// From now on, session reads of this client see the log at least up to the position in `token`.
+    ///
+    /// In a sharded cluster they see all that was committed before this call. For that, the next one at each shard
+    /// goes to its leader.
     pub fn see(&self, token: SessionToken) {
-        self.handle.shared.sessions.saw(token.0);
+        match &self.handle.routing.router {
+            router if router.is_plain() && token.shard().is_none() => {
+                self.handle.shared.sessions.saw(token.0)
+            }
+            router => router.doubt(),
+        }
     }
 
     /// Follows the committed changes of a [range](KeyRange).
@@ -201,12 +240,14 @@ impl Client {
         {
             within(Timer::at(shared.calls.latest_deadline()), shared.calls.down_to(1)).await;
             let deadline = Deadline::after(for_sessions);
-            for session in shared.sessions.leave() {
-                // If this fails, the session expires later.
-                let _ = self
-                    .call(deadline, Policy::Harmless(Target::Leader), Operation::CloseSession { session })
-                    .await;
-            }
+            let end_sessions = |shard: Arc<Shared>| async move {
+                for session in shard.sessions.leave() {
+                    // If this fails, the session expires later.
+                    let mut call = Call::new(&shard, deadline, Policy::Harmless(Target::Leader));
+                    let _ = call.run(&Operation::CloseSession { session }).await;
+                }
+            };
+            join_all(self.handle.routing.clusters.all().into_iter().map(end_sessions).collect()).await;
             shared.calls.give_up();
         }
         // Another clone may still be ending the sessions. Wait for it, but only until `latest`: if the

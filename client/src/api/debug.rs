@@ -6,8 +6,8 @@ use std::fmt::{Debug, Formatter, Result};
 use crate::api::checked::CheckedWrite;
 use crate::api::typed::Unchecked;
 use crate::{
-    Client, Conditional, Driver, Entries, Events, GetCall, Increment, Progress, Scan, Typed, TypedGet,
-    TypedScan, TypedWatch, Watch, WriteCall,
+    Client, Conditional, Driver, Entries, Events, GetCall, Increment, Progress, Scan, Shards, Typed,
+    TypedGet, TypedScan, TypedWatch, Watch, WriteCall,
 };
 
 impl Debug for Client {
@@ -63,6 +63,7 @@ by_name! {
     [] Conditional<'_>;
     [] Increment<'_>;
     [] Entries;
+    [] Shards;
     [] Events;
     [] Progress<'_>;
     [] GetCall<'_>;

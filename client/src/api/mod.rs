@@ -14,6 +14,7 @@ pub(crate) mod range;
 pub(crate) mod read;
 mod readable;
 pub(crate) mod scan;
+pub(crate) mod shards;
 mod steps;
 pub mod table;
 pub(crate) mod typed;

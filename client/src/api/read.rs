@@ -6,26 +6,28 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate_protocol::request::{self, Operation, check_key};
+use quorate_protocol::shard::{Slots, slot_of};
 use quorate_protocol::{extension, limits};
 
-use super::client::of_older_server;
+use super::client::{Core, of_older_server};
 use super::{CallFuture, Data, Stage};
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::link::Outgoing;
 use crate::cluster::shared::Shared;
 use crate::model::reply::{Records, Reply};
-use crate::{Client, Entry, Error, Lookup, Lookups};
+use crate::{Client, Consistency, Entry, Error, Lookup, Lookups};
 
 impl Client {
     /// Reads the value of a key.
     pub fn get<'a>(&'a self, key: impl Into<Data<'a>>) -> GetCall<'a> {
-        let (shared, consistency, deadline) = (&self.handle.shared, self.consistency, self.deadline);
-        GetCall(Stage::Setup(GetParameters { shared, key: key.into(), consistency, deadline }))
+        let (core, consistency, deadline) = (&*self.handle, self.consistency, self.deadline);
+        GetCall(Stage::Setup(GetParameters { core, key: key.into(), consistency, deadline }))
     }
 
     /// Reads several keys at one log position, so that it sees all of a batch or nothing of it. It takes up to
-    /// [`limits::BATCH_MUTATIONS_MAX`] keys, whose values may have [`limits::READ_BYTES_MAX`] together.
+    /// [`limits::BATCH_MUTATIONS_MAX`] keys, whose values may have [`limits::READ_BYTES_MAX`] together. In a
+    /// sharded cluster that holds for the keys of each slot.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -54,42 +56,48 @@ impl Client {
             )));
         }
         keys.iter().try_for_each(|key| check_key(&key.0))?;
-        let keys = extension::Keys(keys.iter().map(|key| &*key.0).collect());
-        let operation = |consistency| extension::Operation::GetMany { consistency, keys, values };
-        match self.read(open_call.deadline, operation).await? {
-            Reply::Records(records) if records.found.len() == count => {
-                self.see(records.token);
-                Ok(*records)
+        let (routing, deadline) = (&self.handle.routing, open_call.deadline);
+        // A reserved key goes with any slot, as each shard has the same users.
+        let slots: Vec<_> = keys.iter().map(|key| slot_of(&key.0)).collect();
+        let any = slots.iter().flatten().next().copied();
+        let is_in = |part: &Slots, at: usize| slots[at].or(any).is_none_or(|slot| part.contains(slot));
+        let attempt = |shared: Arc<Shared>, part: Slots, consistency, deadline| {
+            let keys: Vec<_> = (0..count).filter(|at| is_in(&part, *at)).map(|at| &*keys[at].0).collect();
+            async move {
+                let (count, keys) = (keys.len(), extension::Keys(keys));
+                let operation = |consistency| extension::Operation::GetMany { consistency, keys, values };
+                match read_at(&shared, consistency, deadline, operation).await? {
+                    Reply::Records(records) if records.found.len() == count => Ok(*records),
+                    _ => Err(Error::BadAnswer),
+                }
             }
-            _ => Err(Error::BadAnswer),
+        };
+        let all = slots.iter().flatten().copied().collect();
+        let parts = routing.read(&all, self.consistency, deadline, attempt).await?;
+        let mut whole = Records { found: vec![None; count], ..parts[0].1 };
+        for (part, Records { found, .. }) in parts {
+            (0..count)
+                .filter(|at| is_in(&part, *at))
+                .zip(found)
+                .for_each(|(at, found)| whole.found[at] = found);
         }
-    }
-
-    /// Runs a read with the client's consistency.
-    pub(super) async fn read<O: Outgoing>(
-        &self,
-        deadline: Deadline,
-        operation: impl FnOnce(request::Consistency) -> O,
-    ) -> Result<Reply, Error> {
-        let (consistency, to) = self.consistency.of(&self.handle.shared);
-        let mut call = Call::new(&self.handle.shared, deadline, Policy::Harmless(to));
-        call.run(&operation(consistency)).await.map_err(of_older_server)
+        Ok(whole)
     }
 }
 
-/// How fresh a read is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Consistency {
-    /// The read sees every write that was committed before the read began. The leader answers.
-    #[default]
-    Linearizable,
-    /// The read sees what this client has written or read before, and never goes backwards, also across
-    /// replicas and failovers. Any replica can answer. Writes acknowledged [below the
-    /// quorum](crate::WriteCall::acks) are not included, because a failover may drop them. To see such a write
-    /// anyway, give [its token](crate::Written::token) to [`Client::see`].
-    Session,
-    /// The read sees some committed state, possibly an old one. Any replica answers at once.
-    Local,
+/// Runs a read in one cluster, and raises the session's token there.
+#[inline]
+pub(super) async fn read_at<O: Outgoing>(
+    shared: &Arc<Shared>,
+    consistency: Consistency,
+    deadline: Deadline,
+    operation: impl FnOnce(request::Consistency) -> O,
+) -> Result<Reply, Error> {
+    let (consistency, to) = consistency.of(shared);
+    let mut call = Call::new(shared, deadline, Policy::Harmless(to));
+    let reply = call.run(&operation(consistency)).await.map_err(of_older_server)?;
+    reply.token().into_iter().for_each(|token| shared.sessions.saw(token.0));
+    Ok(reply)
 }
 
 impl Consistency {
@@ -119,7 +127,7 @@ impl Consistency {
 pub struct GetCall<'a>(Stage<GetParameters<'a>, CallFuture<'a, Lookup>>);
 
 struct GetParameters<'a> {
-    shared: &'a Arc<Shared>,
+    core: &'a Core,
     key: Data<'a>,
     consistency: Consistency,
     deadline: Duration,
@@ -149,14 +157,38 @@ impl Future for GetCall<'_> {
 
 impl GetParameters<'_> {
     async fn run(&self) -> Result<Lookup, Error> {
-        let open_call = self.shared.calls.enter(self.deadline)?;
-        let key = &*self.key.0;
-        check_key(key)?;
-        let (consistency, to) = self.consistency.of(self.shared);
-        let mut call = Call::new(self.shared, open_call.deadline, Policy::Harmless(to));
-        match call.run(&Operation::Get { consistency, key }).await? {
+        let open_call = self.core.shared.calls.enter(self.deadline)?;
+        check_key(&self.key.0)?;
+        if self.core.routing.router.is_plain() {
+            match self.run_at(&self.core.shared, self.consistency, open_call.deadline).await {
+                Err(error) if error.is_moved() => {}
+                done => return done,
+            }
+        }
+        // Boxed, so that the future stays small in a cluster without shards.
+        Box::pin(self.route(open_call.deadline)).await
+    }
+
+    async fn route(&self, deadline: Deadline) -> Result<Lookup, Error> {
+        let attempt = |shared, _, consistency, deadline| async move {
+            self.run_at(&shared, consistency, deadline).await
+        };
+        let slot = slot_of(&self.key.0).into_iter().collect();
+        Ok(self.core.routing.read(&slot, self.consistency, deadline, attempt).await?.remove(0).1)
+    }
+
+    #[inline]
+    async fn run_at(
+        &self,
+        shared: &Arc<Shared>,
+        consistency: Consistency,
+        deadline: Deadline,
+    ) -> Result<Lookup, Error> {
+        let (consistency, to) = consistency.of(shared);
+        let mut call = Call::new(shared, deadline, Policy::Harmless(to));
+        match call.run(&Operation::Get { consistency, key: &self.key.0 }).await? {
             Reply::Lookup(lookup) => {
-                self.shared.sessions.saw(lookup.token.0);
+                shared.sessions.saw(lookup.token.0);
                 Ok(lookup)
             }
             _ => Err(Error::BadAnswer),

@@ -2,17 +2,23 @@
 
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::vec;
 
 use futures_lite::{Stream, StreamExt};
 use quorate_protocol::request::Operation;
+use quorate_protocol::shard::Slots;
 use quorate_protocol::{extension, limits};
 
 use super::CallFuture;
+use super::read::read_at;
+use crate::cluster::deadline::Deadline;
+use crate::cluster::shared::Shared;
 use crate::model::reply::Reply;
-use crate::{Client, Consistency, Entry, EntryPage, Error, KeyRange, KeyValue, Page, Refusal};
+use crate::shards::{Merged, Seen, ShardPage, items_per_shard, merge};
+use crate::{Client, Consistency, Entry, EntryPage, Error, KeyRange, KeyValue, Page, Refusal, SessionToken};
 
 /// The default number of items per page.
 pub(super) const ITEMS_PER_PAGE: usize = 1000;
@@ -20,15 +26,16 @@ pub(super) const ITEMS_PER_PAGE: usize = 1000;
 impl Client {
     /// Reads the keys of a [range](KeyRange) with their values, in order. The scan borrows nothing.
     pub fn scan(&self, range: impl Into<KeyRange>) -> Scan<'static> {
+        let range = range.into();
         let parameters = Parameters {
             client: self.clone(),
+            slots: Slots::of_range(&range.borrowed()),
             items_per_page: ITEMS_PER_PAGE,
             reverse: false,
             values: true,
             details: false,
         };
-        let entries =
-            Entries { parameters, rest: Some(range.into()), items: Default::default(), running: None };
+        let entries = Entries { parameters, rest: Some(range), items: Default::default(), running: None };
         Scan(entries, PhantomData)
     }
 }
@@ -59,13 +66,15 @@ pub struct Entries {
     /// The part of the range that is still to be read; none after the last page.
     rest: Option<KeyRange>,
     items: vec::IntoIter<Entry>,
-    running: Option<CallFuture<'static, EntryPage>>,
+    running: Option<CallFuture<'static, (EntryPage, Seen)>>,
 }
 
 #[derive(Clone)]
 struct Parameters {
     /// It has the scan's consistency and deadline.
     client: Client,
+    /// The slots in which the keys of the range can be.
+    slots: Slots,
     items_per_page: usize,
     reverse: bool,
     values: bool,
@@ -105,6 +114,11 @@ impl Scan<'_> {
         self
     }
 
+    /// The scan as it is, with what each page has seen.
+    pub(super) fn into_inner(self) -> Entries {
+        self.0
+    }
+
     /// Gives an [`Entry`] for each key. Call this before reading the first item.
     pub fn entries(mut self) -> Entries {
         self.0.parameters.details = true;
@@ -139,7 +153,7 @@ impl Entries {
     /// See [`Scan::next_page`].
     pub async fn next_page(&mut self) -> Option<Result<EntryPage, Error>> {
         self.items = Default::default();
-        std::future::poll_fn(|cx| self.poll_page(cx)).await
+        Some(std::future::poll_fn(|cx| self.poll_page(cx)).await?.map(|(page, _)| page))
     }
 
     /// Returns the next entry; none after the last.
@@ -147,15 +161,18 @@ impl Entries {
         StreamExt::next(self).await
     }
 
-    pub(super) fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<EntryPage, Error>>> {
+    pub(super) fn poll_page(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<(EntryPage, Seen), Error>>> {
         let Some(rest) = &self.rest else { return Poll::Ready(None) };
         let running =
             self.running.get_or_insert_with(|| Box::pin(self.parameters.clone().page(rest.clone())));
         let page = ready!(running.as_mut().poll(cx));
         self.running = None;
-        if let Ok(page) = &page {
-            let beyond = if self.parameters.reverse { KeyRange::below } else { KeyRange::above };
-            self.rest = page.entries.last().filter(|_| page.more).map(|last| beyond(rest, &last.key));
+        if let Ok((page, _)) = &page {
+            self.rest =
+                page.entries.last().filter(|_| page.more).map(|last| self.parameters.beyond(rest, &last.key));
         }
         Poll::Ready(Some(page))
     }
@@ -170,7 +187,7 @@ impl Stream for Entries {
                 return Poll::Ready(Some(Ok(item)));
             }
             match ready!(self.poll_page(cx)?) {
-                Some(page) => self.items = page.entries.into_iter(),
+                Some((page, _)) => self.items = page.entries.into_iter(),
                 None => return Poll::Ready(None),
             }
         }
@@ -178,30 +195,79 @@ impl Stream for Entries {
 }
 
 impl Parameters {
-    async fn page(self, range: KeyRange) -> Result<EntryPage, Error> {
-        let Self { client, items_per_page, reverse, values, details } = self;
-        let range = range.borrowed();
-        let items_max = items_per_page.clamp(1, limits::SCAN_ITEMS_MAX) as u32;
-        let mut open_call = client.handle.shared.calls.enter(client.deadline)?;
+    /// Reads the first page of a range that has items, or its last one.
+    async fn page(self, mut range: KeyRange) -> Result<(EntryPage, Seen), Error> {
+        let (handle, slots) = (&self.client.handle, &self.slots);
+        let items_max = self.items_per_page.clamp(1, limits::SCAN_ITEMS_MAX);
+        loop {
+            let open_call = handle.shared.calls.enter(self.client.deadline)?;
+            let (this, rest) = (&self, &range);
+            let attempt = |shared, part, consistency, deadline| async move {
+                let items_max = items_per_shard(items_max, &part, slots);
+                let is_plain = handle.routing.router.map().is_none() || slots.is_empty();
+                let (items_max, part) =
+                    if is_plain { (this.items_per_page, None) } else { (items_max, Some(part)) };
+                this.page_at(&shared, rest, items_max, part, consistency, deadline).await
+            };
+            let pages =
+                handle.routing.read(slots, self.client.consistency, open_call.deadline, attempt).await?;
+            let token = SessionToken(pages[0].1.token);
+            match merge(pages, self.reverse, items_max) {
+                Merged { entries, last: Some(last), .. } if entries.is_empty() => {
+                    range = self.beyond(&range, &last)
+                }
+                Merged { entries, last, seen } => {
+                    return Ok((EntryPage { token, entries, more: last.is_some() }, seen));
+                }
+            }
+        }
+    }
+
+    /// Reads a page in one cluster. A shard is told which `slots` it is about.
+    async fn page_at(
+        &self,
+        shared: &Arc<Shared>,
+        range: &KeyRange,
+        items_max: usize,
+        slots: Option<Slots>,
+        consistency: Consistency,
+        deadline: Deadline,
+    ) -> Result<ShardPage, Error> {
+        use extension::Operation::{Scan, ScanSlots};
+        let Self { reverse, values, details, .. } = *self;
+        let (range, items_max) = (range.borrowed(), items_max.clamp(1, limits::SCAN_ITEMS_MAX) as u32);
         let plain = |consistency| Operation::Scan { consistency, range, items_max };
-        let extended =
-            |consistency| extension::Operation::Scan { consistency, range, items_max, reverse, values };
-        let reply = match reverse || !values || details {
-            false => client.read(open_call.deadline, plain).await,
-            true => match client.read(open_call.deadline, extended).await {
+        let extended = |consistency| Scan { consistency, range, items_max, reverse, values };
+        let reply = match slots {
+            Some(slots) => {
+                let operation =
+                    |consistency| ScanSlots { consistency, range, items_max, reverse, values, slots };
+                read_at(shared, consistency, deadline, operation).await
+            }
+            None if !reverse && values && !details => read_at(shared, consistency, deadline, plain).await,
+            None => match read_at(shared, consistency, deadline, extended).await {
                 // An older node has only plain keys, so its scan says all that there is to say.
                 Err(Error::Refused(Refusal::Unsupported(_))) if !reverse => {
-                    open_call.deadline.refresh();
-                    client.read(open_call.deadline, plain).await
+                    read_at(shared, consistency, deadline.refreshed(), plain).await
                 }
                 reply => reply,
             },
         };
-        let Reply::Page(mut page) = reply? else { return Err(Error::BadAnswer) };
+        let (last, EntryPage { token, mut entries, .. }) = match reply? {
+            Reply::Page(page) => {
+                (page.entries.last().filter(|_| page.more).map(|last| last.key.clone()), page)
+            }
+            Reply::SlotsPage(page) => (page.1, page.0),
+            _ => return Err(Error::BadAnswer),
+        };
         if !values {
-            page.entries.iter_mut().for_each(|entry| entry.value = Vec::new());
+            entries.iter_mut().for_each(|entry| entry.value = Vec::new());
         }
-        client.see(page.token);
-        Ok(page)
+        Ok(ShardPage { token: token.0, entries, last })
+    }
+
+    /// The part of a range that the scan reaches after `key`.
+    fn beyond(&self, range: &KeyRange, key: &[u8]) -> KeyRange {
+        if self.reverse { range.below(key) } else { range.above(key) }
     }
 }

@@ -307,6 +307,17 @@ impl<K, V> TypedWatch<K, V> {
         self
     }
 
+    /// See [`Watch::after_position`].
+    pub fn after_position(mut self, position: crate::WatchPosition) -> Self {
+        self.watch = self.watch.after_position(position);
+        self
+    }
+
+    /// See [`Watch::position`].
+    pub fn position(&self) -> Option<crate::WatchPosition> {
+        self.watch.position()
+    }
+
     /// Returns the token with which another watch can continue, as [`Watch::token`] does.
     pub fn token(&self) -> Option<SessionToken> {
         self.watch.token()

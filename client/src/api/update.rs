@@ -1,13 +1,17 @@
 //! Changes that the client makes with several calls: updating a value, and deleting a range.
 
+use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use quorate_protocol::shard::slot_of;
 use quorate_protocol::{limits, user};
 
 use super::Data;
 use crate::cluster::backoff::Backoff;
-use crate::{Client, Condition, Consistency, Error, KeyRange, Value};
+use crate::shards::join_all;
+use crate::{Client, Condition, Consistency, Error, KeyRange, Value, WriteCall, Written};
 
 /// The longest pause of an update. With longer ones, an update that has lost often would seldom get a turn.
 const UPDATE_PAUSE_MAX: Duration = Duration::from_millis(32);
@@ -104,19 +108,45 @@ impl Client {
     /// This is not atomic: it reads the keys and removes them in batches, each within the client's deadline. After
     /// an error of any kind some keys may be gone, and it does no harm to call it again.
     pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
-        let mut scan =
-            self.scan(range).keys_only().items_per_page(DELETES_MAX).consistency(Consistency::Linearizable);
+        let mut scan = self
+            .scan(range)
+            .keys_only()
+            .items_per_page(DELETES_MAX)
+            .consistency(Consistency::Linearizable)
+            .into_inner();
         let (mut removed, mut began) = (0, None);
-        while let Some(page) = scan.next_page().await.transpose()? {
+        while let Some((page, seen)) = poll_fn(|cx| scan.poll_page(cx)).await.transpose()? {
             // Newer keys are passed over. Otherwise writers could keep the call busy for ever.
-            let began = *began.get_or_insert(page.token.0.index);
-            let old =
-                page.items.iter().filter(|item| item.revision <= began && !user::is_reserved(&item.key));
-            let deletes: Vec<_> = old.map(|item| self.delete(&item.key)).collect();
-            if !deletes.is_empty() {
-                removed += u64::from(self.batch_of(deletes).await?.existed().unwrap_or(0));
-            }
+            let began = &*began.get_or_insert(seen);
+            let old = page
+                .entries
+                .iter()
+                .filter(|its| its.revision <= began.of(&its.key) && !user::is_reserved(&its.key));
+            let old: Vec<_> = old.map(|entry| &entry.key[..]).collect();
+            let written = self.write_batches(&old, |key| key, |key| self.delete(*key)).await?;
+            removed += written.iter().map(|written| u64::from(written.existed().unwrap_or(0))).sum::<u64>();
         }
         Ok(removed)
+    }
+
+    /// Makes a write of each item: in one batch, or in a sharded cluster in one for each slot.
+    pub(crate) async fn write_batches<'a, T>(
+        &'a self,
+        items: &'a [T],
+        key: impl Fn(&T) -> &[u8],
+        write: impl Fn(&'a T) -> WriteCall<'a>,
+    ) -> Result<Vec<Written>, Error> {
+        if self.handle.routing.router.is_plain() && !items.is_empty() {
+            match self.batch_of(items.iter().map(&write)).await {
+                Err(error) if error.is_across_slots() => {}
+                written => return Ok(vec![written?]),
+            }
+        }
+        let mut slots = BTreeMap::<_, Vec<_>>::new();
+        items.iter().for_each(|item| slots.entry(slot_of(key(item))).or_default().push(write(item)));
+        join_all(slots.into_values().map(|writes| self.batch_of(writes)).collect())
+            .await
+            .into_iter()
+            .collect()
     }
 }

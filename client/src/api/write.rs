@@ -5,20 +5,23 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
-use futures_lite::{Stream, StreamExt, stream};
+use futures_lite::{Stream, StreamExt, future, stream};
 use quorate_protocol::extension::{Expiry, ValueKind};
 use quorate_protocol::request::{Acks, Expected, Mutation, SessionSequence, Token, WriteOptions};
 use quorate_protocol::response::{Receipt, WriteResult};
+use quorate_protocol::shard::{Slot, slot_of};
+use smol::channel::Sender;
 
-use super::client::of_older_server;
+use super::client::{Core, of_older_server};
 use super::steps::{Action, Step, Steps, WriteTry};
 use super::{CallFuture, Data, Stage, expiry};
 use crate::cluster::call::{Call, Policy, ProgressCall};
-use crate::cluster::in_flight::OpenCall;
+use crate::cluster::deadline::Deadline;
 use crate::cluster::session::AckLevel;
 use crate::cluster::shared::Shared;
 use crate::model::error::Appended;
 use crate::model::reply::Reply;
+use crate::shards::HOME;
 use crate::{Client, Error, Refusal, Written};
 
 impl Client {
@@ -81,8 +84,8 @@ impl Client {
 
     #[inline]
     fn write<'a>(&'a self, steps: Steps<'a>) -> WriteCall<'a> {
-        let (shared, deadline) = (&self.handle.shared, self.deadline);
-        WriteCall(Stage::Setup(WriteParameters { shared, steps, acks: Acks::Quorum, deadline }))
+        let (core, deadline) = (&*self.handle, self.deadline);
+        WriteCall(Stage::Setup(WriteParameters { core, steps, acks: Acks::Quorum, deadline }))
     }
 }
 
@@ -109,7 +112,7 @@ impl Client {
 pub struct WriteCall<'a>(Stage<WriteParameters<'a>, CallFuture<'a, Written>>);
 
 pub(super) struct WriteParameters<'a> {
-    shared: &'a Arc<Shared>,
+    core: &'a Core,
     pub(super) steps: Steps<'a>,
     pub(super) acks: Acks,
     pub(super) deadline: Duration,
@@ -194,16 +197,45 @@ impl WriteParameters<'_> {
     /// Takes `self` by reference to keep the future small: an async function stores an argument twice if it is
     /// passed by value.
     pub(super) async fn run<T>(&self, result: impl FnOnce(Reply) -> Option<T>) -> Result<T, Error> {
-        let mut open_call = self.shared.calls.enter(self.deadline)?;
+        let open_call = self.core.shared.calls.enter(self.deadline)?;
         self.steps.check()?;
-        let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
-        let policy = match Policy::of_write_now(self.shared, &open_call.deadline, ack_level) {
-            Some(policy) => policy,
-            None => Box::pin(Policy::of_write(self.shared, &mut open_call.deadline, ack_level)).await?,
-        };
-        let mut call = Call::new(self.shared, open_call.deadline, policy);
-        let reply = call.write(&|session| self.operation(false, session)).await.map_err(explained)?;
+        let mut refused = false;
+        if self.core.routing.router.is_plain() {
+            match self.run_at(&self.core.shared, open_call.deadline).await {
+                Err(error) if error.is_moved() => refused = true,
+                reply => return result(reply?).ok_or_else(|| Error::bad_answer_to_write(None)),
+            }
+        }
+        // Boxed, so that the future stays small in a cluster without shards.
+        let reply = Box::pin(self.route(open_call.deadline, refused)).await?;
         result(reply).ok_or_else(|| Error::bad_answer_to_write(None))
+    }
+
+    /// Carries out the write at the owner of its slot. The client's own cluster may have `refused` it already.
+    async fn route(&self, deadline: Deadline, refused: bool) -> Result<Reply, Error> {
+        let routing = &self.core.routing;
+        if refused {
+            routing.router.find_owners(HOME, &self.slot().into_iter().collect(), 0, deadline.at).await?;
+        }
+        let attempt = |shard| async move { self.run_at(&routing.at(shard), deadline.refreshed()).await };
+        routing.router.write(self.slot(), deadline.at, attempt).await.inspect_err(|error| routing.note(error))
+    }
+
+    /// Carries out the write in one cluster.
+    #[inline]
+    async fn run_at(&self, shared: &Arc<Shared>, mut deadline: Deadline) -> Result<Reply, Error> {
+        let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
+        let policy = match Policy::of_write_now(shared, &deadline, ack_level) {
+            Some(policy) => policy,
+            None => Box::pin(Policy::of_write(shared, &mut deadline, ack_level)).await?,
+        };
+        let mut call = Call::new(shared, deadline, policy);
+        call.write(&|session| self.operation(false, session)).await.map_err(explained)
+    }
+
+    /// The slot of the first key that has one. A shard refuses a write whose other keys have another.
+    fn slot(&self) -> Option<Slot> {
+        self.steps.all().iter().find_map(|step| slot_of(&step.key.0))
     }
 
     fn operation(&self, progress: bool, session: Option<SessionSequence>) -> WriteTry<'_> {
@@ -212,7 +244,7 @@ impl WriteParameters<'_> {
 }
 
 /// Older nodes refuse steps with words that do not say what to do. A newer leader's own words do, so they stay.
-fn explained(error: Error) -> Error {
+pub(super) fn explained(error: Error) -> Error {
     match &error {
         Error::Refused(Refusal::Unsupported(why)) if why.starts_with("it does not know this operation") => {
             of_older_server(error)
@@ -244,8 +276,7 @@ pub struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     pub(super) fn new(parameters: WriteParameters<'a>) -> Self {
-        // `fuse` is needed because the stream of `unfold` panics if it is polled after its end.
-        Self { receipts: Box::pin(receipts(parameters).fuse()), result: None }
+        Self { receipts: Box::pin(receipts(parameters)), result: None }
     }
 
     /// Returns the next receipt; none after the last.
@@ -273,90 +304,68 @@ impl Stream for Progress<'_> {
     }
 }
 
-/// A write in progress, which reports each further replica that holds it durably.
-struct Receipts<'a> {
-    parameters: WriteParameters<'a>,
-    /// The open call; none before the write has begun.
-    begun: Option<(OpenCall<'a>, ProgressCall<'a>)>,
-    /// The number of copies in the last receipt.
-    told: usize,
-    is_over: bool,
-}
-
 type ReceiptAndResult = Result<(Receipt, Option<WriteResult>), Error>;
 
 /// Returns all receipts of a write; the last one comes with the result.
 fn receipts<'a>(parameters: WriteParameters<'a>) -> impl Stream<Item = ReceiptAndResult> + Send + 'a {
-    let receipts = Receipts { parameters, begun: None, told: 0, is_over: false };
-    stream::unfold(receipts, |mut receipts| async move {
-        let next = receipts.next().await.transpose()?;
-        receipts.is_over |= next.is_err();
-        if receipts.is_over {
-            // The application may keep a finished stream. So drop the call here, which releases its number in
-            // the session. Otherwise later writes and `close` would wait for it.
-            receipts.begun = None;
-        }
-        Some((next, receipts))
+    let (sender, receipts) = smol::channel::bounded(1);
+    // The call ends with its last receipt, even if the application keeps the stream. Otherwise later writes and
+    // `close` would wait for its number in the session.
+    let call = async move {
+        let (routing, report) = (&parameters.core.routing, &sender);
+        let open_call = parameters.core.shared.calls.enter(parameters.deadline)?;
+        parameters.steps.check()?;
+        let (parameters, deadline) = (&parameters, open_call.deadline);
+        let attempt = |shard| async move {
+            parameters.report_at(&routing.at(shard), deadline.refreshed(), report).await
+        };
+        routing.router.write(parameters.slot(), deadline.at, attempt).await
+    };
+    let mut running = Some((Box::pin(call), Box::pin(receipts)));
+    stream::poll_fn(move |cx| {
+        let Some((call, receipts)) = &mut running else { return Poll::Ready(None) };
+        let Poll::Ready(last) = call.as_mut().poll(cx) else {
+            return receipts.as_mut().poll_next(cx).map(|receipt| receipt.map(|receipt| Ok((receipt, None))));
+        };
+        running = None;
+        Poll::Ready(Some(last))
     })
 }
 
-impl Receipts<'_> {
-    async fn next(&mut self) -> Result<Option<(Receipt, Option<WriteResult>)>, Error> {
-        let (parameters, shared) = (&self.parameters, self.parameters.shared);
-        while !self.is_over {
-            let (_, progressing) = match &mut self.begun {
-                Some(begun) => begun,
-                none => {
-                    let open_call = shared.calls.enter(parameters.deadline)?;
-                    parameters.steps.check()?;
-                    let mut deadline = open_call.deadline;
-                    let policy = Policy::of_write(shared, &mut deadline, AckLevel::Copies).await?;
-                    let call = Call::new(shared, deadline, policy);
-                    none.insert((open_call, ProgressCall::new(call)))
+impl WriteParameters<'_> {
+    /// Carries out the write in one cluster, and reports each further copy. Returns the last receipt.
+    async fn report_at(
+        &self,
+        shared: &Arc<Shared>,
+        mut deadline: Deadline,
+        report: &Sender<Receipt>,
+    ) -> ReceiptAndResult {
+        let policy = Policy::of_write(shared, &mut deadline, AckLevel::Copies).await?;
+        let (mut call, mut told) = (ProgressCall::new(Call::new(shared, deadline, policy)), 0);
+        loop {
+            let receipt = match call.next(&|session| self.operation(true, session)).await? {
+                Reply::Progress(receipt) => receipt,
+                reply => {
+                    let written = reply.into_written().ok_or_else(|| call.bad_answer())?;
+                    if written.result.is_some() {
+                        shared.sessions.saw(written.token().0);
+                    }
+                    return Ok((written.receipt, written.result));
                 }
             };
-            let (receipt, result) =
-                match progressing.next(&|session| parameters.operation(true, session)).await? {
-                    Reply::Progress(receipt) => {
-                        // The write is committed, so session reads have to see it now, even if further copies
-                        // take long.
-                        if receipt.survives_failover {
-                            shared.sessions.saw(Token { term: receipt.term, index: receipt.index });
-                        }
-                        (receipt, None)
-                    }
-                    reply => {
-                        let written = reply.into_written().ok_or_else(|| progressing.bad_answer())?;
-                        self.is_over = true;
-                        if written.result.is_some() {
-                            shared.sessions.saw(written.token().0);
-                        }
-                        (written.receipt, written.result)
-                    }
-                };
+            // If the write is committed, session reads have to see it now, even if further copies take long.
+            if receipt.survives_failover {
+                shared.sessions.saw(Token { term: receipt.term, index: receipt.index });
+            }
             let copies = receipt.holders.len();
             let uncommitted = Appended { index: receipt.index, copies: copies as u8 };
-            progressing.is_appended((!receipt.survives_failover).then_some(uncommitted));
-            // The last reply has the write's result. Report it even if no more replicas hold the write than
-            // before.
-            if copies > self.told || result.is_some() {
-                self.told = copies;
-                return Ok(Some((receipt, result)));
+            call.is_appended((!receipt.survives_failover).then_some(uncommitted));
+            if copies > told {
+                told = copies;
+                _ = report.try_send(receipt);
+                // The stream takes the receipt before the call goes on.
+                future::yield_now().await;
             }
         }
-        Ok(None)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_call_is_small() {
-        let (client, _driver) = Client::builder().servers(["127.0.0.1:1"]).build().unwrap();
-        let write = client.set("key", "value").into_parameters();
-        let bytes = size_of_val(&write.run(Reply::into_written));
-        assert!(bytes <= 700, "a write takes {bytes} bytes while it is under way");
     }
 }

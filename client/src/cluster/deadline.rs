@@ -49,6 +49,12 @@ impl Deadline {
         self.left
     }
 
+    /// The same deadline, with the clock read again.
+    pub(crate) fn refreshed(mut self) -> Self {
+        self.refresh();
+        self
+    }
+
     /// Whether no time was left when the clock was last read.
     pub(crate) fn is_over(&self) -> bool {
         self.left.is_zero()

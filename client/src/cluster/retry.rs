@@ -11,7 +11,7 @@
 //! - A write that may have happened is sent again only with the same session and number, so it happens only
 //!   once.
 //! - If a try may have carried out a write, the call ends with the write's result, or says that the outcome
-//!   is unknown. It never ends as refused.
+//!   is unknown. It never ends as refused, unless its session has recorded that it belongs to another shard.
 //!
 //! Sessions work as in RIFL (Lee et al., SOSP 2015), with a window of numbers as in the Raft thesis, §6.3.
 
@@ -254,6 +254,10 @@ impl Attempts {
     fn refused(&mut self, refusal: Refusal) -> RetryDecision {
         if let Refusal::Session(error) = refusal {
             return self.refused_by_session(error);
+        }
+        // For a write this is its result in the session, so no earlier try has happened, and none will.
+        if refusal.is_moved() {
+            return RetryDecision::Fail(Error::Refused(refusal));
         }
         // This leader refuses the change, but an earlier leader may have made it.
         if self.policy == RetryPolicy::Idempotent && self.unknown.is_some() && !passes(&refusal) {

@@ -9,7 +9,6 @@ use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::{Refusal, Role};
 use quorate_protocol::user;
-#[cfg(feature = "cli")]
 use quorate_protocol::{ClusterId, NodeId};
 
 use crate::cluster::deadline::Deadline;
@@ -90,7 +89,8 @@ impl Drop for EndingTask {
 impl Shared {
     /// Creates all that talks to one cluster, and the driver that has to run it.
     pub(crate) fn start(settings: Settings) -> (Handle, Driver) {
-        let (route, tasks) = (Route::new(&settings.servers, settings.discovers), Arc::default());
+        let route = Route::new(&settings.servers, settings.discovers).of_cluster(settings.cluster_id);
+        let tasks = Arc::default();
         let shared = Arc::new(Self {
             settings: Arc::new(settings),
             servers: Mutex::new(Servers {
@@ -106,6 +106,21 @@ impl Shared {
         });
         let driver = Driver::new(tasks, EndingTask(shared.clone()).run());
         (Handle { shared }, driver)
+    }
+
+    /// Creates all that talks to another cluster, with the same settings. It ends with this one at the latest.
+    pub(crate) fn start_beside(&self, servers: Vec<String>, cluster_id: Option<ClusterId>) -> Handle {
+        let (handle, driver) =
+            Self::start(Settings { servers, cluster_id, ..Settings::clone(&self.settings) });
+        self.spawn(driver);
+        handle
+    }
+
+    /// Tries further addresses of the cluster from now on.
+    pub(crate) fn add_servers(self: &Arc<Self>, addresses: &[String]) {
+        if self.settings.discovers {
+            self.route(|route| route.add(addresses));
+        }
     }
 
     /// Reads or changes what is known about the servers.
@@ -324,7 +339,6 @@ impl Shared {
     }
 
     /// Returns the id of the client's cluster, if it has formed, and the addresses of its nodes.
-    #[cfg(feature = "cli")]
     pub(crate) fn cluster(&self) -> (Option<ClusterId>, Vec<(NodeId, Arc<str>)>) {
         let servers = lock(&self.servers);
         (servers.route.cluster(), servers.route.nodes().collect())

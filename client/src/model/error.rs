@@ -6,11 +6,15 @@ use std::sync::Arc;
 use quorate_protocol::handshake::HelloRefusal;
 use quorate_protocol::request::InvalidRequest;
 use quorate_protocol::response::{Obstacle, Refusal, SessionError};
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Index, limits};
 use thiserror::Error;
 
 /// What [`Error::Unreachable`] says of the leader if other nodes have answered.
 pub(crate) const OUT_OF_REACH: &str = "advertises an address that cannot be reached from here";
+
+/// How an error begins that names its shard.
+const OF_SHARD: &str = "shard ";
 
 /// Why a call has no result.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -44,7 +48,7 @@ pub enum Error {
     },
     /// The client could not connect to any server before the deadline, or not to the leader, and no server gave
     /// a more specific reason. Nothing was done. Holds the error of the last attempt.
-    #[error("{}{}", if .0.contains(OUT_OF_REACH) { "" } else { "no server could be reached within the deadline: " }, .0)]
+    #[error("{}{}", if .0.contains(OUT_OF_REACH) || .0.starts_with(OF_SHARD) { "" } else { "no server could be reached within the deadline: " }, .0)]
     Unreachable(Arc<str>),
     /// A limit was reached: on requests in flight, on the open writes of a session, or on the bytes that wait
     /// for the socket. If the call was allowed to wait, it has waited until its deadline. Nothing was sent.
@@ -157,6 +161,27 @@ impl Error {
     /// Returns the error for a request that can never succeed, and for which no other variant stands.
     pub(crate) fn bad_request(reason: impl Display) -> Self {
         Self::Refused(Refusal::BadRequest(reason.to_string()))
+    }
+
+    /// Whether a shard has refused the call because it does not own its slots.
+    #[doc(hidden)]
+    pub fn is_moved(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.is_moved())
+    }
+
+    /// Whether a sharded cluster has refused a batch because its keys are in more than one slot.
+    pub fn is_across_slots(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.is_across_slots())
+    }
+
+    /// Says in the message which shard has failed.
+    pub(crate) fn of_shard(self, shard: ShardId) -> Self {
+        match self.kind() {
+            _ if shard == 0 => self,
+            ErrorKind::Retryable => Self::Unreachable(format!("{OF_SHARD}{shard}: {self}").into()),
+            ErrorKind::Refused => Self::bad_request(format!("{OF_SHARD}{shard}: {self}")),
+            ErrorKind::OutcomeUnknown => self,
+        }
     }
 
     /// Returns what the caller can do about this error.

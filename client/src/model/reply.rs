@@ -9,7 +9,7 @@ use quorate_protocol::request::Token;
 use quorate_protocol::response::{
     self, Item, Outcome, Receipt, Refusal, Response, Status, Versioned, WriteResult,
 };
-use quorate_protocol::{Index, Members, Term, extension, limits};
+use quorate_protocol::{Index, Members, Term, extension, limits, shard};
 
 use crate::model::error::Appended;
 use crate::model::event::Report;
@@ -197,6 +197,9 @@ pub(crate) enum Reply {
     Members(Box<Members>),
     Warnings(String),
     Health(Box<Health>),
+    Shard(Box<shard::Answer>),
+    /// A page of some slots, and the last key that it covers if more follow.
+    SlotsPage(Box<(EntryPage, Option<Vec<u8>>)>),
 }
 
 /// The answer to a read of several keys. It does not repeat them, so the entries have empty keys.
@@ -226,12 +229,29 @@ impl Reply {
                 let entries = items.into_iter().map(|item| Entry::new(item.key, item.record)).collect();
                 Self::Page(EntryPage { token: SessionToken(token), entries, more })
             }
+            extension::Outcome::SlotsPage { token, items, last } => {
+                let entries = items.into_iter().map(|item| Entry::new(item.key, item.record)).collect();
+                let page = EntryPage { token: SessionToken(token), entries, more: last.is_some() };
+                Self::SlotsPage((page, last.map(<[u8]>::to_vec)).into())
+            }
+            extension::Outcome::Shard(answer) => Self::Shard(answer.into()),
             extension::Outcome::Changes { through, changes } => Self::Changes {
                 through,
                 changes: changes.into_iter().map(Report::of).collect::<Option<_>>()?,
             },
             _ => return None,
         })
+    }
+
+    /// The last log entry that a read of several keys has seen. None for other replies.
+    #[inline]
+    pub(crate) fn token(&self) -> Option<SessionToken> {
+        match self {
+            Self::Page(page) => Some(page.token),
+            Self::Records(records) => Some(records.token),
+            Self::SlotsPage(page) => Some(page.0.token),
+            _ => None,
+        }
     }
 
     /// The receipt of a write that has ended, and whether the write is committed. None for other replies.

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::ClusterId;
+
 use crate::model::credentials::{AccessToken, TlsFiles};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) servers: Vec<String>,
     pub(crate) discovers: bool,
     pub(crate) cluster: String,
+    /// The cluster that the servers must belong to. If none is given, it is that of the first one that answers.
+    pub(crate) cluster_id: Option<ClusterId>,
     /// The access token that the client sends to each server to identify its user; none if it has no user.
     pub(crate) token: Option<AccessToken>,
     /// The certificates for connections with TLS. `None`: nothing is encrypted.
@@ -35,6 +39,7 @@ impl Default for Settings {
             servers: Vec::new(),
             discovers: true,
             cluster: String::new(),
+            cluster_id: None,
             token: None,
             tls: None,
             in_flight_max: 4096,
@@ -70,4 +75,19 @@ pub enum WhenFull {
     Wait,
     /// The call fails at once with [`Error::InFlight`](crate::Error::InFlight).
     Refuse,
+}
+
+/// How fresh a read is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Consistency {
+    /// The read sees every write that was committed before the read began. The leader answers.
+    #[default]
+    Linearizable,
+    /// The read sees what this client has written or read before, and never goes backwards, also across
+    /// replicas and failovers. Any replica can answer. Writes acknowledged [below the
+    /// quorum](crate::WriteCall::acks) are not included, because a failover may drop them. To see such a write
+    /// anyway, give [its token](crate::Written::token) to [`Client::see`](crate::Client::see).
+    Session,
+    /// The read sees some committed state, possibly an old one. Any replica answers at once.
+    Local,
 }

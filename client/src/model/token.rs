@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use quorate_protocol::request::Token;
+use quorate_protocol::shard::{ShardId, unmark};
 use quorate_protocol::{Index, Term};
 use thiserror::Error;
 
@@ -31,7 +32,12 @@ impl SessionToken {
 
     /// The term of the last log entry that was seen.
     pub fn term(self) -> Term {
-        self.0.term
+        unmark(self.0.term).0
+    }
+
+    /// The shard in whose log that entry is; none if the cluster was not divided.
+    pub fn shard(self) -> Option<ShardId> {
+        unmark(self.0.term).1
     }
 }
 

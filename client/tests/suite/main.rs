@@ -39,6 +39,7 @@ mod ranges;
 mod released;
 mod servers;
 mod session_reads;
+mod shards;
 mod streams;
 mod table_keys;
 mod tables;

@@ -77,6 +77,16 @@ impl<K: Key, V> Events<K, V> {
         Self { events: self.watch().after(token).events(), ..self }
     }
 
+    /// See [`Watch::after_position`](crate::Watch::after_position).
+    pub fn after_position(self, position: crate::WatchPosition) -> Self {
+        Self { events: self.watch().after_position(position).events(), ..self }
+    }
+
+    /// See [`Events::position`](crate::Events::position).
+    pub fn position(&self) -> Option<crate::WatchPosition> {
+        self.events.position()
+    }
+
     /// Begins the watch now, as [`Watch::begin`] does.
     pub async fn begin(&mut self) -> Result<(), Error> {
         self.events.begin().await

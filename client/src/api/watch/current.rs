@@ -17,11 +17,12 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::task::{Context, Poll, ready};
 
 use quorate_protocol::Index;
-use quorate_protocol::request::Token;
 
-use super::feed::{Feed, Subject};
+use super::feed::Subject;
+use super::feeds::Feeds;
 use crate::cluster::call::Detail;
 use crate::model::event::Report;
+use crate::shards::{Place, Seen};
 use crate::{Consistency, Entries, EntryPage, Error, Event, Refusal};
 
 pub(super) struct Current {
@@ -33,11 +34,11 @@ pub(super) struct Current {
     ready: VecDeque<Event>,
 }
 
-/// What a page has covered: the keys after those of the page before it, as they were at `token`.
+/// What a page has covered: the keys after those of the page before it, as they were at what it has `seen`.
 struct Covered {
     /// The last key; none for the last page, which covers the rest of the range.
     last: Option<Vec<u8>>,
-    token: Token,
+    seen: Seen,
 }
 
 impl Current {
@@ -47,7 +48,7 @@ impl Current {
 
     pub(super) fn poll_next(
         &mut self,
-        feed: &mut Feed,
+        feed: &mut Feeds,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Event, Error>>> {
         while !feed.is_over() {
@@ -63,7 +64,7 @@ impl Current {
             match ready!(feed.poll_next(cx)) {
                 Some(Ok(change)) => self.pass_on(change),
                 Some(Err(Error::Refused(Refusal::HistoryLost { .. }))) => {
-                    *feed = Feed::new(feed.subject.clone(), Detail::Current, None);
+                    *feed = Feeds::new(feed.subject.clone(), Detail::Current, None);
                     (self.scan, self.pages) = (scan(&feed.subject), Vec::new());
                 }
                 other => return Poll::Ready(other).map_ok(Event::from),
@@ -72,12 +73,15 @@ impl Current {
         Poll::Ready(None)
     }
 
-    /// The token after which another watch can continue, if the watch is at `position`. There is none while some
-    /// pages have seen changes that others have not.
-    pub(super) fn token(&self, position: Token) -> Option<Token> {
-        let (first, last) = (self.pages.first()?.token, self.pages.last()?.token);
-        let token = if position.index > first.index { position } else { first };
-        (self.has_read_all() && self.ready.is_empty() && token.index >= last.index).then_some(token)
+    /// Where another watch can continue, if this one is at `place`. There is no such place while some pages have
+    /// seen changes that others have not.
+    pub(super) fn place(&self, place: Place) -> Option<Place> {
+        let place = match (place, self.pages.first()?.seen.single()) {
+            (Place::Token(token), Some(first)) if token.index <= first.index => Place::Token(first),
+            (place, _) => place,
+        };
+        let has_passed = self.pages.iter().all(|page| place.has_passed(&page.seen));
+        (self.has_read_all() && self.ready.is_empty() && has_passed).then_some(place)
     }
 
     fn has_read_all(&self) -> bool {
@@ -85,14 +89,14 @@ impl Current {
     }
 
     /// Reports how the next page differs from what was reported about its keys.
-    fn compare(&mut self, EntryPage { token, entries, more, .. }: EntryPage) {
+    fn compare(&mut self, (EntryPage { entries, more, .. }, seen): (EntryPage, Seen)) {
         let last = entries.last().filter(|_| more).map(|entry| entry.key.clone());
         let before = self.pages.last().and_then(|page| page.last.as_ref());
         let covered = (before.map_or(Unbounded, Excluded), last.as_ref().map_or(Unbounded, Included));
         let known = self.revisions.range::<Vec<u8>, _>(covered).map(|(key, _)| key);
         let gone = known.filter(|key| entries.binary_search_by(|entry| entry.key.cmp(key)).is_err());
         for key in gone.cloned().collect::<Vec<_>>() {
-            self.report(Report::Removed { key, index: token.index(), has_expired: false });
+            self.report(Report::Removed { index: seen.of(&key), key, has_expired: false });
         }
         for entry in entries {
             if self.revisions.get(&entry.key) != Some(&entry.revision) {
@@ -100,13 +104,13 @@ impl Current {
             }
         }
         self.ready.extend(last.is_none().then_some(Event::Current));
-        self.pages.push(Covered { last, token: token.0 });
+        self.pages.push(Covered { last, seen });
     }
 
     /// Reports a change, unless the page of its key has seen it.
     fn pass_on(&mut self, change: Report) {
         let is_before = |page: &Covered| page.last.as_deref().is_some_and(|last| last < change.key());
-        if change.index() > self.pages[self.pages.partition_point(is_before)].token.index {
+        if change.index() > self.pages[self.pages.partition_point(is_before)].seen.of(change.key()) {
             self.report(change);
         }
     }

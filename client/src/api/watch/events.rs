@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_lite::{Stream, StreamExt};
-use quorate_protocol::request::Token;
 
 use super::current::Current;
-use super::feed::{Feed, Subject};
+use super::feed::Subject;
+use super::feeds::Feeds;
 use crate::cluster::call::Detail;
-use crate::{Error, Event, SessionToken};
+use crate::shards::Place;
+use crate::{Error, Event, SessionToken, WatchPosition};
 
 /// What becomes of the keys of a range: an endless [`Stream`] of [`Event`]s.
 ///
@@ -37,18 +38,18 @@ use crate::{Error, Event, SessionToken};
 /// ```
 #[must_use = "a watch begins when an event is asked for"]
 pub struct Events {
-    feed: Feed,
+    feed: Feeds,
     /// None if only changes are reported.
     current: Option<Current>,
 }
 
 impl Events {
-    pub(super) fn of_changes(subject: Arc<Subject>, after: Option<Token>) -> Self {
-        Self { feed: Feed::new(subject, Detail::Entries, after), current: None }
+    pub(super) fn of_changes(subject: Arc<Subject>, after: Option<Place>) -> Self {
+        Self { feed: Feeds::new(subject, Detail::Entries, after), current: None }
     }
 
     pub(super) fn with_current(subject: Arc<Subject>) -> Self {
-        Self { current: Some(Current::new(&subject)), feed: Feed::new(subject, Detail::Current, None) }
+        Self { current: Some(Current::new(&subject)), feed: Feeds::new(subject, Detail::Current, None) }
     }
 
     /// Begins the watch now, as [`Watch::begin`](crate::Watch::begin) does.
@@ -65,8 +66,16 @@ impl Events {
     /// With [`with_current`](crate::Watch::with_current) there is none before [`Event::Current`], and none until
     /// the changes that were made while the keys were read have been reported.
     pub fn token(&self) -> Option<SessionToken> {
-        let position = self.feed.position.get()?;
-        self.current.as_ref().map_or(Some(position), |current| current.token(position)).map(SessionToken)
+        if let Place::Token(token) = self.position()?.0 { Some(SessionToken(token)) } else { None }
+    }
+
+    /// Like [`token`](Self::token), and also for a range whose keys are in several shards.
+    pub fn position(&self) -> Option<WatchPosition> {
+        let place = self.feed.place()?;
+        match &self.current {
+            Some(current) => current.place(place).map(WatchPosition),
+            None => Some(WatchPosition(place)),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! [`Feed`]: gets the changes of a range from one replica after the other. Every kind of watch has one.
+//! [`Feed`]: gets the changes of a range in one cluster, from one replica after the other.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -8,11 +8,13 @@ use std::task::{Context, Poll, ready};
 use async_io::Timer;
 use quorate_protocol::Index;
 use quorate_protocol::request::{InvalidRequest, OwnedRange, Token};
+use quorate_protocol::shard::Slots;
 
 use crate::cluster::call::{Call, Detail, Policy, Target};
 use crate::cluster::deadline::within;
 use crate::cluster::link::{Part, Parts};
 use crate::cluster::position;
+use crate::cluster::shared::Shared;
 use crate::model::error::passes;
 use crate::model::event::Report;
 use crate::model::lock;
@@ -33,15 +35,26 @@ pub(super) struct Subject {
     pub(super) is_right: Result<(), InvalidRequest>,
 }
 
+impl Subject {
+    pub(super) fn slots(&self) -> Slots {
+        Slots::of_range(&self.range.borrowed())
+    }
+}
+
+/// The shard of a feed, and what holds for the feed's first beginning.
+pub(super) struct AtShard {
+    pub(super) shared: Arc<Shared>,
+    /// The slots that the shard must have owned.
+    pub(super) owned: Slots,
+    pub(super) target: Target,
+}
+
 pub(super) struct Feed {
-    pub(super) subject: Arc<Subject>,
     pub(super) position: Position,
     /// None while the future in `waiting` runs, because that future owns the state.
     state: Option<WatchState>,
     waiting: Option<PageFuture>,
     has_begun: bool,
-    /// The error with which the watch has ended.
-    end: Option<Error>,
 }
 
 /// Waits for a page of changes, and returns the state that holds them.
@@ -49,6 +62,10 @@ type PageFuture = Pin<Box<dyn Future<Output = (WatchState, Result<(), Error>)> +
 
 struct WatchState {
     subject: Arc<Subject>,
+    shared: Arc<Shared>,
+    /// None unless the watch knows that it is at a shard.
+    owned: Option<Slots>,
+    target: Target,
     detail: Detail,
     position: Position,
     /// The log position that the watch will have reached once it has returned all of `changes`.
@@ -73,16 +90,28 @@ impl Position {
         *lock(&self.0)
     }
 
-    pub(super) fn set(&self, token: Token) {
+    fn set(&self, token: Token) {
         *lock(&self.0) = Some(token);
     }
 }
 
 impl Feed {
-    pub(super) fn new(subject: Arc<Subject>, detail: Detail, after: Option<Token>) -> Self {
+    pub(super) fn new(
+        subject: Arc<Subject>,
+        detail: Detail,
+        after: Option<Token>,
+        at: Option<AtShard>,
+    ) -> Self {
         let position = Position(Arc::new(Mutex::new(after)));
+        let (shared, owned, target) = match at {
+            Some(AtShard { shared, owned, target }) => (shared, Some(owned), target),
+            None => (subject.client.handle.shared.clone(), None, Target::Any),
+        };
         let state = WatchState {
-            subject: subject.clone(),
+            subject,
+            shared,
+            owned,
+            target,
             detail,
             position: position.clone(),
             through: Token::default(),
@@ -91,41 +120,29 @@ impl Feed {
             next_check: Timer::never(),
             committed_in_silence: None,
         };
-        Self { subject, position, state: Some(state), waiting: None, has_begun: false, end: None }
+        Self { position, state: Some(state), waiting: None, has_begun: false }
     }
 
     /// Ready once a replica has accepted the watch.
     pub(super) fn poll_begin(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        match &self.end {
-            Some(error) => Poll::Ready(Err(error.clone())),
-            None if self.has_begun => Poll::Ready(Ok(())),
-            None => self.poll_page(cx),
-        }
+        if self.has_begun { Poll::Ready(Ok(())) } else { self.poll_page(cx) }
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.end.is_some()
+    /// Whether some changes of the last page are still to be returned.
+    pub(super) fn has_changes(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| !state.changes.is_empty())
     }
 
-    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Report, Error>>> {
-        while !self.is_over() {
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Report, Error>> {
+        loop {
             if let Some(state) = &mut self.state
                 && let Some(change) = state.changes.pop_front()
             {
                 state.moved(&change);
-                return Poll::Ready(Some(Ok(change)));
+                return Poll::Ready(Ok(change));
             }
             ready!(self.poll_page(cx))?;
         }
-        Poll::Ready(None)
-    }
-
-    /// Ends the watch, unless it can be polled again after this error.
-    pub(super) fn fail(&mut self, error: Error) -> Error {
-        if error.kind() != ErrorKind::Retryable {
-            (self.state, self.waiting, self.end) = (None, None, Some(error.clone()));
-        }
-        error
     }
 
     fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
@@ -135,11 +152,11 @@ impl Feed {
                 (state, page)
             }));
         }
-        let waiting = self.waiting.as_mut().expect("either `state` or `waiting` is set until the end");
+        let waiting = self.waiting.as_mut().expect("either `state` or `waiting` is set");
         let (state, page) = ready!(waiting.as_mut().poll(cx));
         (self.state, self.waiting) = (Some(state), None);
         self.has_begun |= page.is_ok();
-        Poll::Ready(page.map_err(|error| self.fail(error)))
+        Poll::Ready(page)
     }
 }
 
@@ -149,7 +166,7 @@ impl WatchState {
     fn moved(&mut self, change: &Report) {
         // All changes of a page belong to one term.
         let token = Token { term: self.through.term, index: change.index() };
-        self.subject.client.handle.shared.sessions.saw(token);
+        self.shared.sessions.saw(token);
         match self.changes.front() {
             None => self.goes_on_after(self.through),
             Some(next) if next.index() > change.index() => self.goes_on_after(token),
@@ -161,7 +178,7 @@ impl WatchState {
     /// returned. From now on, the client's session reads see the whole log up to this entry. So an
     /// application that starts a watch and then reads misses no change.
     fn goes_on_after(&self, token: Token) {
-        self.subject.client.handle.shared.sessions.saw(token);
+        self.shared.sessions.saw(token);
         self.position.set(token);
     }
 
@@ -185,7 +202,7 @@ impl WatchState {
     /// off. A replica that applies entries sends something about once a second. So a replica is stuck if it
     /// lacked committed entries at the last check and has sent nothing since.
     fn is_stuck(&mut self) -> bool {
-        let shared = &self.subject.client.handle.shared;
+        let shared = &self.shared;
         self.next_check.set_after(shared.settings.nodes_pause / CHECKS);
         let is_stuck = self.committed_in_silence.is_some_and(|committed| committed > self.through.index);
         self.committed_in_silence = Some(match self.committed_in_silence {
@@ -199,7 +216,7 @@ impl WatchState {
     /// replica accepts the watch now, the watch stays where it is.
     async fn leave(&mut self) -> Result<(), Error> {
         let Some(parts) = self.parts.take() else { return Ok(()) };
-        self.subject.client.handle.shared.mark_behind(parts.link());
+        self.shared.mark_behind(parts.link());
         match self.begin(Some(parts.link().at)).await {
             Err(error) if error.kind() == ErrorKind::Retryable => {
                 self.parts = Some(parts);
@@ -223,14 +240,15 @@ impl WatchState {
     async fn begin(&mut self, stuck: Option<usize>) -> Result<(), Error> {
         let Subject { client, range, is_right } = &*self.subject;
         is_right.clone()?;
-        let shared = &client.handle.shared;
-        let open_call = shared.calls.enter(client.deadline)?;
-        let call = Call::new(shared, open_call.deadline, Policy::Harmless(Target::Any));
-        let begun = call.watch(range.borrowed(), self.position.get(), self.detail, stuck).await;
+        let (shared, open_call) = (&self.shared, client.handle.shared.calls.enter(client.deadline)?);
+        let call = Call::new(shared, open_call.deadline, Policy::Harmless(self.target));
+        let begun =
+            call.watch(range.borrowed(), self.position.get(), self.owned.as_ref(), self.detail, stuck).await;
         drop(open_call);
         let (parts, first) = begun?;
         let Reply::Changes { through, changes } = first else { return Err(Error::BadAnswer) };
         self.parts = Some(parts);
+        (self.owned, self.target) = (self.owned.is_some().then(Slots::default), Target::Any);
         self.next_check.set_after(shared.settings.nodes_pause / CHECKS);
         self.take(through, changes);
         Ok(())

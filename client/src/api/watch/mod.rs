@@ -3,6 +3,7 @@
 mod current;
 mod events;
 mod feed;
+mod feeds;
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -11,9 +12,11 @@ use futures_lite::{Stream, StreamExt};
 use quorate_protocol::request::{Range, RangeEnd, check_key};
 
 use crate::cluster::call::Detail;
-use crate::{Change, Client, Error, SessionToken};
+use crate::shards::Place;
+use crate::{Change, Client, Error, SessionToken, WatchPosition};
 pub use events::Events;
-use feed::{Feed, Subject};
+use feed::Subject;
+use feeds::Feeds;
 
 /// The changes of a range, in order, without gaps or repetitions: an endless [`Stream`].
 ///
@@ -25,6 +28,8 @@ use feed::{Feed, Subject};
 /// replica, when the connection is lost or the replica stops applying entries. It does the same when its
 /// buffer of 4 MiB overflows because the application takes the changes too slowly. The watch makes progress
 /// only while it is polled. It begins at the first [`next`](Self::next), or at [`begin`](Self::begin).
+///
+/// In a sharded cluster the watch follows its keys from shard to shard. Only the changes of one slot keep their order.
 ///
 /// To get the keys that are there and then their changes, use [`with_current`](Self::with_current).
 ///
@@ -55,7 +60,7 @@ use feed::{Feed, Subject};
 /// # }
 /// ```
 #[must_use = "a watch begins when a change is asked for"]
-pub struct Watch(Feed);
+pub struct Watch(Feeds);
 
 impl Watch {
     pub(crate) fn new(client: Client, range: Range<'_>) -> Self {
@@ -69,21 +74,28 @@ impl Watch {
     }
 
     fn of(subject: Subject) -> Self {
-        Self(Feed::new(subject.into(), Detail::Values, None))
+        Self(Feeds::new(subject.into(), Detail::Values, None))
     }
 
     /// Starts the watch after the log position that a token stands for. The token may come from a read, a
     /// write, or another watch. By default, the watch starts after the last entry that its first replica has
     /// applied.
+    ///
+    /// In a sharded cluster the watch is refused unless the token's shard had all keys of the range. That is so for
+    /// a token from the watched key, or from a key with the same `{tag}`.
     pub fn after(self, token: SessionToken) -> Self {
-        self.0.position.set(token.0);
-        self
+        self.after_position(token.into())
+    }
+
+    /// Starts the watch where another one of the same range [was](Self::position).
+    pub fn after_position(self, position: WatchPosition) -> Self {
+        Self(Feeds::new(self.0.subject, Detail::Values, Some(position.0)))
     }
 
     /// Turns the watch into one that says more: the deadline and the kind of each value, and whether a key was
     /// deleted or has expired. It continues after this watch's [`token`](Self::token).
     pub fn events(self) -> Events {
-        Events::of_changes(self.0.subject, self.0.position.get())
+        Events::of_changes(self.0.subject.clone(), self.0.place())
     }
 
     /// Turns the watch into one that first reports each key of the range as [`Set`](crate::Event::Set), then
@@ -124,9 +136,15 @@ impl Watch {
 
     /// Returns the token with which another watch can continue without gaps or repetitions. It stands for the
     /// last log entry whose changes were all returned. It is up to date even while the next change is
-    /// awaited. None before the watch has begun.
+    /// awaited. None before the watch has begun, and while its keys are in several shards: use
+    /// [`position`](Self::position) then.
     pub fn token(&self) -> Option<SessionToken> {
-        self.0.position.get().map(SessionToken)
+        if let Place::Token(token) = self.0.place()? { Some(SessionToken(token)) } else { None }
+    }
+
+    /// Like [`token`](Self::token), and also for a range whose keys are in several shards.
+    pub fn position(&self) -> Option<WatchPosition> {
+        self.0.place().map(WatchPosition)
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_io::Timer;
 use quorate_protocol::request::{Operation, Range, Token};
 use quorate_protocol::response::Refusal;
+use quorate_protocol::shard::Slots;
 use quorate_protocol::{Index, extension};
 
 use super::Call;
@@ -27,10 +28,12 @@ pub(crate) enum Detail {
 impl Call<'_> {
     /// Begins a watch, and returns when its first answer has arrived. The deadline applies only until then.
     /// If the watch is moving away from a replica that has stopped applying entries, `stuck` is that replica.
+    /// A watch at a shard says which slots it must have `owned`.
     pub(crate) async fn watch(
         mut self,
         range: Range<'_>,
         after: Option<Token>,
+        owned: Option<&Slots>,
         detail: Detail,
         stuck: Option<usize>,
     ) -> Result<(Parts, Reply), Error> {
@@ -39,13 +42,17 @@ impl Call<'_> {
         loop {
             let link = self.choose_for_watch(&missing_history, &mut asked, detail)?;
             self.trace.trying(&Operation::Watch { range, after }, &link.address);
-            let detailed = match detail {
-                Detail::Values => None,
-                Detail::Entries | Detail::Current => {
+            let detailed = match (owned.cloned(), detail) {
+                (Some(owned), _) => Some(
+                    self.try_watch(&link, &extension::Operation::WatchShard { range, after, owned }).await,
+                ),
+                (None, Detail::Values) => None,
+                (None, Detail::Entries | Detail::Current) => {
                     Some(self.try_watch(&link, &extension::Operation::Watch { range, after }).await)
                 }
             };
             let tried = match detailed {
+                Some(tried) if owned.is_some() => tried,
                 // A node of an older release has no deadlines and no kinds, so its plain watch says everything.
                 None | Some(Ok(Err(Answer::Refused(Refusal::Unsupported(_))))) => {
                     self.try_watch(&link, &Operation::Watch { range, after }).await

@@ -46,9 +46,10 @@ impl Outgoing for extension::Operation<'_> {
     fn name(&self) -> &'static str {
         match self {
             Self::GetMany { .. } => "get",
-            Self::Scan { .. } => "scan",
+            Self::Scan { .. } | Self::ScanSlots { .. } => "scan",
             Self::Write { .. } => "write",
-            Self::Watch { .. } => "watch",
+            Self::Watch { .. } | Self::WatchShard { .. } => "watch",
+            Self::Shard(_) => "shards",
             _ => "status",
         }
     }

@@ -135,12 +135,25 @@ impl Route {
             cursor: 0,
             next: 0,
         };
-        for address in addresses {
-            if !route.servers.iter().any(|server| *server.address == **address) {
-                route.servers.push(Server::new(address.as_str().into(), None));
-            }
-        }
+        addresses.iter().for_each(|address| route.name(address));
         route
+    }
+
+    /// Refuses the servers of any other cluster than this one.
+    pub(crate) fn of_cluster(self, cluster: Option<ClusterId>) -> Self {
+        Self { cluster, ..self }
+    }
+
+    /// Adds servers that a map of shards names, as far as there is room.
+    pub(crate) fn add(&mut self, addresses: &[String]) {
+        let room = SERVERS_MAX.saturating_sub(self.servers.len());
+        addresses.iter().take(room).for_each(|address| self.name(address));
+    }
+
+    fn name(&mut self, address: &str) {
+        if !self.servers.iter().any(|server| *server.address == *address) {
+            self.servers.push(Server::new(address.into(), None));
+        }
     }
 
     /// Returns the addresses of all servers, in the order of the list.
@@ -149,13 +162,11 @@ impl Route {
     }
 
     /// Returns the cluster of the servers; none before a server has reported it.
-    #[cfg(feature = "cli")]
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
 
     /// Returns the known nodes and their addresses.
-    #[cfg(feature = "cli")]
     pub(crate) fn nodes(&self) -> impl Iterator<Item = (NodeId, Arc<str>)> {
         self.servers.iter().filter_map(|server| Some((server.node?, server.address.clone())))
     }

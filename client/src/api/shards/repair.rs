@@ -1,0 +1,140 @@
+//! Brings the shards into agreement after a command was interrupted, or after some were restored from backups.
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::shard::{Location, Request, ShardId, Slots, Standing, Step};
+
+use super::{Shards, users};
+use crate::Error;
+use crate::shards::plan::{Settlement, settle_restored};
+use crate::shards::{HOME, unknown};
+
+/// What [`Shards::repair`] has found.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Repaired {
+    /// The shards that were restored from backups, and serve again.
+    pub resumed: Vec<ShardId>,
+    /// The slots whose keys no shard had. They are empty now.
+    pub emptied: Slots,
+    /// The shards whose users differed from those of the first one.
+    pub users_copied_to: Vec<ShardId>,
+}
+
+impl Shards {
+    /// Ends open moves, and gives all shards the same map and the same users.
+    ///
+    /// A shard that was restored from a backup is a new cluster, so `restored` needs one address of each. An empty
+    /// cluster with the number of a lost shard counts, too. Each slot then goes to the shard that has its newest
+    /// keys. If none has them, the call fails unless `accept_empty` is set.
+    pub async fn repair(&self, restored: &[String], accept_empty: bool) -> Result<Repaired, Error> {
+        self.locate_restored(restored).await?;
+        let reports = self.all_reports().await?;
+        let is_restored = |shard| {
+            reports
+                .iter()
+                .any(|its| its.shard == shard && its.state.as_ref().is_some_and(|its| its.is_restored))
+        };
+        for report in &reports {
+            match report.moving() {
+                // The restored shard has forgotten the move. The other one may have its slots, or still take them.
+                Some(moving) if is_restored(moving.id.from) || is_restored(moving.to) => {
+                    for step in [Step::Abort, Step::Finish, Step::Cancel] {
+                        self.mover().step(report.shard, step(moving.id)).await?;
+                    }
+                }
+                _ if is_restored(report.shard) => {
+                    while self.mover().state(report.shard, Request::Report).await?.is_sweeping {
+                        self.mover().await_sweep(report.shard).await;
+                    }
+                }
+                _ => _ = self.mover().settle(report.shard).await?,
+            }
+        }
+        // A restored shard may have users who have been removed since, so it gets them before it serves.
+        let shards = self.known()?;
+        let first = shards.iter().find(|shard| !is_restored(**shard)).unwrap_or(&shards[0]);
+        let (source, mut repaired) = (self.client_of(*first).await?, Repaired::default());
+        for shard in &shards {
+            if users::copy(&source, &self.client_of(*shard).await?)
+                .await
+                .map_err(|error| error.of_shard(*shard))?
+            {
+                repaired.users_copied_to.push(*shard);
+            }
+        }
+        if shards.iter().any(|shard| is_restored(*shard)) {
+            (repaired.resumed, repaired.emptied) = self.resume(&shards, accept_empty).await?;
+        }
+        self.spread().await.map(|()| repaired)
+    }
+
+    /// Puts the new clusters into this client's map, in the place of the shards that they stand for.
+    async fn locate_restored(&self, servers: &[String]) -> Result<(), Error> {
+        let mut found = vec![(self.client.clone(), self.ask(HOME, Request::Report).await?)];
+        for server in servers {
+            found.push(self.meet([server]).await?);
+        }
+        let origin = found.iter().find_map(|(_, report)| Some(report.state.as_ref()?.map.origin()));
+        for state in found.iter().filter_map(|(_, report)| report.state.as_ref()) {
+            if Some(state.map.origin()) != origin {
+                return Err(Error::bad_request(
+                    "these are shards of different clusters: check the addresses",
+                ));
+            }
+            self.router().learn(&state.map);
+        }
+        let mut map = (*self.known_map()?).clone();
+        for (client, report) in found {
+            let known = map.location(report.shard).ok_or_else(|| unknown(report.shard))?;
+            if known.cluster == report.cluster {
+                continue;
+            }
+            // The backup of another shard may be older than the removal of this one, or newer.
+            let location = Location::new(report.cluster, report.addresses);
+            let standing = known.standing.min(Standing::Leaving);
+            map.locate(report.shard, &Location { version: known.version + 1, standing, ..location });
+            let join = Step::Join { shard: report.shard, map: map.clone(), replaces: true };
+            let state = client.shards().ask(HOME, Request::Step(join)).await?.state;
+            if state.is_none_or(|state| !state.is_restored) {
+                return Err(Error::bad_request(format!(
+                    "the cluster that calls itself shard {} is neither empty nor restored from a backup",
+                    report.shard
+                )));
+            }
+        }
+        self.router().learn(&map);
+        Ok(())
+    }
+
+    /// Lets the restored shards serve. Returns them, and the slots that were lost.
+    async fn resume(&self, shards: &[ShardId], accept_empty: bool) -> Result<(Vec<ShardId>, Slots), Error> {
+        let (mut states, mut floor) = (BTreeMap::new(), self.known_map()?.last_move(&Slots::all()));
+        for shard in shards {
+            // This step goes through the log, so the report is not old. It also spreads the new addresses.
+            let report = self.ask(*shard, Request::Step(Step::Learn((*self.known_map()?).clone()))).await?;
+            floor = floor.max(report.token.index);
+            states.extend(report.state.map(|state| (*shard, state)));
+        }
+        let again =
+            || Error::bad_request("another command is changing the shards: run this one again after it");
+        if states.values().any(|state| state.moving.is_some()) {
+            return Err(again());
+        }
+        let Settlement { slots, lost } = settle_restored(&*self.known_map()?, &states);
+        if !lost.is_empty() && !accept_empty {
+            return Err(Error::bad_request(format!(
+                "no shard has the keys of the slots {lost}: restore a backup of the shard that had them at its time, \
+                 or give them up with --accept-empty"
+            )));
+        }
+        for (shard, slots) in &slots {
+            let resume =
+                Step::Resume { slots: slots.clone(), floor: floor + 1, map: (*self.known_map()?).clone() };
+            if self.mover().step(*shard, resume).await?.is_restored {
+                return Err(again());
+            }
+        }
+        Ok((slots.into_keys().collect(), lost))
+    }
+}

@@ -1,0 +1,269 @@
+//! [`Feeds`]: gets the changes of a range from all shards that have its keys. Every kind of watch has one.
+//!
+//! A watch begins with one plain [`Feed`]. If that is refused as moved, it finds its [`Legs`], and has one feed for
+//! each of their shards from then on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use quorate_protocol::parse;
+use quorate_protocol::request::Token;
+use quorate_protocol::shard::{Departure, ShardId, Slots, Standing, shard_of};
+
+use super::feed::{AtShard, Feed, Subject};
+use crate::api::CallFuture;
+use crate::cluster::call::{Detail, Target};
+use crate::cluster::shared::Shared;
+use crate::model::event::Report;
+use crate::shards::{Legs, Place, unknown};
+use crate::{Consistency, Error, ErrorKind, Refusal};
+
+pub(super) struct Feeds {
+    pub(super) subject: Arc<Subject>,
+    detail: Detail,
+    stage: Stage,
+    /// The error with which the watch has ended.
+    end: Option<Error>,
+}
+
+enum Stage {
+    Plain(Feed),
+    Finding(Option<Place>, Option<CallFuture<'static, Sharded>>),
+    Sharded(Sharded),
+}
+
+#[derive(Default)]
+struct Sharded {
+    legs: Legs,
+    /// A shard with a leg has no feed only until the watch is polled.
+    feeds: BTreeMap<ShardId, Feed>,
+    /// The shard whose feed is polled first. It stays so until its page is returned, so no other feed is ever within
+    /// an entry when it has to begin again.
+    first: ShardId,
+}
+
+impl Feeds {
+    pub(super) fn new(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Self {
+        let is_plain = subject.client.handle.routing.router.map().is_none() || subject.slots().is_empty();
+        let stage = match from {
+            Some(Place::Token(after)) if is_plain => {
+                Stage::Plain(Feed::new(subject.clone(), detail, Some(after), None))
+            }
+            None if is_plain => Stage::Plain(Feed::new(subject.clone(), detail, None, None)),
+            from => Stage::Finding(from, None),
+        };
+        Self { subject, detail, stage, end: None }
+    }
+
+    /// Up to where all changes were returned; none before the watch has begun.
+    pub(super) fn place(&self) -> Option<Place> {
+        match &self.stage {
+            Stage::Plain(feed) => feed.position.get().map(Place::Token),
+            Stage::Finding(from, _) => from.clone(),
+            Stage::Sharded(Sharded { legs, .. }) => {
+                Some(legs.single().map_or_else(|| Place::Legs(legs.clone()), Place::Token))
+            }
+        }
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.end.is_some()
+    }
+
+    /// Ready once a replica of each shard has accepted the watch.
+    pub(super) fn poll_begin(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        if let Some(error) = &self.end {
+            return Poll::Ready(Err(error.clone()));
+        }
+        loop {
+            let begun = match &mut self.stage {
+                Stage::Plain(feed) => ready!(feed.poll_begin(cx)),
+                Stage::Finding(from, finding) => {
+                    let find = || {
+                        Box::pin(find(self.subject.clone(), self.detail, from.clone())) as CallFuture<'_, _>
+                    };
+                    let found = ready!(finding.get_or_insert_with(find).as_mut().poll(cx));
+                    *finding = None;
+                    found.map(|sharded| self.stage = Stage::Sharded(sharded))
+                }
+                Stage::Sharded(_) => Ok(()),
+            };
+            match begun {
+                Err(error) if error.is_moved() => self.stage = Stage::Finding(self.place(), None),
+                begun => return Poll::Ready(begun.map_err(|error| self.fail(error))),
+            }
+        }
+    }
+
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Report, Error>>> {
+        while !self.is_over() {
+            let next = match &mut self.stage {
+                Stage::Plain(feed) => ready!(feed.poll_next(cx)),
+                Stage::Sharded(sharded) => ready!(sharded.poll_next(&self.subject, self.detail, cx)),
+                Stage::Finding(..) => {
+                    ready!(self.poll_begin(cx))?;
+                    continue;
+                }
+            };
+            match next {
+                Err(error) if error.is_moved() => self.stage = Stage::Finding(self.place(), None),
+                next => return Poll::Ready(Some(next.map_err(|error| self.fail(error)))),
+            }
+        }
+        Poll::Ready(None)
+    }
+
+    /// Ends the watch, unless it can be polled again after this error.
+    pub(super) fn fail(&mut self, error: Error) -> Error {
+        if error.kind() != ErrorKind::Retryable {
+            (self.stage, self.end) = (Stage::Finding(self.place(), None), Some(error.clone()));
+        }
+        error
+    }
+}
+
+impl Sharded {
+    fn poll_next(
+        &mut self,
+        subject: &Arc<Subject>,
+        detail: Detail,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Report, Error>> {
+        let routing = &subject.client.handle.routing;
+        loop {
+            let (shard, change) = match ready!(self.poll_any(subject, detail, cx)) {
+                (shard, Ok(change)) => (shard, change),
+                (shard, Err(error)) => {
+                    routing.note(&error);
+                    let standing = routing.router.map().and_then(|map| Some(map.location(shard)?.standing));
+                    let after = self.legs.start(shard).map_or(0, |after| after.index);
+                    return Poll::Ready(Err(match standing {
+                        Some(Standing::Removed) => Refusal::HistoryLost { after, oldest: after + 1 }.into(),
+                        _ => error,
+                    }));
+                }
+            };
+            let is_wanted = self.legs.wants(shard, change.key(), change.index());
+            if let Report::Set(entry) = &change
+                && entry.key == Departure::KEY
+            {
+                let departure: Departure = parse(&entry.value).or(Err(Error::BadAnswer))?;
+                if routing.router.learn_departure(&departure) {
+                    routing.follow_soon(shard);
+                }
+                if self.legs.follow(&departure, entry.revision) {
+                    self.feeds.remove(&departure.to);
+                }
+            }
+            self.feeds[&shard].position.get().into_iter().for_each(|through| self.legs.reach(through));
+            if is_wanted {
+                return Poll::Ready(Ok(change));
+            }
+        }
+    }
+
+    /// The next change in the stream of any shard.
+    fn poll_any(
+        &mut self,
+        subject: &Arc<Subject>,
+        detail: Detail,
+        cx: &mut Context<'_>,
+    ) -> Poll<(ShardId, Result<Report, Error>)> {
+        let Self { legs, feeds, first } = self;
+        feeds.retain(|shard, _| legs.start(*shard).is_some());
+        for shard in legs.shards() {
+            feeds.entry(shard).or_insert_with(|| {
+                let shared = subject.client.handle.routing.at(shard);
+                let at = AtShard { shared, owned: Slots::default(), target: Target::Any };
+                Feed::new(subject.clone(), detail, legs.start(shard), Some(at))
+            });
+        }
+        for range in [*first..ShardId::MAX, 0..*first] {
+            for (shard, feed) in feeds.range_mut(range) {
+                if let Poll::Ready(next) = feed.poll_next(cx) {
+                    *first = shard + ShardId::from(!feed.has_changes());
+                    return Poll::Ready((*shard, next));
+                }
+                feed.position.get().into_iter().for_each(|through| legs.reach(through));
+            }
+        }
+        Poll::Pending
+    }
+}
+
+/// Finds the legs with which a watch begins.
+async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Result<Sharded, Error> {
+    subject.is_right.clone()?;
+    let (client, slots) = (&subject.client, subject.slots());
+    let (routing, deadline) =
+        (&client.handle.routing, client.handle.shared.calls.enter(client.deadline)?.deadline);
+    let begin = |shared, owned, after, target| {
+        begin(subject.clone(), detail, after, AtShard { shared, owned, target })
+    };
+    let mut legs = Legs::default();
+    match &from {
+        None => {}
+        Some(Place::Token(after)) => legs.add(slots.clone(), *after),
+        Some(Place::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots("position"))?,
+    }
+    let is_unknown = |shard: &ShardId| routing.router.map().is_none_or(|map| map.location(*shard).is_none());
+    if routing.router.map().is_none() || legs.shards().any(|shard| is_unknown(&shard)) {
+        client.shards().reports().await?;
+        legs.shards().find(is_unknown).map_or(Ok(()), |shard| Err(unknown(shard)))?;
+    }
+    let begun = match from {
+        None => {
+            let attempt = |shared: Arc<Shared>, owned, consistency, _| {
+                begin(
+                    shared,
+                    owned,
+                    None,
+                    if consistency == Consistency::Local { Target::Any } else { Target::Leader },
+                )
+            };
+            routing.read(&slots, Consistency::Local, deadline, attempt).await?
+        }
+        Some(Place::Token(after)) => {
+            let attempt = |target| begin(routing.at(shard_of(after)), slots.clone(), Some(after), target);
+            let mut begun = attempt(Target::Any).await;
+            // The token may be from just before its shard has taken the slots.
+            if begun.as_ref().is_err_and(Error::is_moved) {
+                routing.router.follow(shard_of(after), client.deadline).await?;
+                begun = attempt(Target::Leader).await;
+            }
+            routing.router.doubt();
+            vec![(slots, begun.map_err(|error| if error.is_moved() { other_slots("token") } else { error })?)]
+        }
+        Some(Place::Legs(_)) => {
+            routing.router.doubt();
+            return Ok(Sharded { legs, ..Sharded::default() });
+        }
+    };
+    let mut sharded = Sharded::default();
+    for (slots, feed) in begun {
+        let after = feed.position.get().ok_or(Error::BadAnswer)?;
+        sharded.legs.add(slots, after);
+        if sharded.legs.start(shard_of(after)) == Some(after) {
+            sharded.feeds.insert(shard_of(after), feed);
+        }
+    }
+    Ok(sharded)
+}
+
+async fn begin(
+    subject: Arc<Subject>,
+    detail: Detail,
+    after: Option<Token>,
+    at: AtShard,
+) -> Result<Feed, Error> {
+    let mut feed = Feed::new(subject, detail, after, Some(at));
+    std::future::poll_fn(|cx| feed.poll_begin(cx)).await.map(|()| feed)
+}
+
+fn other_slots(what: &str) -> Error {
+    Error::bad_request(format!(
+        "this {what} does not say where all keys of the watch are, as they are in other shards: continue after the \
+         position of a watch of this range, or begin the watch before you read"
+    ))
+}

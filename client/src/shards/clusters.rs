@@ -1,0 +1,102 @@
+//! [`Clusters`]: the real [`Network`], with connections and a session for each shard that the client uses.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use quorate_protocol::extension::Operation;
+use quorate_protocol::shard::{Answer, Location, Request, ShardId};
+
+use super::{Boxed, Network};
+use crate::cluster::call::{Call, Policy, Target};
+use crate::cluster::deadline::Deadline;
+use crate::cluster::shared::{Handle, Shared};
+use crate::model::error::Error;
+use crate::model::lock;
+use crate::model::reply::Reply;
+
+pub(crate) struct Clusters {
+    /// The cluster whose addresses the application has named. Its driver runs the others, and it counts the open
+    /// calls to all.
+    home: Arc<Shared>,
+    used: Mutex<BTreeMap<ShardId, Used>>,
+}
+
+struct Used {
+    location: Location,
+    shared: Arc<Shared>,
+    /// Dropping it ends the connections. None if the shard is the home.
+    _handle: Option<Handle>,
+}
+
+impl Clusters {
+    pub(crate) fn new(home: Arc<Shared>) -> Self {
+        Self { home, used: Mutex::default() }
+    }
+
+    /// What talks to a shard. Nothing connects before the first call.
+    pub(crate) fn at(&self, to: Option<(ShardId, &Location)>) -> Arc<Shared> {
+        let Some((shard, location)) = to else { return self.home.clone() };
+        if let Some(known) = lock(&self.used).get(&shard).filter(|known| known.location == *location) {
+            return known.shared.clone();
+        }
+        // This wakes tasks, so it needs to happen without the lock.
+        let (shared, _handle) = match self.home.cluster().0 == Some(location.cluster) {
+            true => (self.home.clone(), None),
+            false => {
+                let handle = self.home.start_beside(location.addresses.clone(), Some(location.cluster));
+                (handle.shared.clone(), Some(handle))
+            }
+        };
+        let new = Used { location: location.clone(), shared, _handle };
+        let mut used = lock(&self.used);
+        let (shared, unused) = match used.get_mut(&shard) {
+            Some(known) if known.location.version > location.version => (known.shared.clone(), Some(new)),
+            // The session and the token go on if only the addresses have changed.
+            Some(known) if known.location.cluster == location.cluster => {
+                known.location = location.clone();
+                (known.shared.clone(), Some(new))
+            }
+            _ => (new.shared.clone(), used.insert(shard, new)),
+        };
+        drop(used);
+        if unused.is_some() && shared.cluster().0 == Some(location.cluster) {
+            shared.add_servers(&location.addresses);
+        }
+        shared
+    }
+
+    /// All clusters that the client has used, the home first.
+    pub(crate) fn all(&self) -> Vec<Arc<Shared>> {
+        let used = lock(&self.used);
+        let others = used.values().map(|used| &used.shared).filter(|its| !Arc::ptr_eq(its, &self.home));
+        [&self.home].into_iter().chain(others).cloned().collect()
+    }
+}
+
+impl Network for Clusters {
+    fn ask<'a>(
+        &'a self,
+        to: Option<(ShardId, &'a Location)>,
+        request: Request,
+        within: Duration,
+    ) -> Boxed<'a, Result<Answer, Error>> {
+        Box::pin(async move {
+            let shared = self.at(to);
+            let mut call = Call::new(&shared, Deadline::after(within), Policy::Harmless(Target::Leader));
+            match call.run(&Operation::Shard(request)).await? {
+                Reply::Shard(answer) => Ok(*answer),
+                _ => Err(Error::BadAnswer),
+            }
+        })
+    }
+
+    fn pause(&self, time: Duration) -> Boxed<'_, ()> {
+        Box::pin(async move { _ = Timer::after(time).await })
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+}

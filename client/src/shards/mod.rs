@@ -1,0 +1,63 @@
+//! What spans the shards of a cluster. A cluster that was never divided needs none of it.
+//!
+//! The [`Router`] sends each call to the shard that owns its keys, [`Legs`] follow the slots of a watch,
+//! [`merge`] makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards and the
+//! clock only through a [`Network`], so the server's simulator runs the same code as applications.
+
+pub(crate) mod clusters;
+mod legs;
+mod merge;
+mod mover;
+pub mod plan;
+mod router;
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use quorate_protocol::shard::{Answer, Location, Request, ShardId};
+
+use crate::model::error::Error;
+
+pub use legs::{InvalidPosition, Legs, WatchPosition};
+pub use merge::{Merged, Seen, ShardPage, items_per_shard, merge};
+pub use mover::{MoveProgress, MoveStage, Mover};
+pub use router::{HOME, Router};
+pub(crate) use {legs::Place, router::unknown};
+
+/// A future that any thread can run.
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The shards and the clock, as a [`Router`] uses them.
+pub trait Network: Send + Sync {
+    /// Sends a request to the leader of a shard, again and again, until there is an answer or no time is left. Only
+    /// [`HOME`] has no location.
+    fn ask<'a>(
+        &'a self,
+        to: Option<(ShardId, &'a Location)>,
+        request: Request,
+        within: Duration,
+    ) -> Boxed<'a, Result<Answer, Error>>;
+
+    /// Ends after this time.
+    fn pause(&self, time: Duration) -> Boxed<'_, ()>;
+
+    /// The present time.
+    fn now(&self) -> Instant;
+}
+
+/// Runs futures at the same time, and returns their results in their order.
+pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let mut all: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
+    poll_fn(|cx| {
+        for (future, result) in all.iter_mut().filter(|(_, result)| result.is_none()) {
+            if let Poll::Ready(done) = future.as_mut().poll(cx) {
+                *result = Some(done);
+            }
+        }
+        if all.iter().all(|(_, result)| result.is_some()) { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+    all.into_iter().filter_map(|(_, result)| result).collect()
+}

@@ -1,0 +1,235 @@
+//! [`Mover`]: tells two shards which step of a move comes next.
+//!
+//! The mover keeps no state, and nothing is lost if it dies, or if two run at once. It reads from the shards how
+//! far they are, and goes on from there. `docs/internals/shards.md` has the steps.
+//!
+//! # Invariant
+//!
+//! A report may be old unless it answers a step, which goes through the log. So only such a report lets the mover
+//! throw keys away: the target cancels after the source's `Abort`, and the source finishes after the target's
+//! `Take`.
+
+use std::time::Duration;
+
+use quorate_protocol::response::Refusal;
+use quorate_protocol::shard::{
+    Answer, Move, MoveId, Report, Request, Secret, ShardId, Slots, Stage, Standing, State, Step,
+};
+
+use super::Router;
+use crate::model::error::Error;
+
+/// The most slots of one move. Each move walks through all keys of its source, so there should be few.
+const SLOTS_MAX: usize = 4096;
+
+/// The mover gives up after this many moves in a row have failed, or this many holds of one move.
+const FAILURES_MAX: u32 = 12;
+
+/// While clients write to either shard, the mover rests this many times as long as a page has taken.
+const REST: u32 = 3;
+const REST_MAX: Duration = Duration::from_millis(100);
+
+/// How often the mover asks whether a sweep has ended.
+const SWEEP_POLL: Duration = Duration::from_millis(20);
+
+/// What a move is doing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum MoveStage {
+    /// The keys are being copied.
+    Copying,
+    /// The target owns the slots.
+    Moved,
+    /// The move was given up, and the source keeps the slots.
+    Aborted,
+    /// The shard `from` is removing keys that it does not own. `slots` is empty.
+    Sweeping,
+}
+
+/// How far a move has come.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct MoveProgress {
+    /// The source.
+    pub from: ShardId,
+    /// The target.
+    pub to: ShardId,
+    /// The slots.
+    pub slots: Slots,
+    /// What the move is doing.
+    pub stage: MoveStage,
+    /// The number of keys that this process has copied for the move. A key that changes may be copied again.
+    pub keys: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+}
+
+/// Moves slots between the shards that a router knows.
+#[derive(Clone, Copy)]
+pub struct Mover<'a> {
+    /// The router, which must have a map.
+    pub router: &'a Router,
+    /// How long a shard may take for one answer, also during a failover.
+    pub patience: Duration,
+    /// Makes a secret that no client can guess.
+    pub secret: &'a (dyn Fn() -> Secret + Sync),
+    /// Is told after each page and each move.
+    pub progress: &'a (dyn Fn(&MoveProgress) + Sync),
+}
+
+impl Mover<'_> {
+    /// Moves slots to a shard from wherever they are, and waits until their sources have removed the keys.
+    pub async fn move_slots(&self, slots: &Slots, to: ShardId) -> Result<(), Error> {
+        let (mut failures, mut slots_max) = (0, SLOTS_MAX);
+        while failures < FAILURES_MAX {
+            let target = self.settle(to).await?;
+            let left = slots.without(&target.owned);
+            let Some(first) = left.iter().next() else { return Ok(()) };
+            let from = self.router.owner(Some(first));
+            let source = self.settle(from).await?;
+            let map = self.router.map().expect("a report has brought one");
+            if map.location(to).is_none_or(|its| its.standing != Standing::Member) {
+                return Err(Error::bad_request(format!(
+                    "shard {to} is being removed: move the slots to another"
+                )));
+            }
+            if source.map.location(to) != map.location(to) {
+                self.step(from, Step::Learn((*map).clone())).await?;
+            }
+            let slots = left.common(&source.owned).iter().take(slots_max).collect();
+            if self.begin(from, to, slots, source.last_move).await? {
+                failures = 0;
+                self.settle(from).await?;
+            } else {
+                // A smaller move ends sooner, and fewer of its keys change meanwhile.
+                (failures, slots_max) = (failures + 1, slots_max.div_ceil(2));
+                self.router.pause(SWEEP_POLL * failures).await;
+            }
+        }
+        Err(Error::Refused(Refusal::NotReady(format!(
+            "{FAILURES_MAX} moves to shard {to} were given up in a row: leaders change too often, or another \
+             command moves slots; see 'quorate shards', and run this command again"
+        ))))
+    }
+
+    /// Ends the move in which a shard takes part, and waits for its sweep. Returns its state then.
+    pub async fn settle(&self, shard: ShardId) -> Result<State, Error> {
+        loop {
+            let state = self.state(shard, Request::Report).await?;
+            match &state.moving {
+                _ if state.is_restored => return Err(restored(shard)),
+                Some(moving) => _ = self.conclude(moving).await?,
+                None if state.is_sweeping => self.await_sweep(shard).await,
+                None => return Ok(state),
+            }
+        }
+    }
+
+    /// Waits a moment for a shard that is sweeping.
+    pub(crate) async fn await_sweep(&self, shard: ShardId) {
+        let (slots, stage) = (Slots::default(), MoveStage::Sweeping);
+        (self.progress)(&MoveProgress { from: shard, to: shard, slots, stage, keys: 0, bytes: 0 });
+        self.router.pause(SWEEP_POLL).await;
+    }
+
+    /// Runs one move. Returns whether the target has taken the slots.
+    async fn begin(&self, from: ShardId, to: ShardId, slots: Slots, after: u64) -> Result<bool, Error> {
+        let secret = (self.secret)();
+        let source = self.step(from, Step::Begin { slots: slots.clone(), to, secret, after }).await?;
+        let is_wanted = |its: &Move| (its.id.from, its.to, &its.slots) == (from, to, &slots);
+        let Some(moving) = source.moving.filter(is_wanted) else { return Ok(false) };
+        // Another mover may have begun the same move. The target needs the secret that the source has.
+        let Answer::Secret(secret) = self.router.ask(from, Request::Secret(moving.id), self.patience).await?
+        else {
+            return Ok(false);
+        };
+        self.step(to, Step::Expect { id: moving.id, slots, secret }).await?;
+        self.conclude(&moving).await
+    }
+
+    /// Ends a move that has begun, one way or the other. Returns whether the target has taken the slots.
+    async fn conclude(&self, Move { id, to, slots, .. }: &Move) -> Result<bool, Error> {
+        let (from, to, stage) = (id.from, *to, MoveStage::Copying);
+        let mut progress = MoveProgress { from, to, slots: slots.clone(), stage, keys: 0, bytes: 0 };
+        let source = match self.copy(*id, &mut progress).await? {
+            Some(released) => released,
+            None => self.step(from, Step::Abort(*id)).await?,
+        };
+        let ticket = source.moving.filter(|moving| moving.id == *id).and_then(|moving| moving.ticket);
+        if let Some(ticket) = ticket {
+            let target = self.step(to, Step::Take(ticket)).await?;
+            if target.is_restored || target.moving.is_some_and(|moving| moving.id == *id) {
+                return Err(restored(to));
+            }
+            self.step(from, Step::Finish(*id)).await?;
+        } else {
+            self.step(to, Step::Cancel(*id)).await?;
+        }
+        progress.stage = if ticket.is_some() { MoveStage::Moved } else { MoveStage::Aborted };
+        (self.progress)(&progress);
+        Ok(ticket.is_some())
+    }
+
+    /// Copies pages until the source has released the slots, and returns its state then. Returns none if the copy
+    /// cannot go on, for example because the slots were released before.
+    async fn copy(&self, id: MoveId, progress: &mut MoveProgress) -> Result<Option<State>, Error> {
+        let (from, to) = (progress.from, progress.to);
+        let pages_of =
+            |target: &Report| target.moving().filter(|moving| moving.id == id).map(|moving| moving.pages);
+        let mut target = self.report(to, Request::Report).await?;
+        let (mut holds, mut last_revision) = (0, 0);
+        while let Some(pages) = pages_of(&target).filter(|_| holds < FAILURES_MAX) {
+            let (began, before) = (self.router.now(), target.token.index);
+            let read = self.router.ask(from, Request::Read { id, pages }, self.patience).await?;
+            let Answer::Page { page, stage, revision } = read else {
+                target = self.report(to, Request::Report).await?;
+                if pages_of(&target) > Some(pages) {
+                    continue; // Another mover is ahead.
+                }
+                break;
+            };
+            progress.keys += page.keys().count() as u64;
+            progress.bytes += page.bytes.len() as u64;
+            target = self.report(to, Request::Step(Step::Load(page))).await?;
+            if let Some(pages) = pages_of(&target).filter(|_| stage == Stage::Complete) {
+                let source = self.step(from, Step::Release { id, pages, target: target.token }).await?;
+                if source.moving.as_ref().is_some_and(|moving| moving.ticket.is_some() && moving.id == id) {
+                    return Ok(Some(source));
+                }
+                holds += 1;
+            }
+            (self.progress)(progress);
+            let is_busy = std::mem::replace(&mut last_revision, revision) != revision
+                || target.token.index > before + 1;
+            if stage == Stage::Walking && is_busy {
+                self.router.pause(((self.router.now() - began) * REST).min(REST_MAX)).await;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Appends a step to the log of a shard, and returns the state after it.
+    pub(crate) async fn step(&self, shard: ShardId, step: Step) -> Result<State, Error> {
+        self.state(shard, Request::Step(step)).await
+    }
+
+    pub(crate) async fn state(&self, shard: ShardId, request: Request) -> Result<State, Error> {
+        let not_added =
+            || Error::bad_request(format!("shard {shard} was not added yet: run 'quorate shards add'"));
+        self.report(shard, request).await?.state.ok_or_else(not_added)
+    }
+
+    async fn report(&self, shard: ShardId, request: Request) -> Result<Report, Error> {
+        self.router.report(shard, request, self.patience).await
+    }
+}
+
+impl std::fmt::Debug for Mover<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Mover").field("router", self.router).finish_non_exhaustive()
+    }
+}
+
+fn restored(shard: ShardId) -> Error {
+    Error::bad_request(format!("shard {shard} was restored from a backup: run 'quorate shards repair' first"))
+}

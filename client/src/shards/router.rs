@@ -1,0 +1,287 @@
+//! [`Router`]: sends each call to the shard that owns its keys.
+//!
+//! A client has no map until a shard refuses a call as moved. It then asks that shard what it knows, and tries
+//! again. If the slots are on their way, it ends the move itself: so no slot waits for a mover that has died.
+//!
+//! # Session reads
+//!
+//! The client has a session token for each shard. That is not enough once slots move: a follower of the source may
+//! not know yet that it has lost them. So whenever the client may have missed something, it begins a new *epoch*,
+//! and its next session read at each shard is linearizable. That read raises the shard's token.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use event_listener::Event;
+use futures_lite::future;
+use quorate_protocol::response::Refusal;
+use quorate_protocol::shard::{Answer, Departure, Map, Owner, Report, Request, ShardId, Slot, Slots};
+
+use super::{Network, join_all};
+use crate::model::error::Error;
+use crate::model::lock;
+use crate::model::settings::Consistency;
+
+/// Stands for the cluster whose addresses the application has named. It gets all calls while there is no map, and
+/// those for reserved keys.
+pub const HOME: ShardId = 0;
+
+/// How long calls wait while another one asks the same shard. The application may have stopped polling that one.
+const SHARED_WAIT: Duration = Duration::from_millis(250);
+
+/// The longest pause of a call that finds no owner.
+const PAUSE_MAX: Duration = Duration::from_millis(128);
+
+/// What a client knows about the shards.
+pub struct Router {
+    network: Arc<dyn Network>,
+    known: Mutex<Known>,
+    /// 0 until the client has heard of shards.
+    epoch: AtomicU64,
+    followed: Event,
+}
+
+#[derive(Default)]
+struct Known {
+    map: Option<Arc<Map>>,
+    /// For each shard, the epoch in which its last linearizable read began.
+    read_in: BTreeMap<ShardId, u64>,
+    /// The shards that a call is asking after a refusal, and since when.
+    following: BTreeMap<ShardId, Instant>,
+}
+
+impl Router {
+    /// Creates a router without a map.
+    pub fn new(network: Arc<dyn Network>) -> Self {
+        Self { network, known: Mutex::default(), epoch: AtomicU64::new(0), followed: Event::new() }
+    }
+
+    /// Whether the client has never heard of shards, so that its calls need no router.
+    #[inline]
+    pub fn is_plain(&self) -> bool {
+        self.epoch.load(Ordering::Acquire) == 0
+    }
+
+    /// The map, once a shard has told one.
+    pub fn map(&self) -> Option<Arc<Map>> {
+        lock(&self.known).map.clone()
+    }
+
+    /// Begins a new epoch, as the application knows of writes that this client has not seen.
+    pub fn doubt(&self) {
+        self.epoch.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Merges a map into the client's own.
+    pub fn learn(&self, other: &Map) {
+        self.change_map(Some(other), |map| map.merge(other));
+    }
+
+    /// Notes that a watch was told of a move. Returns whether that is news.
+    pub fn learn_departure(&self, Departure { id, slots, to, location, .. }: &Departure) -> bool {
+        self.change_map(None, |map| {
+            map.locate(*to, location);
+            map.assign(slots, Owner { number: id.number, shard: *to });
+        })
+    }
+
+    /// The shard that probably owns a slot.
+    pub fn owner(&self, slot: Option<Slot>) -> ShardId {
+        lock(&self.known).map.as_ref().zip(slot).map_or(HOME, |(map, slot)| map.owner(slot).shard)
+    }
+
+    /// Runs a write at the owner of its slot. `attempt` must be a whole call to one shard, with its retries: only
+    /// then does the refusal say that the write has not happened there, and never will.
+    pub async fn write<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        slot: Option<Slot>,
+        until: Instant,
+        attempt: impl Fn(ShardId) -> F,
+    ) -> Result<T, Error> {
+        for refusals in 0.. {
+            let shard = self.owner(slot);
+            match attempt(shard).await {
+                Err(error) if error.is_moved() => {
+                    self.find_owners(shard, &slot.into_iter().collect(), refusals, until).await?
+                }
+                done => return done,
+            }
+        }
+        Err(no_owner())
+    }
+
+    /// Runs a read at each owner of some slots, and returns the results, each with the slots that it is about.
+    /// `attempt` must raise the shard's session token before it returns.
+    pub async fn read<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        slots: &Slots,
+        consistency: Consistency,
+        until: Instant,
+        attempt: impl Fn(ShardId, Slots, Consistency) -> F,
+    ) -> Result<Vec<(Slots, T)>, Error> {
+        let (mut left, mut done) = (slots.clone(), Vec::new());
+        for refusals in 0.. {
+            // A refusal may come from a follower that does not know yet what its shard has taken.
+            let (epoch, parts) =
+                self.plan(&left, if refusals == 0 { consistency } else { Consistency::Linearizable });
+            let attempts =
+                parts.iter().map(|(shard, slots, its)| attempt(*shard, slots.clone(), *its)).collect();
+            let mut refused = Vec::new();
+            for (result, (shard, slots, consistency)) in join_all(attempts).await.into_iter().zip(parts) {
+                match result {
+                    Err(error) if error.is_moved() => refused.push((shard, slots)),
+                    Err(error) => return Err(error),
+                    Ok(result) => {
+                        if consistency == Consistency::Linearizable {
+                            let mut known = lock(&self.known);
+                            let read_in = known.read_in.entry(shard).or_default();
+                            *read_in = epoch.max(*read_in);
+                        }
+                        left = left.without(&slots);
+                        done.push((slots, result));
+                    }
+                }
+            }
+            if refused.is_empty() {
+                return Ok(done);
+            }
+            for (shard, slots) in refused {
+                self.find_owners(shard, &slots, refusals, until).await?;
+            }
+        }
+        Err(no_owner())
+    }
+
+    /// Prepares the next try of a call that `shard` has refused as moved. `refusals` counts the earlier ones.
+    pub async fn find_owners(
+        &self,
+        shard: ShardId,
+        slots: &Slots,
+        refusals: u32,
+        until: Instant,
+    ) -> Result<(), Error> {
+        let left = || Some(until.saturating_duration_since(self.now())).filter(|left| !left.is_zero());
+        if refusals >= 3 {
+            let pause = Duration::from_millis(1 << (refusals - 3).min(16)).min(PAUSE_MAX);
+            self.pause(pause.min(left().ok_or_else(no_owner)?)).await;
+        }
+        // Usually the first of many refused calls has brought the map up to date.
+        if self.split(slots).iter().all(|(owner, its)| (*owner, its) != (shard, slots)) {
+            return left().map(drop).ok_or_else(no_owner);
+        }
+        let (other_is_done, now) = (self.followed.listen(), self.now());
+        let is_first = {
+            let following = &mut lock(&self.known).following;
+            let is_first = following.get(&shard).is_none_or(|since| now >= *since + SHARED_WAIT);
+            following.extend(is_first.then_some((shard, now)));
+            is_first
+        };
+        let within = left().ok_or_else(no_owner)?;
+        if is_first {
+            let followed = self.follow(shard, within).await;
+            lock(&self.known).following.remove(&shard);
+            self.followed.notify(usize::MAX);
+            followed?;
+        } else {
+            future::or(other_is_done, self.pause(SHARED_WAIT.min(within))).await;
+        }
+        left().map(drop).ok_or_else(no_owner)
+    }
+
+    /// Learns what a shard knows. If the source of its move has released the slots, lets the target take them.
+    pub async fn follow(&self, shard: ShardId, within: Duration) -> Result<(), Error> {
+        let until = self.now() + within;
+        let mut report = self.report(shard, Request::Report, within).await?;
+        // The rest only helps. The call may well be for a third shard, so it keeps most of its time.
+        let within = until.saturating_duration_since(self.now()) / 4;
+        if let Some(from) = report.moving().map(|moving| moving.id.from).filter(|from| *from != report.shard)
+        {
+            report = self.report(from, Request::Report, within).await.unwrap_or(report);
+        }
+        if let Some((ticket, to)) = report.moving().and_then(|moving| Some((moving.ticket?, moving.to))) {
+            _ = self.report(to, Request::Take(ticket), within).await;
+        }
+        Ok(())
+    }
+
+    /// Sends a request that is answered with a report, and learns the map in it.
+    pub async fn report(&self, shard: ShardId, request: Request, within: Duration) -> Result<Report, Error> {
+        let Answer::Report(report) = self.ask(shard, request, within).await? else {
+            return Err(Error::BadAnswer);
+        };
+        if let Some(state) = &report.state {
+            self.learn(&state.map);
+        }
+        Ok(*report)
+    }
+
+    pub(super) async fn ask(
+        &self,
+        shard: ShardId,
+        request: Request,
+        within: Duration,
+    ) -> Result<Answer, Error> {
+        let map = self.map();
+        match map.as_ref().and_then(|map| map.location(shard)) {
+            None if shard != HOME => Err(unknown(shard)),
+            location => self.network.ask(location.map(|its| (shard, its)), request, within).await,
+        }
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.network.now()
+    }
+
+    pub(super) async fn pause(&self, time: Duration) {
+        self.network.pause(time).await;
+    }
+
+    /// The parts of a read, and the epoch in which they begin.
+    fn plan(&self, slots: &Slots, consistency: Consistency) -> (u64, Vec<(ShardId, Slots, Consistency)>) {
+        // The epoch is read after the map, so it is at least that of this map.
+        let (parts, epoch) = (self.split(slots), self.epoch.load(Ordering::Acquire));
+        let known = lock(&self.known);
+        let part = |(shard, slots)| match known.read_in.get(&shard).copied().unwrap_or(0) < epoch {
+            true if consistency == Consistency::Session => (shard, slots, Consistency::Linearizable),
+            _ => (shard, slots, consistency),
+        };
+        (epoch, parts.into_iter().map(part).collect())
+    }
+
+    fn split(&self, slots: &Slots) -> BTreeMap<ShardId, Slots> {
+        match self.map() {
+            Some(map) if !slots.is_empty() => map.split(slots),
+            _ => [(HOME, slots.clone())].into(),
+        }
+    }
+
+    /// Changes the map, or takes `first` if there is none. Returns whether anything has changed.
+    fn change_map(&self, first: Option<&Map>, change: impl FnOnce(&mut Map)) -> bool {
+        let mut known = lock(&self.known);
+        let Some(mut map) = known.map.as_deref().or(first).cloned() else { return false };
+        change(&mut map);
+        let has_changed = known.map.as_deref() != Some(&map);
+        if has_changed {
+            self.doubt();
+            known.map = Some(map.into());
+        }
+        has_changed
+    }
+}
+
+impl std::fmt::Debug for Router {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Router").field("map", &self.map()).finish_non_exhaustive()
+    }
+}
+
+fn no_owner() -> Error {
+    let why = "the key's slot is on its way to another shard; if this lasts, run 'quorate shards repair'";
+    Error::Refused(Refusal::NotReady(why.into()))
+}
+
+pub(crate) fn unknown(shard: ShardId) -> Error {
+    Error::bad_request(format!("the cluster has no shard {shard}: 'quorate shards' lists them"))
+}
