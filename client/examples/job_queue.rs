@@ -15,14 +15,14 @@ use quorate_client::table::{Event, Row};
 use quorate_client::{Client, Condition, Table};
 
 /// The key is a job's number and one of these. The value is the job, or the process that has claimed it.
+/// The braces in the table's name keep both in one slot, as a sharded cluster demands of a batch.
 type Queue = Table<(i64, u8), u32>;
 const JOB: u8 = 0;
 const CLAIM: u8 = 1;
 
 async fn add(queue: &Queue, job: u32) -> Result<(), Box<dyn Error>> {
     let id = queue.client().increment("last-job", 1).await?;
-    queue.set(&(id, JOB), &job).await?;
-    Ok(())
+    Ok(queue.set(&(id, JOB), &job).await.map(drop)?)
 }
 
 async fn work(queue: &Queue) -> Result<(), Box<dyn Error>> {
@@ -61,7 +61,7 @@ async fn take(queue: &Queue, id: i64) -> Result<(), Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let queue: Queue = Client::from_env()?.with_deadline(Duration::from_secs(10)).table("queue");
+    let queue: Queue = Client::from_env()?.with_deadline(Duration::from_secs(10)).table("{queue}");
     match env::args().nth(1).as_deref() {
         Some("add") => env::args().skip(2).try_for_each(|job| add(&queue, job.parse()?).wait()),
         Some("work") => work(&queue).wait(),

@@ -15,9 +15,9 @@ use quorate_client::blocking::Wait;
 fn main() -> Result<(), Box<dyn Error>> {
     let turns: u32 = env::args().nth(1).ok_or("usage: lock TURNS")?.parse()?;
     let client = Client::from_env()?.with_deadline(Duration::from_secs(10));
-    let numbers = client.table::<String, u64>("numbers");
+    let numbers = client.table::<String, u64>("{invoice}numbers"); // The tag keeps it in the lock's shard.
     for _ in 0..turns {
-        let guard = client.lock("locks/invoice").wait()?;
+        let guard = client.lock("locks/{invoice}").wait()?;
         let number = numbers.get("invoice").wait()?.map_or(1, |last| last.value + 1);
         // If this process was paused and has lost the lock, the condition keeps its write out.
         numbers.set("invoice", &number).only_if(guard.name(), guard.condition()).wait()??;

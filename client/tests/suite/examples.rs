@@ -193,7 +193,7 @@ fn each_job_is_finished_once_when_a_worker_and_the_leader_are_killed() {
     finished.sort();
     assert_eq!(finished, Vec::from_iter(1..=21));
     assert!(
-        block_on(connect(&cluster).scan(starting_with("queue")).next()).is_none(),
+        block_on(connect(&cluster).scan(starting_with("{queue}")).next()).is_none(),
         "no job or claim is left"
     );
 }
