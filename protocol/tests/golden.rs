@@ -13,6 +13,8 @@
 
 #[path = "golden/extensions.rs"]
 mod extensions;
+#[path = "golden/shards.rs"]
+mod shards;
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write as _};
@@ -641,6 +643,7 @@ fn goldens() -> Vec<Golden> {
     goldens.push(golden("extension::Request::Health".into(), health_request()));
     goldens.push(golden("extension::Response::Health".into(), health_response()));
     goldens.extend(extensions::goldens());
+    goldens.extend(shards::goldens());
     goldens
 }
 

@@ -4,7 +4,7 @@
 use libfuzzer_sys::fuzz_target;
 use quorate_fuzz::round_trip;
 use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::{extension, frame, limits, parse};
+use quorate_protocol::{extension, frame, limits, parse, shard};
 
 fuzz_target!(|bytes: &[u8]| {
     let mut rest = bytes;
@@ -20,5 +20,8 @@ fuzz_target!(|bytes: &[u8]| {
     if let Ok(extension::Request { operation: extension::Operation::Write { write, .. }, .. }) = parse(bytes)
     {
         let _ = write.check();
+    }
+    if let Ok(step) = parse::<shard::Step>(bytes) {
+        let _ = step.is_valid();
     }
 });

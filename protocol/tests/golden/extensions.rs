@@ -11,7 +11,7 @@ use quorate_protocol::{MessageError, parse};
 use super::{Golden, SEQUENCE, SET, TOKEN, all, golden, receipt};
 
 const NOW: u64 = 1_000_000_000_000;
-const RECORD: Record<'static> =
+pub(crate) const RECORD: Record<'static> =
     Record { revision: 300, kind: ValueKind::HASH, deadline: Some(NOW), value: b"value" };
 
 fn steps() -> Write<'static> {
@@ -63,6 +63,7 @@ pub(crate) fn goldens() -> Vec<Golden> {
         ("NotANumber", WriteResult::NotANumber),
         ("Overflow", WriteResult::Overflow),
         ("WrongKind", WriteResult::WrongKind),
+        ("Moved", WriteResult::Moved),
     ];
     let events = vec![
         ("Set", Event::Set { kind: ValueKind::HASH, deadline: Some(NOW), value: b"value" }),
@@ -85,7 +86,7 @@ pub(crate) fn goldens() -> Vec<Golden> {
     goldens
 }
 
-fn golden_entry(name: &str, payload: Payload<'static>) -> Golden {
+pub(crate) fn golden_entry(name: &str, payload: Payload<'static>) -> Golden {
     let mut bytes = Vec::new();
     entry::encode_extension(7, 300, &payload, &mut bytes);
     let decodes = Box::new(move |bytes| {
