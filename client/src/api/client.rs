@@ -94,14 +94,12 @@ impl Client {
 
     /// From now on, session reads of this client see the log at least up to the position in `token`.
     ///
-    /// In a sharded cluster they see all that was committed before this call. For that, the next one at each shard
+    /// In a sharded cluster they also see all that was committed before this call. For that, the next one at each shard
     /// goes to its leader.
     pub fn see(&self, token: SessionToken) {
-        match &self.handle.routing.router {
-            router if router.is_plain() && token.shard().is_none() => {
-                self.handle.shared.sessions.saw(token.0)
-            }
-            router => router.doubt(),
+        match self.handle.routing.router.is_plain() && token.shard().is_none() {
+            true => self.handle.shared.sessions.saw(token.0),
+            false => self.handle.routing.see(token.0),
         }
     }
 

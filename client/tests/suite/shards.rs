@@ -243,6 +243,23 @@ fn a_session_read_sees_the_write_of_its_token_at_any_replica_after_a_move() {
 }
 
 #[test]
+fn a_session_read_is_refused_if_its_token_names_a_write_that_a_failover_has_dropped() {
+    let mut shards = builder(3).start_shards(2).unwrap();
+    let writer = connect(&shards[0]);
+    let kept = block_on(writer.set("a", "1")).unwrap().token();
+    shards[1].kill_leader().unwrap();
+    let later = block_on(writer.set("a", "2")).unwrap().token();
+    // The entry of the later write, as if the first leader had appended it.
+    let lost =
+        format!("{}-{:x}", kept.to_string().rsplit_once('-').unwrap().0, later.index()).parse().unwrap();
+    for (token, error) in [(kept, None), (lost, Some(quorate_client::Refusal::TokenLost.into()))] {
+        let reader = connect(&shards[0]).with_consistency(Consistency::Session);
+        reader.see(token);
+        assert_eq!(block_on(reader.get("a")).err(), error);
+    }
+}
+
+#[test]
 fn a_move_that_is_dropped_after_any_number_of_polls_leaves_every_key_served() {
     let (shards, keys) = (builder(1).start_shards(2).unwrap(), keys(30));
     fill(&connect(&shards[0]), &keys);

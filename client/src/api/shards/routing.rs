@@ -1,14 +1,19 @@
 //! [`Routing`]: joins the router with the connections to the shards, and keeps its map up to date.
 
-use std::sync::{Arc, Once};
+use std::cmp::max_by_key;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use async_io::Timer;
 use event_listener::Event;
-use quorate_protocol::shard::{ShardId, Slots};
+use quorate_protocol::request::{self, Operation, Token};
+use quorate_protocol::shard::{ShardId, Slots, mark, shard_of, unmark};
 
+use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
-use crate::cluster::shared::Shared;
+use crate::cluster::shared::{PROBE_KEY, Shared};
+use crate::model::lock;
 use crate::shards::clusters::Clusters;
 use crate::shards::{HOME, Router};
 use crate::{Consistency, Error, ErrorKind};
@@ -25,13 +30,21 @@ pub(crate) struct Routing {
     /// A shard has not answered. It may be gone, so another one is asked for the map.
     failed: Event,
     refreshes: Once,
+    /// The latest token of each shard that the application has given, until a read has seen its entry.
+    given: Mutex<BTreeMap<ShardId, Token>>,
 }
 
 impl Routing {
     pub(crate) fn new(home: Arc<Shared>) -> Arc<Self> {
         let clusters = Arc::new(Clusters::new(home));
         let router = Router::new(clusters.clone());
-        Arc::new(Self { router, clusters, failed: Event::new(), refreshes: Once::new() })
+        Arc::new(Self {
+            router,
+            clusters,
+            failed: Event::new(),
+            refreshes: Once::new(),
+            given: Mutex::default(),
+        })
     }
 
     /// What talks to a shard of the map, or to [`HOME`].
@@ -51,9 +64,47 @@ impl Routing {
         deadline: Deadline,
         attempt: impl Fn(Arc<Shared>, Slots, Consistency, Deadline) -> F,
     ) -> Result<Vec<(Slots, T)>, Error> {
-        let attempt =
-            |shard, slots, consistency| attempt(self.at(shard), slots, consistency, deadline.refreshed());
+        let (attempt, is_in_session) = (&attempt, consistency == Consistency::Session);
+        let attempt = |shard, slots: Slots, raised| async move {
+            let shared = self.at(shard);
+            let read = |slots| attempt(shared.clone(), slots, raised, deadline.refreshed());
+            if !is_in_session || raised != Consistency::Linearizable {
+                return read(slots).await;
+            }
+            let found = read(slots.clone()).await?;
+            if self.await_given(&shared, deadline).await? { read(slots).await } else { Ok(found) }
+        };
         self.router.read(slots, consistency, deadline.at, attempt).await.inspect_err(|error| self.note(error))
+    }
+
+    /// Makes later session reads see all that is committed now, and the entry of this token.
+    pub(crate) fn see(&self, token: Token) {
+        let token = Token { term: mark(token.term, shard_of(token)), ..token };
+        let mut given = lock(&self.given);
+        let known = given.entry(shard_of(token)).or_insert(token);
+        *known = max_by_key(*known, token, |its| (its.term, its.index));
+        self.router.doubt();
+    }
+
+    /// After a linearizable read, waits for the entry of a given token if the read may have missed it: it may not be
+    /// committed yet, or be lost. Returns whether it has waited.
+    async fn await_given(&self, shared: &Arc<Shared>, deadline: Deadline) -> Result<bool, Error> {
+        let seen = shared.sessions.seen();
+        let Some(given) = lock(&self.given).get(&shard_of(seen)).copied() else { return Ok(false) };
+        let is_missed =
+            given.index > 0 && (unmark(given.term).0 != unmark(seen.term).0 || given.index > seen.index);
+        let mut probed = Ok(());
+        if is_missed {
+            let probe = Operation::Get { consistency: request::Consistency::Session(given), key: PROBE_KEY };
+            probed = Call::new(shared, deadline.refreshed(), Policy::Harmless(Target::Leader))
+                .run(&probe)
+                .await
+                .map(drop);
+        }
+        if !probed.as_ref().is_err_and(|error| error.kind() == ErrorKind::Retryable) {
+            lock(&self.given).retain(|_, its| *its != given);
+        }
+        probed.map(|()| is_missed)
     }
 
     /// Notes how a call has failed.
