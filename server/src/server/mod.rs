@@ -5,13 +5,13 @@
 //! - `members`: who the members are when a replica starts.
 //! - `listeners`: the sockets for clients and for the other replicas.
 //! - `probe`: a small client, for the questions that the server has to other nodes.
+//! - `shards`: makes clusters on this machine the shards of one.
 
 mod extended_settings;
 mod joining;
 mod listeners;
 mod members;
 pub(crate) mod probe;
-#[cfg(feature = "testing")]
 pub(crate) mod shards;
 
 use std::collections::BTreeMap;

@@ -12,9 +12,7 @@ use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
 use quorate_protocol::request::{Consistency, Operation, Request, Token};
 use quorate_protocol::response::{Outcome, Refusal, Response};
-#[cfg(feature = "testing")]
-use quorate_protocol::{extension, shard};
-use quorate_protocol::{frame, parse, user};
+use quorate_protocol::{extension, frame, parse, shard, user};
 use quorate_tls::{Session, TlsError};
 use smol::Timer;
 
@@ -87,7 +85,6 @@ impl Probe {
     }
 
     /// Sends a request that a shard answers with a report.
-    #[cfg(feature = "testing")]
     pub(super) async fn ask_shard(&mut self, request: shard::Request) -> Result<shard::Report, ProbeError> {
         let request = extension::Request::new(extension::Operation::Shard(request));
         let asking = self.connection.exchange(|out| frame::encode(&request, out));

@@ -154,3 +154,76 @@ fn a_local_cluster_that_cannot_start_says_why_and_leaves_no_process() {
     alone.signal(Signal::TERM);
     assert_eq!((alone.wait_end().code(), processes_in(directory)), (Some(0), 0));
 }
+
+fn stop(mut local: Server, directory: &Path) {
+    local.signal(Signal::INT);
+    assert_eq!((local.wait_end().code(), processes_in(directory)), (Some(0), 0), "{}", local.log());
+}
+
+/// Keys of the shards 1, 2 and 3 of three.
+const KEYS: [&str; 3] = ["b", "c", "a"];
+
+fn assert_has_keys(client: &Client) {
+    for key in KEYS {
+        assert_eq!(smol::block_on(client.get(key)).unwrap().value.unwrap().value, key.as_bytes());
+    }
+}
+
+#[test]
+fn a_local_cluster_of_shards_keeps_its_keys_at_other_ports_and_never_starts_without_a_shard() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    for wrong in ["--port 0 --shards 0", "--port 0 --shards 34"] {
+        assert_refused(local(directory, wrong), 2, "use 1 to 33, for at most 100 nodes");
+    }
+    assert_refused(local(directory, "--port 65430 --shards 3"), 2, "a port above 65535");
+    let (first, printed, client) = start(local(directory, "--port 0 --shards 3 --replicas 1"), directory);
+    assert!(printed.contains("cluster/node-1.log") && printed.contains("Shard 3\n"), "{printed}");
+    for (key, shard) in KEYS.into_iter().zip(1..) {
+        assert_eq!(smol::block_on(client.set(key, key)).unwrap().token().shard(), Some(shard));
+    }
+    signal(pid(directory, "shard-2-leader"), Signal::KILL);
+    first.wait_logged("node 1 of shard 2 has ended (signal: 9");
+    first.signal(Signal::USR1);
+    assert_has_keys(&client);
+    stop(first, directory);
+
+    assert_refused(local(directory, "--port 0 --shards 2"), 3, "has a cluster with --shards 3");
+    let (second, printed, client) = start(local(directory, "--port 0"), directory);
+    assert!(printed.contains("'quorate shards' shows them"), "{printed}");
+    assert_has_keys(&client);
+    stop(second, directory);
+
+    for lost in ["shard-2-node-1", "shard-3-node-1"] {
+        fs::remove_dir_all(directory.join("cluster").join(lost)).unwrap();
+    }
+    let (third, printed, _) = start(local(directory, "--port 0 --shards 2"), directory);
+    assert!(printed.contains("quorate shards repair 127.0.0.1:"), "{printed}");
+    assert!(printed.contains("Shard 3 is not among these nodes"), "{printed}");
+    stop(third, directory);
+    fs::remove_dir_all(directory.join("cluster/node-1")).unwrap();
+    assert_refused(local(directory, "--port 0"), 3, "no data of shard 1");
+}
+
+#[test]
+fn a_local_cluster_grows_by_the_commands_that_it_prints() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (first, printed, client) = start(local(directory, "--port 0"), directory);
+    assert!(!printed.to_lowercase().contains("shard"), "{printed}");
+    KEYS.into_iter().for_each(|key| _ = smol::block_on(client.set(key, key)).unwrap());
+    stop(first, directory);
+
+    let (second, printed, client) = start(local(directory, "--port 0 --shards 2"), directory);
+    assert_has_keys(&client);
+    let new = printed.lines().find_map(|line| line.strip_prefix("  quorate shards add ")).unwrap();
+    assert_eq!(smol::block_on(client.shards().add([new])).unwrap(), 2);
+    smol::block_on(client.shards().rebalance()).unwrap();
+    stop(second, directory);
+
+    let (third, printed, client) = start(local(directory, "--port 0"), directory);
+    assert!(!printed.contains("shards add"), "{printed}");
+    assert_has_keys(&client);
+    assert_eq!(smol::block_on(client.set("a", "again")).unwrap().token().shard(), Some(2));
+    stop(third, directory);
+}

@@ -4,6 +4,7 @@
 //!
 //! - `supervisor`: starts the nodes, and tells what happens to them.
 //! - `process`: one node's process, with its files.
+//! - `shards`: brings the shards together, if there are several.
 //!
 //! # Invariants
 //!
@@ -11,6 +12,7 @@
 //! - No node outlives this process, however it ends.
 
 mod process;
+mod shards;
 mod supervisor;
 
 use std::env;
@@ -19,6 +21,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory};
 use quorate_command_line::arguments;
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Index, NodeId, Quorums, limits};
 
 use super::log_output::{Failure, LogOutput, run_with_log};
@@ -29,12 +32,13 @@ use crate::directory::{self, DirectoryLock, IDENTITY, Identity};
 use crate::disk::RealDisk;
 use crate::net::port::Port;
 use process::NodeProcess;
+use supervisor::Shard;
 
 pub(super) use process::end_with_parent;
 
 const REPLICAS: u8 = 3;
 
-/// A node's port for replicas is this much higher than its port for clients.
+/// A node's port for replicas is this much higher than its port for clients. So this is also the most nodes.
 const PEER_PORT_OFFSET: u16 = 100;
 
 pub(super) const AFTER_HELP: &str = "\
@@ -44,6 +48,7 @@ processes run, node-1.pid, leader.pid and local.pid have their ids:
   kill -9 $(cat cluster/leader.pid)     kills the leader
   kill -USR1 $(cat cluster/local.pid)   starts the dead nodes again
 
+The files of shard 2 begin with shard-2-, as in shard-2-leader.pid.
 If no node is dead, SIGUSR1 applies to one that ends within 5 seconds.
 The nodes take no settings from QUORATE_ variables, and share the memory that
 one node would use by default.
@@ -57,6 +62,10 @@ Exit codes:
 
 #[derive(Args, Debug)]
 pub(super) struct Local {
+    /// The number of shards, each with M nodes. If the kept data has fewer, the new ones wait for 'quorate shards
+    /// add' [default: as in the kept data, or 1]
+    #[arg(long, value_name = "COUNT")]
+    shards: Option<Number<ShardId>>,
     /// The number of nodes, from 1 to 15 [default: as in the kept data, or 3]
     #[arg(long, value_name = "M")]
     replicas: Option<Number<u8>>,
@@ -85,16 +94,19 @@ struct Size {
 /// Runs the cluster until this process is told to stop.
 pub(super) fn run(local: &Local) -> ExitCode {
     run_with_log(|log| {
-        let size = local.size()?;
+        let first = local.size()?;
+        let (count, is_new) = local.shards(first)?;
         let _lock = lock(&local.data)?;
         process::remove_pid_files(&local.data);
-        let nodes = local.nodes(size.founded)?;
+        let new = Size { founded: first.founded, current: first.founded };
+        let sizes: Vec<_> = (1..=count).map(|shard| local.kept(shard).unwrap_or(new)).collect();
+        let shards = local.nodes(&sizes)?;
         remark_on_variables(log);
-        local.remark_on_lost_data(size.founded, log);
-        if size.current.replicas() > size.founded.replicas() {
+        (1..).zip(&sizes).for_each(|(shard, size)| local.remark_on_lost_data(shard, size.founded, log));
+        if sizes.iter().any(|size| size.current.replicas() > size.founded.replicas()) {
             log.say("this cluster has nodes that were added by hand: start them by hand, too");
         }
-        supervisor::run(nodes, size.current, &local.data, log)
+        supervisor::run(shards, is_new, &local.data, log)
     })
 }
 
@@ -105,9 +117,7 @@ impl Local {
             return Err((dirt, EXIT_WRONG_SETTING));
         }
         let [replicas, quorum] = [self.replicas, self.quorum].map(|given| given.map(|number| number.0));
-        // A node that was removed, or was down, has not stored the latest changes.
-        let stored = ids(limits::REPLICAS_MAX).filter_map(|node| kept_size(&self.data_of(node)));
-        let kept = stored.max_by_key(|(changed_at, _)| *changed_at).map(|(_, size)| size);
+        let kept = self.kept(1);
         let m = replicas.or(kept.map(|kept| kept.founded.replicas())).unwrap_or(REPLICAS);
         let Some(kept) = kept else {
             let new = Quorums::new(m, quorum.unwrap_or(m / 2 + 1));
@@ -126,50 +136,95 @@ impl Local {
         Err((why, NotForUs.exit_code()))
     }
 
-    /// The nodes with their ports and settings. They do not run yet.
-    fn nodes(&self, quorums: Quorums) -> Result<Vec<NodeProcess>, Failure> {
+    /// The size of a shard whose data was kept.
+    fn kept(&self, shard: ShardId) -> Option<Size> {
+        // A node that was removed, or was down, has not stored the latest changes.
+        let stored = ids(limits::REPLICAS_MAX).filter_map(|node| kept_size(&self.data_of(shard, node)));
+        stored.max_by_key(|(changed_at, _)| *changed_at).map(|(_, size)| size)
+    }
+
+    /// The number of shards to run, and whether none of them has data yet. `first` is the size of shard 1.
+    fn shards(&self, first: Size) -> Result<(ShardId, bool), Failure> {
+        let count_max = PEER_PORT_OFFSET / u16::from(first.founded.replicas());
+        let has_data = |shard| ids(limits::REPLICAS_MAX).any(|node| self.has_data(shard, node));
+        let kept = (1..=PEER_PORT_OFFSET).rfind(|shard| has_data(*shard)).unwrap_or(0);
+        let count = self.shards.map_or(kept.max(1), |given| given.0);
+        let why = if !(1..=count_max).contains(&count) {
+            let why =
+                format!("--shards is {count}: use 1 to {count_max}, for at most {PEER_PORT_OFFSET} nodes");
+            return Err((why, EXIT_WRONG_SETTING));
+        } else if count < kept {
+            format!(
+                "has a cluster with --shards {kept}: leave out the flag to go on with it. For fewer shards, run \
+                 'quorate shards remove {kept}', stop the cluster, and delete the files shard-{kept}-*"
+            )
+        } else if kept > 1 && !has_data(1) {
+            // An empty shard 1 would answer for the keys of all others.
+            "has other shards, but no data of shard 1: put it back, or restore it from a backup".into()
+        } else {
+            return Ok((count, kept == 0));
+        };
+        Err((format!("the directory '{}' {why}", self.data.display()), NotForUs.exit_code()))
+    }
+
+    /// The nodes of each shard, with their ports and settings. They do not run yet.
+    fn nodes(&self, sizes: &[Size]) -> Result<Vec<Shard>, Failure> {
         // The path is taken only once. After an upgrade, a node that starts again runs the new program.
         let program = env::current_exe();
         let program =
             program.map_err(|error| (format!("cannot find this program: {error}"), EXIT_FAILURE))?;
-        let nodes = ids(quorums.replicas());
-        let (clients, peers) = (self.reserve(quorums, 0)?, self.reserve(quorums, PEER_PORT_OFFSET)?);
-        let memory_mib = (default_memory_bytes_max() >> 20) / u64::from(quorums.replicas());
-        let mut shared = vec![
-            format!("--quorum={}", quorums.quorum()),
-            format!("--memory-mib={}", memory_mib.clamp(1, u32::MAX.into())),
-        ];
-        shared.extend(nodes.clone().zip(&peers).map(|(id, port)| format!("--replica={id}={}", port.address)));
-        let process = |(node, ports)| NodeProcess::new(&program, node, &self.data_of(node), ports, &shared);
-        Ok(nodes.zip(clients.into_iter().zip(peers)).map(process).collect())
+        let count = sizes.iter().map(|size| u16::from(size.founded.replicas())).sum();
+        let mut ports = self.reserve(count, 0)?.into_iter().zip(self.reserve(count, PEER_PORT_OFFSET)?);
+        let memory_mib = (default_memory_bytes_max() >> 20) / u64::from(count);
+        let shard = |(shard, size): (ShardId, &Size)| {
+            let nodes: Vec<_> = ids(size.founded.replicas()).zip(&mut ports).collect();
+            let mut shared = vec![
+                format!("--quorum={}", size.founded.quorum()),
+                format!("--memory-mib={}", memory_mib.clamp(1, u32::MAX.into())),
+                format!("--shard={shard}"),
+            ];
+            shared.extend(nodes.iter().map(|(id, (_, port))| format!("--replica={id}={}", port.address)));
+            let process = |(id, ports)| {
+                NodeProcess::new(&program, (shard, id), &self.data_of(shard, id), ports, &shared)
+            };
+            Shard::new(shard, nodes.into_iter().map(process).collect(), size.current, &self.data)
+        };
+        Ok((1..).zip(sizes).map(shard).collect())
     }
 
     /// Reserves a port for each node, beginning `offset` above `--port`.
-    fn reserve(&self, quorums: Quorums, offset: u16) -> Result<Vec<Port>, Failure> {
+    fn reserve(&self, nodes: u16, offset: u16) -> Result<Vec<Port>, Failure> {
         let wrong =
             |why| (format!("{why}: give --port another port, or 0 for free ones"), EXIT_WRONG_SETTING);
-        let (first, replicas) = (self.port.0, u16::from(quorums.replicas()));
-        if first.checked_add(PEER_PORT_OFFSET + replicas - 1).is_none() {
+        let first = self.port.0;
+        if first.checked_add(PEER_PORT_OFFSET + nodes - 1).is_none() {
             return Err(wrong("the nodes would need a port above 65535".to_owned()));
         }
         let reserve = |port| {
             Port::reserve(port).map_err(|error| wrong(format!("cannot listen on 127.0.0.1:{port}: {error}")))
         };
-        (0..replicas).map(|at| reserve(if first == 0 { 0 } else { first + offset + at })).collect()
+        (0..nodes).map(|at| reserve(if first == 0 { 0 } else { first + offset + at })).collect()
     }
 
     /// Names the nodes that start without data in a cluster that has some.
-    fn remark_on_lost_data(&self, founded: Quorums, log: &LogOutput) {
+    fn remark_on_lost_data(&self, shard: ShardId, founded: Quorums, log: &LogOutput) {
         let nodes = ids(founded.replicas());
-        let has_formed = |node| Identity::load(&RealDisk, &self.data_of(node)).is_ok_and(|its| its.formed);
+        let has_formed =
+            |node| Identity::load(&RealDisk, &self.data_of(shard, node)).is_ok_and(|its| its.formed);
         let has_formed = nodes.clone().any(has_formed);
-        for node in nodes.filter(|node| has_formed && !self.data_of(*node).join(IDENTITY).exists()) {
-            log.say(&format!("node {node} has lost its data, and has no vote until 'quorate admit {node}'"));
+        let flag = if shard == 1 { String::new() } else { format!(" --shard {shard}") };
+        for node in nodes.filter(|node| has_formed && !self.has_data(shard, *node)) {
+            let name = process::name(shard, node);
+            log.say(&format!("{name} has lost its data, and has no vote until 'quorate{flag} admit {node}'"));
         }
     }
 
-    fn data_of(&self, node: NodeId) -> PathBuf {
-        self.data.join(format!("node-{node}"))
+    fn has_data(&self, shard: ShardId, node: NodeId) -> bool {
+        self.data_of(shard, node).join(IDENTITY).exists()
+    }
+
+    fn data_of(&self, shard: ShardId, node: NodeId) -> PathBuf {
+        process::path(&self.data, shard, &format!("node-{node}"))
     }
 }
 

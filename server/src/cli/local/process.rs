@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Child, Command, Stdio};
 
 use quorate_protocol::NodeId;
+use quorate_protocol::shard::ShardId;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cli::log_output::Failure;
@@ -36,6 +37,7 @@ pub(in crate::cli) fn end_with_parent() {
 
 /// A node. Dropping it kills its process.
 pub(super) struct NodeProcess {
+    pub(super) shard: ShardId,
     pub(super) id: NodeId,
     pub(super) log: PathBuf,
     /// The ports for clients and for replicas.
@@ -45,10 +47,10 @@ pub(super) struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// A node that does not run yet. `shared` are the flags that all nodes get.
+    /// A node that does not run yet. `shared` are the flags that all nodes of its shard get.
     pub(super) fn new(
         program: &Path,
-        id: NodeId,
+        (shard, id): (ShardId, NodeId),
         data: &Path,
         ports: (Port, Port),
         shared: &[String],
@@ -62,7 +64,11 @@ impl NodeProcess {
         command.env_remove(notify::SOCKET).env(PARENT, process::id().to_string());
         // In a process group of its own, the node gets no signals from the terminal. Only `local` stops it.
         command.args(shared).process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
-        Self { id, log: data.with_extension("log"), ports, command, running: None }
+        Self { shard, id, log: data.with_extension("log"), ports, command, running: None }
+    }
+
+    pub(super) fn name(&self) -> String {
+        name(self.shard, self.id)
     }
 
     /// The address at which clients reach the node.
@@ -78,8 +84,9 @@ impl NodeProcess {
     /// Starts the process, and returns its id. Only the main thread may call this: see [`end_with_parent`].
     pub(super) fn start(&mut self) -> Result<u32, Failure> {
         let log = File::options().create(true).append(true).open(&self.log).map_err(unwritable(&self.log))?;
-        let failed = |error| (format!("cannot start node {}: {error}", self.id), EXIT_FAILURE);
-        let child = self.command.stderr(log).spawn().map_err(failed)?;
+        let child = self.command.stderr(log).spawn();
+        let child =
+            child.map_err(|error| (format!("cannot start {}: {error}", self.name()), EXIT_FAILURE))?;
         let (pid, file) = (child.id(), PidFile(self.log.with_extension("pid")));
         self.running.insert((child, file)).1.write(pid)?;
         Ok(pid)
@@ -99,7 +106,7 @@ impl NodeProcess {
         self.running = None;
         let code = status.code().and_then(|code| u8::try_from(code).ok()).filter(|code| *code != 0);
         let why = code.and_then(|_| self.last_words()).unwrap_or_else(|| status.to_string());
-        Some((format!("node {} has ended ({why})", self.id), code.unwrap_or(EXIT_FAILURE)))
+        Some((format!("{} has ended ({why})", self.name()), code.unwrap_or(EXIT_FAILURE)))
     }
 
     /// The error with which the node's log ends.
@@ -118,6 +125,16 @@ impl Drop for NodeProcess {
             let _ = child.kill().and_then(|()| child.wait()); // Nothing else could be tried.
         }
     }
+}
+
+/// How messages call a node.
+pub(super) fn name(shard: ShardId, node: NodeId) -> String {
+    if shard == 1 { format!("node {node}") } else { format!("node {node} of shard {shard}") }
+}
+
+/// The path of a shard's file or directory. Those of shard 1 are the same as in a cluster without shards.
+pub(super) fn path(data: &Path, shard: ShardId, name: &str) -> PathBuf {
+    if shard == 1 { data.join(name) } else { data.join(format!("shard-{shard}-{name}")) }
 }
 
 /// A file with a process id. Dropping it removes the file, because another process may get that id.
@@ -147,7 +164,9 @@ pub(super) fn remove_pid_files(data: &Path) {
 
 fn is_pid_file(file: &Path) -> bool {
     let name = file.file_name().and_then(|name| name.to_str()?.strip_suffix(".pid"));
-    name.is_some_and(|name| matches!(name, "local" | "leader") || name.starts_with("node-"))
+    name.is_some_and(|name| {
+        matches!(name, "local" | "leader") || name.starts_with("node-") || name.starts_with("shard-")
+    })
 }
 
 fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> Failure {

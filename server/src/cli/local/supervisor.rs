@@ -9,10 +9,12 @@ use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt, future};
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::request::Consistency;
+use quorate_protocol::shard::{ShardId, unmark};
 use quorate_protocol::{NodeId, Quorums};
 use smol::Timer;
 
-use super::process::{NodeProcess, PidFile};
+use super::process::{NodeProcess, PidFile, name, path};
+use super::shards::arrange;
 use crate::cli::EXIT_FAILURE;
 use crate::cli::log_output::{Failure, LogOutput};
 use crate::cli::signals::stop_request;
@@ -34,36 +36,40 @@ const STOP_DEADLINE: Duration = Duration::from_secs(10);
 const RESTART_PATIENCE: Duration = Duration::from_secs(5);
 
 struct Supervisor<'a> {
-    nodes: Vec<NodeProcess>,
-    leader_file: PidFile,
+    shards: Vec<Shard>,
     log: &'a LogOutput,
 }
 
-/// Runs the nodes until this process is told to stop. Fails only before the cluster serves.
-pub(super) fn run(
+/// The nodes that have one leader. A cluster without shards is shard 1.
+pub(super) struct Shard {
+    id: ShardId,
     nodes: Vec<NodeProcess>,
     quorums: Quorums,
-    data: &Path,
-    log: &LogOutput,
-) -> Result<(), Failure> {
+    /// The leader that the user was last told.
+    told: NodeId,
+    leader_file: PidFile,
+    /// The process id in that file.
+    recorded: Option<u32>,
+}
+
+/// Runs the nodes until this process is told to stop. Fails only before the cluster serves.
+pub(super) fn run(shards: Vec<Shard>, is_new: bool, data: &Path, log: &LogOutput) -> Result<(), Failure> {
     let no_signals = |error| (format!("cannot wait for signals: {error}"), EXIT_FAILURE);
     let stop = stop_request(log, "acknowledged writes are kept").map_err(no_signals)?;
     let restarts = Signals::new([Signal::Usr1]).map_err(no_signals)?;
     let own_file = PidFile(data.join("local.pid"));
     own_file.write(process::id())?;
-    let mut supervisor = Supervisor { nodes, leader_file: PidFile(data.join("leader.pid")), log };
+    let mut supervisor = Supervisor { shards, log };
     let stopped = async {
         stop.await;
         Ok(())
     };
     let running = async {
-        let leader = supervisor.start().await?;
-        supervisor.record(Some(leader));
+        let advice = supervisor.start(is_new).await?;
         let mut out = io::stdout();
-        let printed =
-            out.write_all(supervisor.overview(quorums, leader).as_bytes()).and_then(|()| out.flush());
+        let printed = out.write_all(supervisor.overview(&advice).as_bytes()).and_then(|()| out.flush());
         printed.map_err(|error| (format!("cannot print how to reach the cluster: {error}"), EXIT_FAILURE))?;
-        supervisor.watch(leader, restarts).await
+        supervisor.watch(restarts).await
     };
     smol::block_on(future::or(stopped, running))?;
     smol::block_on(supervisor.stop());
@@ -71,19 +77,19 @@ pub(super) fn run(
 }
 
 impl Supervisor<'_> {
-    /// Starts all nodes, and returns the leader once the cluster takes writes.
-    async fn start(&mut self) -> Result<NodeId, Failure> {
-        self.nodes.iter_mut().try_for_each(|node| node.start().map(drop))?;
+    /// Starts all nodes, and waits until each shard takes writes. Returns what to do about the shards.
+    async fn start(&mut self, is_new: bool) -> Result<String, Failure> {
+        self.nodes().try_for_each(|node| node.start().map(drop))?;
         let (began, mut has_told) = (Instant::now(), false);
         loop {
             Timer::after(PAUSE).await;
-            let serving = self.serving().await;
-            if let Some(failure) = self.nodes.iter_mut().find_map(NodeProcess::ended) {
+            let serving = self.serving(is_new).await;
+            if let Some(failure) = self.nodes().find_map(NodeProcess::ended) {
                 return Err(failure);
             }
             let why = match serving {
-                Ok(leader) => return Ok(leader),
-                Err(why) => format!("({why}): see {}", self.nodes[0].log.display()),
+                Ok(advice) => return Ok(advice),
+                Err((why, at)) => format!("({why}): see {}", self.shards[at].nodes[0].log.display()),
             };
             if began.elapsed() >= START_DEADLINE {
                 let seconds = START_DEADLINE.as_secs();
@@ -95,19 +101,108 @@ impl Supervisor<'_> {
         }
     }
 
-    /// The leader, if all nodes answer and it has committed an entry.
-    async fn serving(&self) -> Result<NodeId, String> {
+    /// What to do about the shards, if all of them serve. An error has the position of its shard.
+    async fn serving(&mut self, is_new: bool) -> Result<String, (String, usize)> {
+        let (mut leaders, mut has_shards) = (Vec::new(), self.shards.len() > 1);
+        for (at, shard) in self.shards.iter_mut().enumerate() {
+            has_shards |= shard.serving().await.map_err(|why| (why, at))?;
+            shard.record(Some(shard.told), self.log);
+            leaders.push(shard.leading().address());
+        }
+        if !has_shards {
+            return Ok(String::new());
+        }
+        arrange(&leaders, is_new).await.map_err(|error| (format!("the shards: {error}"), 0))
+    }
+
+    /// Tells when a node ends or another one leads, and starts dead nodes on request. Never returns.
+    async fn watch(&mut self, mut restarts: Signals) -> Result<(), Failure> {
+        let (mut restart_until, log) = (Instant::now(), self.log);
+        loop {
+            Timer::after(PAUSE).await;
+            for (how, _) in self.nodes().filter_map(NodeProcess::ended) {
+                log.say(&format!("{how}: 'kill -USR1 {}' starts it again", process::id()));
+            }
+            if future::poll_once(restarts.next()).await.is_some() {
+                restart_until = Instant::now() + RESTART_PATIENCE;
+            }
+            if Instant::now() < restart_until && self.restart() {
+                restart_until = Instant::now();
+            }
+            for shard in &mut self.shards {
+                let leader = shard.leader().await;
+                shard.record(leader, log);
+                if let Some(leader) = leader.filter(|leader| *leader != shard.told) {
+                    log.say(&format!("{} leads", name(shard.id, leader)));
+                    shard.told = leader;
+                }
+            }
+        }
+    }
+
+    /// Starts the nodes that have ended. Returns whether there were any.
+    fn restart(&mut self) -> bool {
+        let log = self.log;
+        let start = |node: &mut NodeProcess| match node.start() {
+            Ok(pid) => log.say(&format!("{} starts again, as process {pid}", node.name())),
+            Err((why, _)) => log.say(&why),
+        };
+        self.nodes().filter(|node| node.pid().is_none()).map(start).count() > 0
+    }
+
+    /// Gives the nodes time to stop cleanly. Those that still run afterwards are killed when they are dropped.
+    async fn stop(&mut self) {
+        self.nodes().for_each(|node| node.ask_to_stop());
+        let deadline = Instant::now() + STOP_DEADLINE;
+        while self.nodes().any(|node| node.ended().is_none() && node.pid().is_some())
+            && Instant::now() < deadline
+        {
+            Timer::after(PAUSE).await;
+        }
+    }
+
+    fn nodes(&mut self) -> impl Iterator<Item = &mut NodeProcess> {
+        self.shards.iter_mut().flat_map(|shard| &mut shard.nodes)
+    }
+
+    /// How to reach the cluster, and what to try with it.
+    fn overview(&self, advice: &str) -> String {
+        let title = |shard: &Shard| {
+            if self.shards.len() > 1 { format!("Shard {}\n", shard.id) } else { String::new() }
+        };
+        let tables: String = self.shards.iter().map(|shard| title(shard) + &shard.table()).collect();
+        let servers: Vec<_> = self.shards[0].nodes.iter().map(|node| node.address().to_string()).collect();
+        let victim = self.shards[0].leading();
+        format!(
+            "{tables}export QUORATE_SERVERS={servers}\n\n\
+             {advice}'kill -9 {victim_pid}' kills node {victim}, and 'kill -USR1 {own_pid}' starts it again.\n\
+             Ctrl-C stops all nodes. Their data stays for the next start.\n",
+            servers = servers.join(","),
+            victim_pid = victim.pid().unwrap_or_default(),
+            victim = victim.id,
+            own_pid = process::id(),
+        )
+    }
+}
+
+impl Shard {
+    pub(super) fn new(id: ShardId, nodes: Vec<NodeProcess>, quorums: Quorums, data: &Path) -> Self {
+        let leader_file = PidFile(path(data, id, "leader.pid"));
+        Self { id, told: nodes[0].id, nodes, quorums, leader_file, recorded: None }
+    }
+
+    /// Finds the leader, if all nodes answer and it has committed an entry. Returns whether it knows that other shards
+    /// have slots.
+    async fn serving(&mut self) -> Result<bool, String> {
         for node in &self.nodes {
             let answer = Probe::connect(node.address(), None, LOCAL_PATIENCE).await;
-            answer.map_err(|error| format!("node {}: {error}", node.id))?;
+            answer.map_err(|error| format!("{}: {error}", node.name()))?;
         }
-        let leader = self.leader().await.ok_or("no node leads")?;
+        self.told = self.leader().await.ok_or("no node leads")?;
         // A member that was added by hand may lead, too. This process connects only to its own nodes.
-        if let Some(node) = self.node(leader) {
-            let answer = probe::read(node.address(), None, Consistency::Linearizable).await;
-            answer.map_err(|error| format!("node {leader}: {error}"))?;
-        }
-        Ok(leader)
+        let Some(node) = self.node(self.told) else { return Ok(false) };
+        let answer = probe::read(node.address(), None, Consistency::Linearizable).await;
+        Ok(unmark(answer.map_err(|error| format!("{}: {error}", node.name()))?.term).1.is_some())
     }
 
     /// The leader, according to the first node that knows one. No request is sent, so metrics count none.
@@ -122,57 +217,14 @@ impl Supervisor<'_> {
         None
     }
 
-    /// Tells when a node ends or another one leads, and starts dead nodes on request. Never returns.
-    async fn watch(&mut self, mut told: NodeId, mut restarts: Signals) -> Result<(), Failure> {
-        let (mut restart_until, mut recorded) = (Instant::now(), self.pid_of(Some(told)));
-        loop {
-            Timer::after(PAUSE).await;
-            for (how, _) in self.nodes.iter_mut().filter_map(NodeProcess::ended) {
-                self.log.say(&format!("{how}: 'kill -USR1 {}' starts it again", process::id()));
-            }
-            if future::poll_once(restarts.next()).await.is_some() {
-                restart_until = Instant::now() + RESTART_PATIENCE;
-            }
-            if Instant::now() < restart_until && self.restart() {
-                restart_until = Instant::now();
-            }
-            let leader = self.leader().await;
-            if recorded != self.pid_of(leader) {
-                recorded = self.pid_of(leader);
-                self.record(leader);
-            }
-            if let Some(leader) = leader.filter(|leader| *leader != told) {
-                self.log.say(&format!("node {leader} leads"));
-                told = leader;
-            }
-        }
-    }
-
-    /// Starts the nodes that have ended. Returns whether there were any.
-    fn restart(&mut self) -> bool {
-        let dead = self.nodes.iter_mut().filter(|node| node.pid().is_none());
-        let start = |node: &mut NodeProcess| match node.start() {
-            Ok(pid) => self.log.say(&format!("node {} starts again, as process {pid}", node.id)),
-            Err((why, _)) => self.log.say(&why),
-        };
-        dead.map(start).count() > 0
-    }
-
-    /// Gives the nodes time to stop cleanly. Those that still run afterwards are killed when they are dropped.
-    async fn stop(&mut self) {
-        self.nodes.iter().for_each(NodeProcess::ask_to_stop);
-        let deadline = Instant::now() + STOP_DEADLINE;
-        while !self.nodes.is_empty() && Instant::now() < deadline {
-            Timer::after(PAUSE).await;
-            self.nodes.retain_mut(|node| node.ended().is_none() && node.pid().is_some());
-        }
-    }
-
     /// Keeps the leader's process id in its file, which is absent while none of these processes leads.
-    fn record(&self, leader: Option<NodeId>) {
-        self.leader_file.remove();
-        if let Some(Err((why, _))) = self.pid_of(leader).map(|pid| self.leader_file.write(pid)) {
-            self.log.say(&why);
+    fn record(&mut self, leader: Option<NodeId>, log: &LogOutput) {
+        let pid = leader.and_then(|leader| self.node(leader)?.pid());
+        if std::mem::replace(&mut self.recorded, pid) != pid {
+            self.leader_file.remove();
+            if let Some(Err((why, _))) = pid.map(|pid| self.leader_file.write(pid)) {
+                log.say(&why);
+            }
         }
     }
 
@@ -180,32 +232,22 @@ impl Supervisor<'_> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    fn pid_of(&self, id: Option<NodeId>) -> Option<u32> {
-        self.node(id?)?.pid()
+    /// The leader, or the first node if the leader is none of these processes.
+    fn leading(&self) -> &NodeProcess {
+        self.node(self.told).unwrap_or(&self.nodes[0])
     }
 
-    /// How to reach the cluster, and what to try with it.
-    fn overview(&self, quorums: Quorums, leader: NodeId) -> String {
-        let pid = |node: &NodeProcess| node.pid().unwrap_or_default();
+    fn table(&self) -> String {
         let row = |node: &NodeProcess| {
-            format!("{:<6}{:<17}{:<9}{}\n", node.id.get(), node.address(), pid(node), node.log.display())
+            let pid = node.pid().unwrap_or_default();
+            format!("{:<6}{:<17}{pid:<9}{}\n", node.id.get(), node.address(), node.log.display())
         };
         let rows: String = self.nodes.iter().map(row).collect();
-        let servers: Vec<_> = self.nodes.iter().map(|node| node.address().to_string()).collect();
-        let victim = self.node(leader).unwrap_or(&self.nodes[0]);
+        let (leader, n, m) = (self.told, self.quorums.quorum(), self.quorums.replicas());
         format!(
             "Node {leader} leads. A write is acknowledged when {n} of {m} nodes hold it.\n\n\
              node  clients          process  log\n\
-             {rows}\n\
-             export QUORATE_SERVERS={servers}\n\n\
-             'kill -9 {victim_pid}' kills node {victim}, and 'kill -USR1 {own_pid}' starts it again.\n\
-             Ctrl-C stops all nodes. Their data stays for the next start.\n",
-            n = quorums.quorum(),
-            m = quorums.replicas(),
-            servers = servers.join(","),
-            victim_pid = pid(victim),
-            victim = victim.id,
-            own_pid = process::id(),
+             {rows}\n"
         )
     }
 }
