@@ -19,11 +19,15 @@
 //! These conditions are stricter than linearizability of each key: a token with a wrong position is a
 //! violation too. One thing is not checked: whether an open compare-and-set that explains an observation
 //! without a value found the revision that it expected.
+//!
+//! Each shard has a log of its own. So with shards, conditions 1 and 2 hold among the calls that one shard has
+//! answered. Conditions 1 and 3 hold among the calls for one key, as its revisions rise wherever it moves.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::history::{Action, Call, Key, Outcome, Place, Value};
 use quorate_protocol::Index;
+use quorate_protocol::shard::{ShardId, unmark};
 
 /// Twice the index, plus one for a read.
 type Position = u64;
@@ -60,8 +64,37 @@ impl std::ops::AddAssign for Summary {
 pub(crate) fn check(calls: &[Call]) -> Result<Summary, String> {
     let floors = check_times(calls)?;
     let terms = check_places(calls)?;
+    check_keys(calls, &floors, terms)
+}
+
+/// Like [`check`], for a cluster whose keys move between shards. No two shards may have had the same number.
+pub(crate) fn check_sharded(calls: &[Call]) -> Result<Summary, String> {
+    let mut shards: BTreeMap<ShardId, Vec<Call>> = BTreeMap::new();
+    for mut call in calls.iter().copied() {
+        if let Outcome::Applied(at) | Outcome::Failed { at, .. } | Outcome::Read { at, .. } =
+            &mut call.outcome
+        {
+            let (term, shard) = unmark(at.term);
+            at.term = term;
+            shards.entry(shard.unwrap_or(1)).or_default().push(call);
+        }
+    }
+    let mut terms = 0;
+    for (shard, calls) in shards {
+        let checked = check_times(&calls).and_then(|_| check_places(&calls));
+        terms += checked.map_err(|violation| format!("shard {shard}: {violation}"))?;
+    }
+    let (mut calls, mut floors) = (calls.to_vec(), Vec::new());
+    calls.sort_by_key(|call| call.key);
+    for calls in calls.chunk_by(|one, other| one.key == other.key) {
+        floors.extend(check_times(calls)?);
+    }
+    check_keys(&calls, &floors, terms)
+}
+
+fn check_keys(calls: &[Call], floors: &[Position], terms: u64) -> Result<Summary, String> {
     let mut open_seen = 0;
-    for (key, calls) in by_key(calls, &floors) {
+    for (key, calls) in by_key(calls, floors) {
         let seen = KeyCheck::new(calls).check();
         open_seen += seen.map_err(|violation| format!("key {key}: {violation}"))?;
     }
@@ -163,7 +196,7 @@ fn by_key<'a>(calls: &'a [Call], floors: &[Position]) -> BTreeMap<Key, KeyCalls<
     keys
 }
 
-fn written(action: &Action) -> Option<Value> {
+pub(crate) fn written(action: &Action) -> Option<Value> {
     match action {
         Action::Set(value) | Action::CompareAndSet { value, .. } => Some(*value),
         Action::Delete | Action::Get => None,

@@ -3,9 +3,9 @@
 
 use super::CALLS_LONG;
 use super::support::sample_or_all;
-use quorate_protocol::{Index, Term};
+use quorate_protocol::{Index, Term, shard};
 
-use super::checker::{Summary, check};
+use super::checker::{Summary, check, check_sharded};
 use super::history::{Action, Call, Outcome, Place, Value};
 
 fn at(index: Index) -> Place {
@@ -282,4 +282,25 @@ fn a_long_history_that_is_right_is_taken_and_a_fault_anywhere_in_it_found() {
 fn the_calls_of_the_longest_run_are_checked() {
     let calls = sample_or_all(100_000, CALLS_LONG);
     assert!(accept(&right_history(calls, 3)).terms > calls / 2000);
+}
+
+#[test]
+fn with_shards_revisions_have_to_rise_for_each_key_and_at_each_shard() {
+    let at = |shard, term, index| Place { index, term: shard::mark(term, shard) };
+    let set = |key, ticks, value, at| Call { key, ..call(ticks, Action::Set(value), Outcome::Applied(at)) };
+    let before =
+        [set(0, 0..1, 1, at(0, 3, 10)), set(1, 2..3, 2, at(1, 3, 90)), set(0, 4..5, 3, at(2, 1, 20))];
+    let then = |last| check_sharded(&[&before[..], &[last]].concat());
+    let read = |at, found| call(6..7, Action::Get, Outcome::Read { at, found });
+    assert_eq!(then(read(at(2, 1, 20), Some((20, 3)))).unwrap().answered, 4);
+    for (last, words) in [
+        (read(at(1, 3, 90), Some((10, 1))), "was found"),
+        (read(at(1, 3, 90), None), "a key that is gone"),
+        (set(0, 6..7, 4, at(3, 1, 15)), "stands before"),
+        (set(2, 6..7, 4, at(1, 3, 80)), "shard 1"),
+        (set(2, 6..7, 4, at(1, 2, 91)), "a term falls"),
+    ] {
+        let violation = then(last).unwrap_err();
+        assert!(violation.contains(words), "{violation}");
+    }
 }

@@ -12,10 +12,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate_client::{Client, Error, ErrorKind, Expected, Receipt, Refusal, WriteResult, Written};
-use quorate_protocol::Index;
+use quorate_protocol::{Index, shard};
 use smol::{LocalExecutor, Timer};
 
 use super::history::{Action, Key, Outcome, Place, Recorder, Value, value_bytes, value_of};
+use super::increments;
 
 /// Deadline of a call. It is long enough for a write without faults, and short enough that a client has time
 /// for many calls.
@@ -48,6 +49,8 @@ pub(crate) struct Load {
     pub(crate) callers: usize,
     /// Number of keys. They are numbered from 0.
     pub(crate) keys: Key,
+    /// Number of further keys, which are only incremented.
+    pub(crate) counters: Key,
     /// Pause between two calls of a caller.
     pub(crate) pause: Duration,
     /// Deadline of each call.
@@ -69,6 +72,8 @@ struct Shared {
     /// The first answer that no fault explains.
     trouble: Mutex<Option<String>>,
     counts: Mutex<Counts>,
+    /// For each caller, how many of its latest calls were answered in a row.
+    streaks: Mutex<Vec<u64>>,
 }
 
 /// Numbers of calls that were not answered, by outcome, and the longest delay.
@@ -95,6 +100,17 @@ impl Clients {
             move || run(&servers, &load, &recorder, &shared)
         });
         Self { shared, thread }
+    }
+
+    /// Begins to count the answers of each caller.
+    pub(crate) fn reset_streaks(&self) {
+        self.shared.streaks.lock().unwrap().fill(0);
+    }
+
+    /// Every caller has got at least this many answers since [`reset_streaks`](Self::reset_streaks), and since
+    /// its last call without one.
+    pub(crate) fn shortest_streak(&self) -> u64 {
+        self.shared.streaks.lock().unwrap().iter().copied().min().unwrap_or(0)
     }
 
     /// The first answer that no fault explains.
@@ -127,7 +143,10 @@ fn run(servers: &[String], load: &Load, recorder: &Recorder, shared: &Shared) {
     let mut callers = Vec::new();
     let mut start = |client: &Client, patient| {
         let seed = load.seed.wrapping_add(callers.len() as u64);
+        shared.streaks.lock().unwrap().push(0);
         let caller = Caller {
+            number: callers.len(),
+            counters: load.counters,
             client: client.clone(),
             random: fastrand::Rng::with_seed(seed),
             known: Rc::clone(&known),
@@ -154,6 +173,8 @@ fn run(servers: &[String], load: &Load, recorder: &Recorder, shared: &Shared) {
 
 /// One caller of a connection.
 struct Caller {
+    number: usize,
+    counters: Key,
     client: Client,
     random: fastrand::Rng,
     /// For each key, the last revision that any caller saw. It may be outdated.
@@ -167,19 +188,14 @@ struct Caller {
 impl Caller {
     async fn call_until_stopped(mut self, recorder: &Recorder, shared: &Shared) {
         while !shared.stop.load(Ordering::Relaxed) {
-            let key = self.random.u16(..self.known.len() as Key);
-            let action = self.choose(key, recorder);
             let began = Instant::now();
-            let called = call(&self.client, recorder, key, action).await;
-            self.count(&called, began.elapsed(), shared);
-            let pause = match called {
-                Ok(outcome) => {
-                    self.learn(key, action, outcome);
-                    self.next_pause()
-                }
+            let (what, answered) = self.call_once(recorder).await;
+            self.count(&answered, began.elapsed(), shared);
+            let pause = match answered {
+                Ok(_) => self.next_pause(),
                 Err(error) if is_of_the_moment(&error) => self.pause.max(PAUSE),
                 Err(error) => {
-                    shared.trouble.lock().unwrap().get_or_insert(format!("{action:?}: {error:?}"));
+                    shared.trouble.lock().unwrap().get_or_insert(format!("{what:?}: {error:?}"));
                     return;
                 }
             };
@@ -189,14 +205,26 @@ impl Caller {
         }
     }
 
-    fn count(&self, called: &Result<Outcome, Error>, took: Duration, shared: &Shared) {
+    /// Returns the action, which is none for an increment, and whether its outcome is known.
+    async fn call_once(&mut self, recorder: &Recorder) -> (Option<Action>, Result<bool, Error>) {
+        if self.counters > 0 && self.random.u8(..5) == 0 {
+            let counter = self.random.u16(..self.counters);
+            return (None, increments::call(&self.client, recorder, counter).await);
+        }
+        let key = self.random.u16(..self.known.len() as Key);
+        let action = self.choose(key, recorder);
+        let called = call(&self.client, recorder, key, action).await;
+        let called = called.inspect(|outcome| self.learn(key, action, *outcome));
+        (Some(action), called.map(|outcome| outcome != Outcome::Open))
+    }
+
+    fn count(&self, answered: &Result<bool, Error>, took: Duration, shared: &Shared) {
         let mut counts = shared.counts.lock().unwrap();
         counts.latest = counts.latest.max(took.saturating_sub(self.deadline));
-        match called {
-            Ok(Outcome::Open) => counts.unknown += 1,
-            Ok(_) => {}
-            Err(_) => counts.refused += 1,
-        }
+        counts.unknown += u64::from(*answered == Ok(false));
+        counts.refused += u64::from(answered.is_err());
+        let streak = &mut shared.streaks.lock().unwrap()[self.number];
+        *streak = if *answered == Ok(true) { *streak + 1 } else { 0 };
     }
 
     fn next_pause(&mut self) -> Duration {
@@ -265,7 +293,10 @@ async fn ask(client: &Client, key: String, action: Action) -> Result<Outcome, Er
             written.map(|written| outcome(&written))
         }
         Action::Get => client.get(key).await.map(|lookup| Outcome::Read {
-            at: Place { index: lookup.token.index(), term: lookup.token.term() },
+            at: Place {
+                index: lookup.token.index(),
+                term: shard::mark(lookup.token.term(), lookup.token.shard().unwrap_or(0)),
+            },
             // Bytes that are no valid value count as a value that was never written.
             found: lookup
                 .value
@@ -283,6 +314,6 @@ fn outcome(written: &Written) -> Outcome {
     }
 }
 
-fn key_name(key: Key) -> String {
+pub(crate) fn key_name(key: Key) -> String {
     format!("key/{key}")
 }

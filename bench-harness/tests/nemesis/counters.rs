@@ -124,6 +124,7 @@ fn what_is_counted_is_counted_once_and_seen_whoever_leads_and_whoever_is_asked()
         connections: 1,
         callers: 1,
         keys: 2,
+        counters: 0,
         pause: Duration::from_millis(1),
         deadline: CALL,
         patient: false,

@@ -32,6 +32,7 @@ fn clients_outlive_failovers_and_lose_nothing() {
         connections: CLIENTS,
         callers: 1,
         keys: 200,
+        counters: 0,
         pause: Duration::ZERO,
         deadline: DEADLINE,
         patient: false,

@@ -26,7 +26,16 @@ const STUCK: Duration = Duration::from_millis(300);
 
 fn start() -> Scene {
     let pause = Duration::from_millis(1);
-    let load = Load { connections: 6, callers: 2, keys: 8, pause, deadline: CALL, patient: true, seed: 2026 };
+    let load = Load {
+        connections: 6,
+        callers: 2,
+        keys: 8,
+        counters: 0,
+        pause,
+        deadline: CALL,
+        patient: true,
+        seed: 2026,
+    };
     Scene::start(Setup { quorums: Quorums::new(3, 2).unwrap(), load, checkpoint_mib: 1 })
 }
 

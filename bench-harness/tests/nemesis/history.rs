@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use quorate_protocol::{Index, Term};
 
+use super::increments::Increment;
+
 /// The time of an event, as its number among all events.
 pub(crate) type Tick = u64;
 
@@ -20,7 +22,7 @@ pub(crate) type Value = u64;
 /// Number of a key.
 pub(crate) type Key = u16;
 
-/// A position in the log.
+/// A position in the log. In a divided cluster the index is a revision, and the term has the mark of its shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Place {
     pub(crate) index: Index,
@@ -72,6 +74,7 @@ pub(crate) struct Recorder {
     acknowledged: AtomicU64,
     writes: Mutex<Writes>,
     calls: Mutex<Vec<Call>>,
+    pub(crate) increments: Mutex<Vec<Increment>>,
 }
 
 /// Measures the longest time without an acknowledged write.

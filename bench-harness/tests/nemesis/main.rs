@@ -6,6 +6,8 @@
 //! - `/livez` must succeed on each running node, whatever its links and its disk do (`liveness.rs`).
 //! - At the end, all nodes must hold the same data.
 //!
+//! `shards/` has a cluster of several shards, whose slots move.
+//!
 //! By default each cluster gets about one round of faults. These commands run a million calls, or a longer
 //! time with another seed, or with 64 clients that make one call at a time:
 //!
@@ -28,9 +30,11 @@ mod failovers;
 mod faults;
 mod gray;
 mod history;
+mod increments;
 mod liveness;
 mod partitions;
 mod scene;
+mod shards;
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -63,8 +67,16 @@ fn torment((replicas, quorum): (u8, u8), seed: u64, time: Duration, calls: u64) 
         Some(clients) => (clients as usize, 1),
         None => (8, 4),
     };
-    let load =
-        Load { connections, callers, keys: 12, pause: Duration::ZERO, deadline: CALL, patient: true, seed };
+    let load = Load {
+        connections,
+        callers,
+        keys: 12,
+        counters: 0,
+        pause: Duration::ZERO,
+        deadline: CALL,
+        patient: true,
+        seed,
+    };
     let checkpoint_mib = setting("QUORATE_NEMESIS_CHECKPOINT_MIB").unwrap_or(CHECKPOINT_MIB);
     println!("{replicas} replicas, n = {quorum}, seed {seed}:");
     let mut scene =
