@@ -50,9 +50,12 @@ pub enum ProblemKind {
     NotReached,
     /// The node is connected to another member, but that member has not connected to the node.
     NotHeard,
+    /// The node's shard serves no key until `quorate shards add` or `quorate shards repair` is run.
+    ShardWaits = 8,
     /// A kind of a later release.
+    // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]
-    Other,
+    Other = 7,
 }
 
 impl Health {

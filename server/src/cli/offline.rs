@@ -404,7 +404,7 @@ fn run_restore(
     let restored = restore(disk, &backup, &server.data, &server.identity, fresh, server.segment_bytes)?;
     warn_of(offline::check_and_judge(&**disk, &backup).ok().and_then(|(_, doubt)| doubt));
     let text = describe_restored(&server.data.display().to_string(), &restored)
-        + describe_access(&**disk, &server.data, &restored);
+        + &describe_access(&**disk, &server.data, &restored);
     report(&text, ExitCode::SUCCESS)
 }
 
@@ -430,15 +430,24 @@ fn run_recover(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offl
         return refuse("this is not the cluster's name, so nothing was changed");
     }
     let restored = found.recover(disk, directory::random_incarnation()?)?;
-    report(describe_access(&**disk, &found.to, &restored), ExitCode::SUCCESS)?;
+    report(&describe_access(&**disk, &found.to, &restored), ExitCode::SUCCESS)?;
     report(&describe_recovered(&found, &restored), ExitCode::SUCCESS)?;
     // A command is not wrapped, so that it can be copied.
     print_and(&start_command(&found.to, &restored), ExitCode::SUCCESS)
 }
 
-/// Says if a new cluster is open. The old one may have got its users only after this copy was made.
-fn describe_access(disk: &dyn Disk, data: &Path, restored: &Restored) -> &'static str {
-    if restored.has_users(disk, data) { "" } else { "There are no users, so every client has all rights.\n" }
+/// Says if a new cluster is open, or serves nothing yet. The old one may have got its users only after this copy was
+/// made.
+fn describe_access(disk: &dyn Disk, data: &Path, restored: &Restored) -> String {
+    let (has_users, shard) = restored.users_and_shard(disk, data);
+    let waits = shard.map(|shard| {
+        format!(
+            "This is shard {shard} of a sharded cluster. It serves no key until you start its nodes, and run \
+             'quorate shards repair HOST:PORT' with an address of each restored shard.\n"
+        )
+    });
+    waits.unwrap_or_default()
+        + if has_users { "" } else { "There are no users, so every client has all rights.\n" }
 }
 
 /// Asks for the cluster's name, and returns whether the next line of the input is this name.

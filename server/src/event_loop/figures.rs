@@ -7,7 +7,7 @@ use quorate_protocol::response::Status;
 use quorate_protocol::{NodeSet, frame, parse};
 
 use super::EventLoop;
-use crate::node::CallFigures;
+use crate::node::{CallFigures, ShardFigures};
 
 /// The status and the request metrics of a node at one moment.
 pub(crate) struct Figures {
@@ -20,6 +20,7 @@ pub(crate) struct Figures {
     pub(crate) clients: ClientFigures,
     /// The number of keys that have a deadline, and of those that have expired.
     pub(crate) expiry: (u64, u64),
+    pub(crate) shard: Option<ShardFigures>,
     /// How far the node is behind its leader; `None` if it has not caught up since it started.
     pub(crate) behind: Option<Duration>,
     /// Whether the node refuses requests because it is about to stop.
@@ -45,8 +46,18 @@ impl Figures {
         frame::encode(status, &mut encoded);
         let calls = crate::node::Calls::new(Duration::ZERO).figures().clone();
         let health = Health::new(quorate_protocol::Incarnation(1), Vec::new(), Vec::new());
-        let (needed_links, clients, expiry) = Default::default();
-        Self { status: encoded, health, needed_links, calls, clients, expiry, behind, is_stopping: false }
+        let (needed_links, clients, expiry, shard) = Default::default();
+        Self {
+            status: encoded,
+            health,
+            needed_links,
+            calls,
+            clients,
+            expiry,
+            shard,
+            behind,
+            is_stopping: false,
+        }
     }
 
     pub(crate) fn status(&self) -> Status<'_> {
@@ -71,6 +82,7 @@ impl EventLoop {
             calls: effects.calls.figures().clone(),
             clients: ClientFigures { connections, connections_max, certificate_expiry },
             expiry: node.expiry_figures(),
+            shard: node.shard_figures(now),
             behind: node.behind(now),
             is_stopping: node.is_stopping(),
         }

@@ -12,7 +12,7 @@ use quorate_protocol::response::{FollowerStatus, MessageCounts, Obstacle, Role, 
 use super::exposition::{Exposition, seconds};
 use crate::event_loop::figures::{ClientFigures, Figures};
 use crate::net::tls::CertificateFigures;
-use crate::node::{CallFigures, CallGroup};
+use crate::node::{CallFigures, CallGroup, ShardFigures, ShardWait};
 
 /// All metrics of a node, in Prometheus' text format. `tls` is `None` if the node does not use TLS.
 pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> String {
@@ -28,6 +28,9 @@ pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> Str
     requests(&mut text, calls);
     log(&mut text, status);
     store(&mut text, status, figures.expiry);
+    if let Some(its) = &figures.shard {
+        shard(&mut text, its, calls);
+    }
     followers(&mut text, status);
     text.into_text()
 }
@@ -221,6 +224,30 @@ fn store(text: &mut Exposition, status: &Status<'_>, (expiring, expired): (u64, 
     }
     text.counter("quorate_expired_keys_total", "Keys that were removed because of their deadline.")
         .value(expired);
+}
+
+fn shard(text: &mut Exposition, shard: &ShardFigures, calls: &CallFigures) {
+    text.gauge("quorate_shard", "The number of this node's shard.").value(shard.id);
+    let mut slots = text.gauge("quorate_shard_slots", "Slots that the shard owns. One origin has 16384.");
+    if let Some(origin) = shard.origin {
+        slots.labelled(&[("origin", origin.to_string().as_str())], shard.slots);
+    }
+    let mut waits =
+        text.gauge("quorate_shard_waiting", "Whether the shard serves no key until this command.");
+    for (command, wait) in [("add", ShardWait::Add), ("repair", ShardWait::Repair)] {
+        waits.labelled(&[("command", command)], u8::from(shard.wait == Some(wait)));
+    }
+    text.gauge("quorate_shard_move_age_seconds", "The age of the open move; 0 if there is none.")
+        .value(seconds(shard.move_age.as_micros() as u64));
+    text.gauge("quorate_shard_move_pages", "Pages of keys that the open move has copied.")
+        .value(shard.move_pages);
+    text.gauge("quorate_shard_sweeping", "Whether the shard removes keys of slots that it does not own.")
+        .value(u8::from(shard.is_sweeping));
+    text.counter("quorate_shard_moved_total", "Requests that were refused as those of another shard.")
+        .value(calls.moved);
+    let mut batches = text.counter("quorate_shard_batches_across_slots_total", "Batches with several slots.");
+    batches.labelled(&[("outcome", "accepted")], shard.batches_across_slots);
+    batches.labelled(&[("outcome", "refused")], calls.across_slots);
 }
 
 /// What the leader knows of its followers. Other nodes have no values here.

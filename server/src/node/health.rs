@@ -11,6 +11,29 @@ use quorate_protocol::response::Obstacle;
 use super::base::Base;
 use crate::replica::Replica;
 
+/// The command for which a shard waits before it serves keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ShardWait {
+    Add,
+    Repair,
+}
+
+impl ShardWait {
+    pub(super) fn of(base: &Base) -> Option<Self> {
+        match base.storage.store.shard() {
+            None => (base.shard != 1).then_some(Self::Add),
+            Some(own) => own.is_restored().then_some(Self::Repair),
+        }
+    }
+
+    pub(super) fn why(self) -> &'static str {
+        match self {
+            Self::Add => "its shard was not added yet: run 'quorate shards add'",
+            Self::Repair => "its shard was restored from a backup: run 'quorate shards repair'",
+        }
+    }
+}
+
 pub(super) fn of_forming(base: &Base) -> Health {
     judge(base, base.members.formation.nodes(), false, Vec::new())
 }
@@ -27,6 +50,11 @@ pub(super) fn of_running(base: &Base, replica: &Replica) -> Health {
             None => "this node was removed from the cluster: stop it".into(),
         };
         problems.push(Problem::new(ProblemKind::NotMember, None, text));
+    }
+    // Without a leader, the node may not have applied the entry that has ended the wait.
+    if let Some(wait) = ShardWait::of(base).filter(|_| replica.leader().is_some()) {
+        let text = format!("this node serves no key, as {}", wait.why());
+        problems.push(Problem::new(ProblemKind::ShardWaits, None, text));
     }
     judge(base, replica.nodes(), replica.is_leader(), problems)
 }

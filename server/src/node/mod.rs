@@ -60,9 +60,11 @@ pub(crate) use access::Credentials;
 pub use effects::Effects as Outside;
 pub use effects::{ClientId, Effects};
 pub use events::{Event, NodeError};
+pub(crate) use health::ShardWait;
 pub(crate) use members::{LinkFault, LinkState};
 pub use metrics::Calls;
 pub(crate) use metrics::{CallFigures, CallGroup};
+pub(crate) use moves::ShardFigures;
 pub(crate) use running::Backlog;
 pub use settings::NodeSettings;
 pub(crate) use storage::{Evidence, can_be_repaired, members_at, must_have_log, must_reach_checkpoint};
@@ -199,6 +201,11 @@ impl Node {
     /// The number of keys that have a deadline, and of those that have expired since the store was loaded.
     pub(crate) fn expiry_figures(&self) -> (u64, u64) {
         (self.base.storage.store.expiring_keys(), self.base.storage.store.expired_keys())
+    }
+
+    /// The figures of this node's shard; none if its cluster is no shard, and is not to become one.
+    pub(crate) fn shard_figures(&self, now: Time) -> Option<ShardFigures> {
+        self.phase.running()?.moves.figures(&self.base, now)
     }
 
     /// Requests that take at least this time are logged as slow; zero if none are logged.

@@ -7,7 +7,7 @@ use quorate_protocol::request::SessionSequence;
 use quorate_protocol::shard;
 
 use super::text::{self, quoted};
-use crate::store::mutation;
+use crate::store::{Shard, mutation};
 
 const UNKNOWN: &str = "unknown to this release";
 
@@ -89,6 +89,9 @@ fn write(session: Option<SessionSequence>, write: &Write<'_>, full: bool) -> Str
 }
 
 pub(super) fn item(Item { key, record }: &Item<'_>, full: bool) -> String {
+    if let Some(shard) = Shard::id_in(key, record.value) {
+        return format!("{} = the state of shard {shard}, not shown as it has a secret", quoted(key, full));
+    }
     let mut text = format!("{} = {}", quoted(key, full), quoted(record.value, full));
     if record.kind != ValueKind::STRING {
         text += &format!(" of kind {}", record.kind.0);

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_protocol::entry;
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Incarnation, Index, limits, user};
 
 use super::manifest::Manifest;
@@ -28,7 +29,7 @@ use crate::disk::Disk;
 use crate::log::inspect::{check_order, open_read_only};
 use crate::log::{Log, LogSettings};
 use crate::replica::{Promise, Terms};
-use crate::store::Store;
+use crate::store::{Shard, Store};
 
 /// The maximum number of bytes that are read from the log at once.
 const READ_BYTES: usize = 4 << 20;
@@ -47,12 +48,16 @@ pub struct Restored {
 }
 
 impl Restored {
-    pub(crate) fn has_users(&self, disk: &dyn Disk, directory: &Path) -> bool {
-        let (index, mut found) = (self.checkpoint.index, false);
+    /// Whether the new cluster has users, and its number if it is a shard.
+    pub(crate) fn users_and_shard(&self, disk: &dyn Disk, directory: &Path) -> (bool, Option<ShardId>) {
+        let (index, mut has_users, mut shard) = (self.checkpoint.index, false, None);
         checkpoint::read_intact(disk, &checkpoint::path(&checkpoints_of(directory), index), index, |item| {
-            found |= matches!(item, Ok(Item::Record(record)) if user::name_of(record.key).is_some());
+            if let Ok(Item::Record(item)) = item {
+                has_users |= user::name_of(item.key).is_some();
+                shard = shard.or(Shard::id_in(item.key, item.record.value));
+            }
         });
-        found
+        (has_users, shard)
     }
 }
 

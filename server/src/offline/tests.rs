@@ -334,8 +334,8 @@ fn users_are_restored_with_their_cluster_unless_they_are_left_out() {
     let without =
         restore_without_users(&real, &from, &without, &settings(), Incarnation(12), 16 << 10).unwrap();
     assert_eq!((with.checkpoint.keys, without.checkpoint.keys), (2, 1));
-    assert!(with.has_users(&RealDisk, &directory.path().join("with")));
-    assert!(!without.has_users(&RealDisk, &directory.path().join("without")));
+    assert_eq!(with.users_and_shard(&RealDisk, &directory.path().join("with")), (true, None));
+    assert_eq!(without.users_and_shard(&RealDisk, &directory.path().join("without")), (false, None));
 }
 
 #[test]

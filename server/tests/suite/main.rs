@@ -21,6 +21,7 @@ mod offline;
 mod recover;
 mod replica_links;
 mod secrets;
+mod shards;
 mod signals;
 mod stored;
 mod strangers;

@@ -18,6 +18,7 @@ use super::health::{follows, leads, live, ready};
 use super::metrics::metrics;
 use crate::event_loop::figures::{ClientFigures, Figures};
 use crate::net::tls::CertificateFigures;
+use crate::node::{ShardFigures, ShardWait};
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()
@@ -140,6 +141,17 @@ fn metrics_of_leader() -> String {
     calls.answers.iter_mut().flatten().zip(1..).for_each(|(answers, count)| *answers = count);
     calls.write_us.saturating_record(100);
     calls.read_us.saturating_record(400);
+    (calls.moved, calls.across_slots) = (41, 42);
+    figures.shard = Some(ShardFigures {
+        id: 2,
+        origin: Some(quorate_protocol::ClusterId([7; 16])),
+        slots: 5461,
+        wait: Some(ShardWait::Repair),
+        is_sweeping: true,
+        move_age: Duration::from_millis(2500),
+        move_pages: 43,
+        batches_across_slots: 44,
+    });
     figures.clients =
         ClientFigures { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
     let tls = CertificateFigures { expiry: Some(1_800_000_000), are_files_wrong: true };

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_protocol::ConfigurationChange;
+use quorate_protocol::shard::{Request, Step};
 use quorate_protocol::user::{self, Right, User};
 
 use super::rights;
@@ -62,15 +63,18 @@ impl AuditLog {
         }
     }
 
-    /// Logs that this leader has begun a change of the leader, the members or n. The change may still fail.
+    /// Logs that this leader has begun a change of the leader, the members, n or the slots. The change may still
+    /// fail.
     pub(super) fn changing(&mut self, user: &str, operation: &Operation<'_>, remote: Option<SocketAddr>) {
+        // Every user may complete a move.
+        let who = if matches!(operation, Operation::Shard(_)) { "a user" } else { "an administrator" };
         if self.changes.has_room() {
             tracing::info!(
                 user,
                 operation = rights::name(operation),
                 change = cluster_change(operation),
                 remote = shown(remote),
-                "an administrator has begun a change of the cluster"
+                "{who} has begun a change of the cluster"
             );
         }
     }
@@ -116,8 +120,8 @@ impl Period {
     }
 }
 
-/// Says in words what an operation changes in the cluster; `None` if it changes neither the leader, the members
-/// nor n.
+/// Says in words what an operation changes in the cluster; `None` if it changes neither the leader, the members,
+/// n nor the slots.
 fn cluster_change(operation: &Operation<'_>) -> Option<String> {
     Some(match operation {
         Operation::Admit { node } => format!("admit node {node}"),
@@ -130,6 +134,15 @@ fn cluster_change(operation: &Operation<'_>) -> Option<String> {
             ConfigurationChange::Promote { node } => format!("let node {node} vote"),
             ConfigurationChange::Remove { node } => format!("remove node {node}"),
             ConfigurationChange::SetQuorum(quorum) => format!("set n to {quorum}"),
+        },
+        Operation::Shard(request) => match &**request {
+            Request::Step(Step::Join { shard, .. }) => format!("become shard {shard}"),
+            Request::Step(Step::Release { id, .. }) => format!("release the slots of move {}", id.number),
+            Request::Step(Step::Take(ticket)) | Request::Take(ticket) => {
+                format!("take the slots of move {} from shard {}", ticket.id.number, ticket.id.from)
+            }
+            Request::Step(Step::Resume { slots, .. }) => format!("serve again, with {} slots", slots.len()),
+            _ => return None,
         },
         _ => return None,
     })

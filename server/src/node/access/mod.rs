@@ -292,8 +292,8 @@ impl Access {
         self.refuse(client, operation).map_or(Ok(()), |why| Err(refusal(why, operation, false)))
     }
 
-    /// Logs who has asked for a change of the leader, the members or n that this node has just begun. A cluster
-    /// without users has no audit lines.
+    /// Logs who has asked for a change of the leader, the members, n or the slots that this node has just begun. A
+    /// cluster without users has no audit lines.
     pub(super) fn audit_change(&mut self, client: ClientId, operation: &Operation<'_>) {
         if self.has_users()
             && let Some(Client { credentials, remote, .. }) = self.clients.get(&client)

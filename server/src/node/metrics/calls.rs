@@ -47,6 +47,9 @@ pub(crate) struct CallFigures {
     /// The same for reads of a key and for the pages of scans. A read that is answered at once counts as 0,
     /// because the clock is read only once for each event.
     pub(crate) read_us: Histogram<u64>,
+    /// Two kinds of the answers that count as refused: those for another shard, and batches across slots.
+    pub(crate) moved: u64,
+    pub(crate) across_slots: u64,
 }
 
 /// The counters and latencies of requests, and the log of slow ones.
@@ -75,6 +78,8 @@ impl CallFigures {
             answers: Default::default(),
             write_us: histograms::of_micros(),
             read_us: histograms::of_micros(),
+            moved: 0,
+            across_slots: 0,
         }
     }
 
@@ -117,6 +122,11 @@ impl Calls {
         let entry = match outcome {
             Outcome::Written { receipt, .. } | Outcome::Stored { receipt } => Some(receipt.index),
             Outcome::Unknown { index, .. } => Some(*index),
+            Outcome::Refused(refusal) => {
+                self.figures.moved += u64::from(refusal.is_moved());
+                self.figures.across_slots += u64::from(refusal.is_across_slots());
+                None
+            }
             _ => None,
         };
         if outcome.is_last() {

@@ -2,6 +2,7 @@
 //! cluster says which come next. `docs/internals/shards.md` tells the whole story.
 
 mod hold;
+mod progress;
 
 use quorate_protocol::extension::Outcome;
 use quorate_protocol::request::Token;
@@ -11,13 +12,17 @@ use quorate_protocol::{Index, Term};
 
 use super::base::{Base, Turn};
 use super::effects::Effects;
+use super::health::ShardWait;
 use super::operation::Operation;
 use super::requester::Requester;
 use super::writes::{Writes, is_across_slots};
 use crate::mutant::{Mutant, is_on};
-use crate::replica::Replica;
+use crate::replica::{Replica, Time};
 use crate::store::Store;
 use hold::Hold;
+use progress::Progress;
+
+pub(crate) use progress::ShardFigures;
 
 /// How many entries of a sweep one tick appends while no client writes. Otherwise it appends one.
 const IDLE_SWEEPS: usize = 8;
@@ -26,6 +31,7 @@ const IDLE_SWEEPS: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     pub(super) hold: Hold,
+    pub(super) progress: Progress,
     /// The last entry of a sweep that this node has appended.
     swept: (Term, Index),
     batches_across_slots: u64,
@@ -73,7 +79,12 @@ impl Moves {
             return Ok(());
         };
         let releases = matches!(step, Step::Release { .. });
+        let changes_owner =
+            releases || matches!(step, Step::Join { .. } | Step::Take(_) | Step::Resume { .. });
         let index = propose(turn, writes, step)?;
+        if changes_owner {
+            turn.base.access.audit_change(requester.client, &Operation::Shard(request.clone().into()));
+        }
         writes.acknowledgements.wait(index, requester, 0);
         if releases {
             // The writes that have waited come after the release now, and are sent on to the target.
@@ -127,10 +138,8 @@ impl Moves {
     ) -> Result<(), Refusal> {
         let why = match base.storage.store.shard() {
             None if base.shard == 1 => return Ok(()),
-            None => "its shard was not added yet: run 'quorate shards add'",
-            Some(own) if own.is_restored() => {
-                "its shard was restored from a backup: run 'quorate shards repair'"
-            }
+            None => ShardWait::Add.why(),
+            Some(own) if own.is_restored() => ShardWait::Repair.why(),
             Some(own) => {
                 if let Operation::Write { write, .. } = operation
                     && !own.is_divided()
@@ -142,6 +151,14 @@ impl Moves {
             }
         };
         if operation.has_slots() { Err(Refusal::NotReady(why.into())) } else { Ok(()) }
+    }
+
+    /// The shard's figures; none if the cluster is no shard, and is not to become one.
+    pub(super) fn figures(&self, base: &Base, now: Time) -> Option<ShardFigures> {
+        Some(ShardFigures {
+            batches_across_slots: self.batches_across_slots,
+            ..self.progress.figures(base, now)?
+        })
     }
 
     fn report(&self, base: &Base, replica: &Replica, requester: Requester, effects: &mut impl Effects) {

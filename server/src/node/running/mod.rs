@@ -29,7 +29,7 @@ pub(super) struct Running {
     pub(super) reads: Reads,
     redirects: Redirects,
     expiry: Expiry,
-    moves: Moves,
+    pub(super) moves: Moves,
     pub(super) administration: Administration,
     /// The term in which this node led at the end of the last turn of the event loop; `None` if it did not
     /// lead.
@@ -261,6 +261,11 @@ impl Running {
         if !is_sweep {
             return;
         }
+        let has_caught_up = match self.replica.is_leader() {
+            true => self.replica.has_applied_earlier_terms(),
+            false => self.reads.freshness.behind(now, &self.replica, base.settings.heartbeat).is_some(),
+        };
+        self.moves.progress.notice(base, now, has_caught_up);
         base.storage.drop_log(&self.replica, effects);
         let turn = &mut Turn { now, replica: &mut self.replica, base };
         administration::admit_caught_up(turn);

@@ -136,6 +136,7 @@ impl Running {
                     self.end_forbidden_watches(base, now, effects);
                 }
                 if let Applied::Stepped { divides } = applied {
+                    self.moves.progress.notice(base, now, false);
                     self.answer_stepped(base, entry.index, effects);
                     if divides {
                         self.end_forbidden_watches(base, now, effects);

@@ -13,11 +13,10 @@ mod copy;
 mod eras;
 mod steps;
 
-use quorate_protocol::Index;
 use quorate_protocol::extension::{Record, Write};
 use quorate_protocol::request::{Range, RangeEnd, Token};
 use quorate_protocol::shard::{self, Map, Move, Secret, ShardId, Slots, State, slot_of};
-use quorate_protocol::{parse, user};
+use quorate_protocol::{ClusterId, Index, parse, user};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +57,16 @@ impl Shard {
     /// The shard's number.
     pub fn id(&self) -> ShardId {
         self.standing.id
+    }
+
+    /// The shard's number, if this is the key that has it. Its value also has the secret of a move.
+    pub(crate) fn id_in(key: &[u8], value: &[u8]) -> Option<ShardId> {
+        (key == STANDING_KEY).then(|| parse(value).ok()).flatten().map(|standing: Standing| standing.id)
+    }
+
+    /// The cluster that was the first shard.
+    pub(crate) fn origin(&self) -> ClusterId {
+        self.map.origin()
     }
 
     /// The slots that the shard owns.

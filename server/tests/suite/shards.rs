@@ -1,0 +1,165 @@
+//! What operators see of shards: logs, health, metrics and the offline tools, with real nodes.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use quorate_client::shard::Slots;
+use quorate_client::{Client, ProblemKind};
+use quorate_protocol::request::{Consistency, Operation};
+use quorate_protocol::user::{Right, User, key_of};
+use smol::block_on;
+
+use crate::support::http::get;
+use crate::support::{Addresses, PATIENCE, PROGRAM, Raw, Server, command, request, wait_for};
+
+/// A cluster of one node.
+struct Node {
+    server: Server,
+    clients: SocketAddr,
+    http: SocketAddr,
+    _addresses: Addresses,
+}
+
+impl Node {
+    fn start(directory: &Path, data: &str, more: &[&str]) -> Self {
+        let addresses = Addresses::take();
+        let (clients, http) = (addresses.client(1), addresses.client(9));
+        let mut command = command(PROGRAM);
+        command.args(["--data", data, "--listen", &clients.to_string(), "--http", &http.to_string()]);
+        command.args(more).current_dir(directory);
+        let server = Server::start(command, &directory.join(format!("{data}.log")));
+        server.wait_logged("at http://");
+        wait_for("a node that is ready", || (get(http, "/readyz").0 == 200).then_some(()));
+        Self { server, clients, http, _addresses: addresses }
+    }
+
+    fn client(&self) -> Client {
+        Client::connect([self.clients.to_string()]).unwrap().with_deadline(PATIENCE)
+    }
+
+    fn wait_metric(&self, start: &str, value: u32) {
+        let is_it = |line: &str| line.starts_with(start) && line.ends_with(&format!(" {value}"));
+        wait_for(&format!("{start} {value}"), || {
+            get(self.http, "/metrics").1.lines().any(is_it).then_some(())
+        });
+    }
+
+    fn waits(&self) -> bool {
+        block_on(self.client().health()).unwrap().problem(ProblemKind::ShardWaits).is_some()
+    }
+}
+
+fn tool(directory: &Path, arguments: &str) -> String {
+    let output = command(PROGRAM).args(arguments.split(' ')).current_dir(directory).output().unwrap();
+    assert!(output.status.success(), "{arguments}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The slots with the key "a", and without "b".
+fn upper_slots() -> Slots {
+    Slots::from(15_000..16_000)
+}
+
+#[test]
+fn logs_health_and_metrics_follow_a_shard_from_its_start_through_a_move() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    fs::write(directory.join("two.toml"), "shard = 2\n").unwrap();
+    let (one, two) =
+        (Node::start(directory, "one", &[]), Node::start(directory, "two", &["--config", "two.toml"]));
+    two.server.wait_logged("this node serves no key, as its shard was not added yet");
+    two.wait_metric("quorate_shard_waiting{command=\"add\"}", 1);
+    assert!(two.waits() && !one.waits());
+    assert!(!get(one.http, "/metrics").1.contains("shard") && !one.server.log().contains("shard"));
+
+    let client = one.client();
+    block_on(client.shards().add([two.clients.to_string()])).unwrap();
+    one.server.wait_logged("this node belongs to shard 1, which owns 16384 slots");
+    two.server.wait_logged("this node belongs to shard 2, which owns 0 slots");
+    assert!(!two.waits());
+    let across = || block_on(client.batch_of([client.set("a", "1"), client.set("b", "2")]));
+    across().unwrap();
+    one.wait_metric("quorate_shard_batches_across_slots_total{outcome=\"accepted\"}", 1);
+
+    block_on(client.shards().force(true).move_slots(&upper_slots(), 2)).unwrap();
+    for (node, what) in
+        [(&one, "has begun"), (&one, "is released"), (&one, "is done"), (&two, "is done: this")]
+    {
+        node.server.wait_logged(&format!("of 1000 slots from shard 1 to shard 2 {what}"));
+    }
+    one.server.wait_logged("the sweep has ended");
+    one.wait_metric("quorate_shard_slots{origin=", 15_384);
+    two.wait_metric("quorate_shard_slots{origin=", 1000);
+    two.wait_metric("quorate_shard ", 2);
+    two.wait_metric("quorate_shard_move_age_seconds", 0);
+    let mut raw = Raw::client(one.clients);
+    raw.send(&request(1, Operation::Get { consistency: Consistency::Local, key: b"a" }));
+    one.wait_metric("quorate_shard_moved_total", 1);
+    one.wait_metric("quorate_reads_total{outcome=\"refused\"}", 1);
+
+    drop(two);
+    let two = Node::start(directory, "two", &["--shard", "3"]);
+    two.server.wait_logged("--shard is 3, but the data is that of shard 2");
+    let log = two.server.log();
+    assert!(
+        log.contains("owns 1000 slots") && !log.contains("has begun") && !log.contains("no key"),
+        "{log}"
+    );
+}
+
+#[test]
+fn the_audit_log_names_who_has_changed_the_slots() {
+    let directory = tempfile::tempdir().unwrap();
+    let one = Node::start(directory.path(), "one", &[]);
+    let two = Node::start(directory.path(), "two", &["--shard", "2"]);
+    let token = format!("root.{}", "R".repeat(43));
+    let root = Client::builder().servers([one.clients.to_string()]).deadline(PATIENCE).token(&token);
+    let root = root.connect().unwrap();
+    let user =
+        User { tokens: vec![*blake3::hash(token.as_bytes()).as_bytes()], rights: vec![Right::Administer] };
+    block_on(root.set(key_of("root"), user.to_value())).unwrap();
+    block_on(root.shards().add([two.clients.to_string()])).unwrap();
+    block_on(root.shards().move_slots(&upper_slots(), 2)).unwrap();
+    for (node, change) in [(&two, "become shard 2"), (&one, "release the slots"), (&two, "take the slots")] {
+        node.server.wait_logged(&format!("user=\"root\" operation=\"shards\" change=\"{change}"));
+    }
+}
+
+#[test]
+fn a_shard_that_is_restored_or_recovered_says_that_it_waits_for_a_repair() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let (one, two) = (Node::start(directory, "one", &[]), Node::start(directory, "two", &["--shard", "2"]));
+    let client = one.client();
+    // So the revision of the key is above all indexes of shard 2.
+    (0..30).for_each(|_| _ = block_on(client.set("a", "kept")).unwrap());
+    block_on(client.shards().add([two.clients.to_string()])).unwrap();
+    block_on(client.shards().move_slots(&upper_slots(), 2)).unwrap();
+    tool(directory, "backup two backup");
+    assert!(tool(directory, "dump backup").contains("takes the slots of move"));
+    drop(two);
+
+    let recover = "recover two --as-single --confirm quorate --output recovered";
+    for (making, data) in [("restore backup --data restored", "restored"), (recover, "recovered")] {
+        let said = tool(directory, making);
+        assert!(
+            said.contains("This is shard 2") && said.contains("'quorate shards repair HOST:PORT'"),
+            "{said}"
+        );
+        assert!(tool(directory, &format!("check {data}")).contains("nothing is wrong"));
+        let dumped = tool(directory, &format!("dump {data} --full --checkpoint"));
+        assert!(
+            dumped.contains("\"a\" = \"kept\"") && dumped.contains("standing\" = the state of shard 2"),
+            "{dumped}"
+        );
+
+        let two = Node::start(directory, data, &[]);
+        two.server.wait_logged("this node serves no key, as its shard was restored");
+        two.wait_metric("quorate_shard_waiting{command=\"repair\"}", 1);
+        assert!(two.waits());
+        block_on(client.shards().repair(&[two.clients.to_string()], false)).unwrap();
+        two.server.wait_logged("the shard serves again, with 1000 slots");
+        assert_eq!(block_on(client.get("a")).unwrap().value.unwrap().value, b"kept");
+    }
+}
