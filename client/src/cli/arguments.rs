@@ -1,6 +1,7 @@
 //! The command-line arguments of `quorate`.
 
 mod keys;
+mod shards;
 mod users;
 
 use std::ffi::OsString;
@@ -12,14 +13,16 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorate_command_line::reference::Reference;
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::has_token;
 
 pub(super) use self::keys::{Conditions, LockArguments, TimeToLive};
 use self::keys::{time_to_live, time_to_live_or_none};
+pub(super) use self::shards::ShardsCommand;
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
 use crate::api::address;
-use crate::{Acks, Error, Expected, NodeId, SessionToken, limits};
+use crate::{Acks, Error, Expected, InvalidToken, NodeId, SessionToken, WatchPosition, limits};
 
 /// The heading of the options that every command accepts.
 const EVERYWHERE: &str = "Options of every command";
@@ -64,6 +67,11 @@ pub(super) struct Arguments {
     /// QUORATE_TOKEN]
     #[arg(long, value_name = "FILE", global = true, help_heading = EVERYWHERE)]
     pub(super) token_file: Option<PathBuf>,
+
+    /// In a sharded cluster: the shard for `status`, `members`, `quorum`, `hand-over` and `admit`, or whose users
+    /// are printed [default: that of --servers; `status` shows all]
+    #[arg(long, value_name = "N", value_parser = shards::shard(), global = true, help_heading = EVERYWHERE)]
+    pub(super) shard: Option<ShardId>,
 
     /// How results are printed
     #[arg(long, value_enum, default_value_t = Format::Text, global = true, help_heading = EVERYWHERE)]
@@ -283,6 +291,16 @@ pub(super) enum Command {
     /// In a cluster with users, a client needs a token, and may only do what its user is allowed to do.
     /// Without users, every client may do everything.
     Users(UsersArguments),
+    /// Print the shards of the cluster, or add, balance and remove them while it runs
+    ///
+    /// Each key belongs to one of 16384 slots, and each slot to one shard, which has nodes of its own. A change
+    /// waits until it is complete, at least 15 s for each step, and prints its progress on standard error. You
+    /// can interrupt or kill it at any time: all keys stay served, and it goes on when you run it again.
+    #[command(after_help = shards::EXAMPLES)]
+    Shards {
+        #[command(subcommand)]
+        command: Option<ShardsCommand>,
+    },
     #[command(flatten)]
     Reference(Reference),
 }
@@ -319,8 +337,8 @@ pub(super) struct WatchArguments {
     pub(super) key: Option<OsString>,
     /// Continue after this token, which an earlier command printed with `--format json` [default:
     /// begin with the next change]
-    #[arg(long, value_name = "TOKEN")]
-    pub(super) after: Option<SessionToken>,
+    #[arg(long, value_name = "TOKEN", value_parser = |text: &str| text.parse::<WatchPosition>().or(Err(InvalidToken)))]
+    pub(super) after: Option<WatchPosition>,
     /// First print each key that is there as a `set`, and then a line `current`. No change is missed in
     /// between
     #[arg(long, conflicts_with = "after")]

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_command_line::message;
 
@@ -152,5 +153,15 @@ pub(super) fn exit_of(error: &Error) -> Exit {
 
 /// Prints a line on standard error. If that fails, the failure is ignored.
 pub(super) fn say(message: impl Display) {
+    say_for_now("");
     message::say(PROGRAM, message);
+}
+
+/// Shows a line on the terminal until the next message replaces it. An empty one only removes the last.
+pub(super) fn say_for_now(message: &str) {
+    static IS_SHOWN: AtomicBool = AtomicBool::new(false);
+    if IS_SHOWN.swap(!message.is_empty(), Ordering::Relaxed) || !message.is_empty() {
+        // This returns to the first column, and erases the line.
+        let _ = io::stderr().write_all(format!("\r\x1b[K{message}").as_bytes());
+    }
 }

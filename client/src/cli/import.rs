@@ -3,7 +3,8 @@
 //! A batch contains the lines that can be read without waiting, and several batches are in flight at once. So
 //! a file is written as fast as the cluster accepts it, and a line typed by a user is written at once. All
 //! batches use one client session. If the outcome of a batch is unknown, the client sends the batch again,
-//! and the session ensures that it is applied only once.
+//! and the session ensures that it is applied only once. In a sharded cluster, a batch becomes one write for each
+//! of its slots, and counts as written when all of them are.
 //!
 //! # Invariants
 //!
@@ -43,6 +44,9 @@ const BATCH_BYTES_MAX: usize = 128 << 10;
 
 /// The most batches in flight at the same time.
 const FLIGHTS_MAX: usize = 64;
+
+/// The same in a sharded cluster. There each line may be a write, and all must end within the time limit.
+const SHARDED_FLIGHTS_MAX: usize = 8;
 
 /// While the batches in flight contain this many bytes of keys and values, no further batch is sent.
 const FLIGHT_BYTES: usize = 8 << 20;
@@ -311,7 +315,8 @@ impl<'a> Import<'a> {
     }
 
     fn has_room(&self) -> bool {
-        self.flights.len() < FLIGHTS_MAX
+        let is_plain = self.client.handle.routing.router.is_plain();
+        self.flights.len() < if is_plain { FLIGHTS_MAX } else { SHARDED_FLIGHTS_MAX }
             && self.flight_bytes < FLIGHT_BYTES
             && !self.batch.pairs.iter().any(|pair| self.keys.contains(&pair.key))
     }
@@ -362,8 +367,8 @@ async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<(), Unwri
     let (mut written, mut lines_max) = (0, pairs.len());
     while written < pairs.len() {
         let lines = lines_max.min(pairs.len() - written);
-        let part = pairs[written..written + lines].iter().map(|pair| set(&client, pair));
-        let result = client.batch_of(part).await;
+        let part = &pairs[written..written + lines];
+        let result = client.write_batches(part, |pair| &pair.key, |pair| set(&client, pair)).await;
         match result {
             Ok(_) => written += lines,
             Err(error) if lines > 1 && may_concern_one_line(&error) => lines_max = lines.div_ceil(2),

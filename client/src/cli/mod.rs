@@ -16,6 +16,7 @@ mod lock;
 mod members;
 mod output;
 mod safety;
+mod shards;
 mod signals;
 mod status;
 mod token;
@@ -24,8 +25,9 @@ mod watch;
 mod write;
 
 use std::env;
+use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
-use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::process::ExitCode;
 
 use quorate_command_line::arguments::{print, unknown_variables};
@@ -36,6 +38,7 @@ use quorate_tls::{Owner, Tls};
 use self::arguments::{Arguments, Command, Format, Freshness, ReadConsistency};
 use self::exit::{Exit, Failure, PROGRAM, absent, exit_of, printed, say};
 use self::output::Kind;
+use self::shards::choice;
 use self::signals::unless_interrupted;
 use crate::cluster::deadline::Deadline;
 use crate::{Builder, Client, Consistency, Entry, Error, NodeId, Role, Scan, SessionToken, prefix};
@@ -51,7 +54,7 @@ pub fn main() -> ExitCode {
     if let Some(code) = lock::keeper::main() {
         return code;
     }
-    let arguments = match arguments::parse(env::args_os().collect()) {
+    let mut arguments = match arguments::parse(env::args_os().collect()) {
         Ok(arguments) => arguments,
         // A request for help also ends here, with exit code 0.
         Err(answer) => match print(&answer) {
@@ -63,7 +66,8 @@ pub fn main() -> ExitCode {
         unknown_variables::<Arguments>().iter().for_each(say);
     }
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let done = smol::block_on(run(&arguments, &mut out)).and_then(|code| Ok(out.flush().map(|()| code)?));
+    let done =
+        smol::block_on(run(&mut arguments, &mut out)).and_then(|code| Ok(out.flush().map(|()| code)?));
     match done {
         Ok(code) => code,
         Err(Failure { exit: Exit::ReaderGone, .. }) => ExitCode::SUCCESS,
@@ -80,7 +84,7 @@ fn report(failure: Failure) -> ExitCode {
     ExitCode::from(failure.exit as u8)
 }
 
-async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<ExitCode, Failure> {
+async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode, Failure> {
     if let Command::Reference(reference) = &arguments.command {
         return print_reference(reference, out).map(|()| ExitCode::SUCCESS);
     }
@@ -93,8 +97,17 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<ExitCode, Fa
         tls.warning().iter().for_each(say);
     }
     let token = token::find(arguments.token_file.as_deref())?;
-    if let Command::Status { verbose } = &arguments.command {
-        return status::run(arguments, token.as_deref(), *verbose, out).await.map(|()| ExitCode::SUCCESS);
+    if let Command::Status { verbose } = arguments.command {
+        if let Some(shard) = arguments.shard {
+            let client = builder(arguments, token.as_deref()).servers(&arguments.servers).connect()?;
+            arguments.servers =
+                client.shards().client_of(shard).await?.handle.shared.settings.servers.clone();
+        }
+        return status::run(arguments, token.as_deref(), verbose, out).await.map(|()| ExitCode::SUCCESS);
+    }
+    // The command may run twice, and standard input can be read only once.
+    if let Command::Set { value, .. } | Command::Cas { value, .. } = &mut arguments.command {
+        *value = OsString::from_vec(write::input(value)?);
     }
     // A session makes it safe to send a write again, but to open and close it takes two more writes. So a
     // command that sets or removes one key has none, and reports an unknown outcome instead.
@@ -108,10 +121,21 @@ async fn run(arguments: &Arguments, out: &mut impl Write) -> Result<ExitCode, Fa
     );
     let builder = builder(arguments, token.as_deref()).servers(&arguments.servers);
     let client = builder.exactly_once(exactly_once).connect()?;
-    let done = match &arguments.command {
-        Command::Lock(lock) => lock::run(&client, lock, arguments.format, out).await,
-        command => run_with(&client, command, arguments.format, out).await.map(|()| ExitCode::SUCCESS),
+    let (command, format) = (&arguments.command, arguments.format);
+    let chosen = choice::choose(&client, arguments.shard, command).await?;
+    let run = async || {
+        match command {
+            Command::Lock(lock) => return lock::run(&client, lock, format, out).await,
+            Command::Shards { command: None } => {
+                status::show_shards(arguments, token.as_deref(), &client, out).await?
+            }
+            Command::Users(users) => users::run(&chosen, users, token.as_deref(), format, out).await?,
+            command => run_with(&chosen, command, format, out).await?,
+        }
+        choice::spread_members(&chosen, command).await;
+        Ok(ExitCode::SUCCESS)
     };
+    let done = choice::at_owner(&client, command, run).await;
     // An import ends its session itself, so that a signal can cut that short.
     if exactly_once && !matches!(arguments.command, Command::Import { .. }) {
         client.close().await;
@@ -127,7 +151,7 @@ async fn run_with(
 ) -> Result<(), Failure> {
     match command {
         Command::Set { key, value, ttl, keep_ttl, conditions, acknowledged, progress } => {
-            let call = client.set(key.as_bytes(), write::input(value)?);
+            let call = client.set(key.as_bytes(), value.as_bytes());
             let call = match ttl {
                 Some(ttl) => call.ttl(*ttl),
                 None if *keep_ttl => call.keep_ttl(),
@@ -148,7 +172,7 @@ async fn run_with(
             write::run(client, Kind::Delete, call, conditions.get(), *acknowledged, format, out).await
         }
         Command::Cas { key, value, revision, acknowledged } => {
-            let call = client.set(key.as_bytes(), write::input(value)?);
+            let call = client.set(key.as_bytes(), value.as_bytes());
             write::run(client, Kind::Set, call, Some((*revision).into()), *acknowledged, format, out).await
         }
         Command::Ttl { key, ttl } => keys::ttl(client, key.as_bytes(), *ttl, format, out).await,
@@ -208,8 +232,12 @@ async fn run_with(
         }
         Command::Members(arguments) => members::run(client, arguments, format, out).await,
         Command::Quorum { quorum } => members::set_quorum(client, *quorum, format, out).await,
-        Command::Users(arguments) => users::run(client, arguments, format, out).await,
-        Command::Status { .. } | Command::Reference(_) | Command::Lock(_) => unreachable!("done above"),
+        Command::Shards { command: Some(command) } => shards::run(client, command, format, out).await,
+        Command::Status { .. }
+        | Command::Reference(_)
+        | Command::Lock(_)
+        | Command::Users(_)
+        | Command::Shards { .. } => unreachable!("done above"),
     }
 }
 

@@ -4,12 +4,15 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use quorate_command_line::duration;
+use quorate_protocol::shard::unmark;
 use serde_json::{Map, Value as Json, json};
 
 use super::arguments::Format;
 use super::lines::{Attributes, escaped, insert_bytes};
 use super::safety::{count, nodes, safety};
-use crate::{Entry, Event, LockGuard, Lookup, NodeId, Receipt, SessionToken, Ttl, WriteResult, Written};
+use crate::{
+    Entry, Event, LockGuard, Lookup, NodeId, Receipt, SessionToken, Ttl, WatchPosition, WriteResult, Written,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
@@ -31,7 +34,7 @@ pub(super) fn written(out: &mut impl Write, format: Format, kind: Kind, written:
                 _ => "",
             };
             let receipt = &written.receipt;
-            let at = format!(" at index {}", receipt.index);
+            let at = format!(" at index {}{}", receipt.index, in_shard(receipt));
             writeln!(out, "{absent}{}", safety(receipt, &at, &nodes(receipt.holders.iter())))
         }
         Format::Json => writeln!(out, "{}", written_json(written)),
@@ -50,7 +53,7 @@ pub(super) fn progress(
         Format::Text => {
             let noun = if copies == 1 { "copy" } else { "copies" };
             let ms = elapsed.as_secs_f64() * 1e3;
-            let safety = safety(receipt, "", &nodes(receipt.holders.iter()));
+            let safety = safety(receipt, &in_shard(receipt), &nodes(receipt.holders.iter()));
             writeln!(out, "{copies} {noun} after {ms:.3} ms: {safety}")
         }
         Format::Json => {
@@ -110,15 +113,22 @@ fn written_json(written: &Written) -> Json {
     json
 }
 
+fn in_shard(receipt: &Receipt) -> String {
+    unmark(receipt.term).1.map(|shard| format!(" in shard {shard}")).unwrap_or_default()
+}
+
 fn receipt_json(receipt: &Receipt) -> Json {
-    json!({
-        "term": receipt.term,
+    let (term, shard) = unmark(receipt.term);
+    let mut json = json!({
+        "term": term,
         "index": receipt.index,
         "holders": receipt.holders.iter().map(NodeId::get).collect::<Vec<_>>(),
         "durability": receipt.durability.to_string(),
         "survives_failover": receipt.survives_failover,
         "survivable_losses": receipt.survivable_losses,
-    })
+    });
+    shard.into_iter().for_each(|shard| json["shard"] = shard.into());
+    json
 }
 
 /// Prints the result of `get`. In text output, `end` follows the value.
@@ -202,7 +212,7 @@ pub(super) fn event(
     out: &mut impl Write,
     format: Format,
     event: &Event,
-    token: Option<SessionToken>,
+    token: Option<WatchPosition>,
 ) -> io::Result<()> {
     if format == Format::Text {
         return match event {

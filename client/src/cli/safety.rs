@@ -10,12 +10,25 @@ pub(super) fn count(number: u64, noun: &str) -> String {
 
 /// Returns `node 1`, `nodes 1 and 2`, or `nodes 1, 2 and 3`.
 pub(super) fn nodes(nodes: impl IntoIterator<Item = NodeId>) -> String {
-    let mut nodes: Vec<_> = nodes.into_iter().map(|node| node.to_string()).collect();
-    match (nodes.pop(), nodes.as_slice()) {
-        (None, _) => "no node".into(),
-        (Some(only), []) => format!("node {only}"),
-        (Some(last), others) => format!("nodes {} and {last}", others.join(", ")),
+    numbered("node", nodes)
+}
+
+/// Like [`nodes`], for any noun.
+pub(super) fn numbered(noun: &str, numbers: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut numbers: Vec<_> = numbers.into_iter().map(|number| number.to_string()).collect();
+    match (numbers.pop(), numbers.as_slice()) {
+        (None, _) => format!("no {noun}"),
+        (Some(only), []) => format!("{noun} {only}"),
+        (Some(last), others) => format!("{noun}s {} and {last}", others.join(", ")),
     }
+}
+
+/// Returns a number of bytes with a suitable unit.
+pub(super) fn size(bytes: u64) -> String {
+    let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| bytes >> bits > 0);
+    unit.map_or(format!("{bytes} B"), |(bits, name)| {
+        format!("{:.1} {name}", bytes as f64 / f64::from(1 << bits))
+    })
 }
 
 /// Describes which nodes have stored a write, and which failures it survives. `at` is a text such as ` at

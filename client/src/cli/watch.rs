@@ -20,7 +20,7 @@ use super::arguments::{Format, WatchArguments};
 use super::exit::{Exit, Failure, say};
 use super::output;
 use super::signals::StopSignals;
-use crate::{Client, Error, Event, Events, Refusal, SessionToken, prefix};
+use crate::{Client, Error, Event, Events, Refusal, WatchPosition, prefix};
 
 /// Prints changes until there were `--count` of them, a signal arrives, or the process that reads standard
 /// output closes the pipe.
@@ -34,7 +34,7 @@ pub(super) async fn run(
         return Err(Error::Invalid(InvalidRequest::EmptyKey).into());
     }
     let mut watch = begin(client, arguments);
-    let mut printed = arguments.after;
+    let mut printed = arguments.after.clone();
     let mut is_counted = false;
     let show = async {
         show(&mut watch, arguments.count, format, out, &mut printed).await.inspect(|()| is_counted = true)
@@ -42,8 +42,8 @@ pub(super) async fn run(
     let ended = told_to_stop().or(reader_gone()).or(show).await;
     match ended {
         // There is no token among the current keys. That is no fault if only some of them were asked for.
-        Ok(()) if is_counted && watch.token().is_none() => Ok(()),
-        Ok(()) => said(watch.token(), ended),
+        Ok(()) if is_counted && watch.position().is_none() => Ok(()),
+        Ok(()) => said(watch.position(), ended),
         Err(Failure { exit: Exit::ReaderGone, .. }) => said(printed, ended),
         Err(failure) => Err(failure),
     }
@@ -55,8 +55,8 @@ fn begin(client: &Client, arguments: &WatchArguments) -> Events {
         Some(key) => client.watch_key(key.as_bytes()),
         None => client.watch(prefix(arguments.prefix.as_bytes())),
     };
-    match arguments.after {
-        Some(token) => watch.after(token).events(),
+    match arguments.after.clone() {
+        Some(token) => watch.after_position(token).events(),
         None if arguments.with_current => watch.with_current(),
         None => watch.events(),
     }
@@ -69,7 +69,7 @@ async fn show(
     count: Option<u64>,
     format: Format,
     out: &mut impl Write,
-    printed: &mut Option<SessionToken>,
+    printed: &mut Option<WatchPosition>,
 ) -> Result<(), Failure> {
     let mut left = count.unwrap_or(u64::MAX);
     while left > 0 {
@@ -78,19 +78,19 @@ async fn show(
             None => {
                 // There is no further change yet, so write the buffered output before waiting.
                 out.flush()?;
-                *printed = watch.token();
+                *printed = watch.position();
                 watch.next().await
             }
         };
         let Some(event) = next else { break };
-        let event = event.map_err(|error| failure(error, watch.token()))?;
-        output::event(out, format, &event, watch.token())?;
+        let event = event.map_err(|error| failure(error, watch.position()))?;
+        output::event(out, format, &event, watch.position())?;
         left -= u64::from(event != Event::Current);
     }
     Ok(out.flush()?)
 }
 
-fn failure(error: Error, token: Option<SessionToken>) -> Failure {
+fn failure(error: Error, token: Option<WatchPosition>) -> Failure {
     let is_useless = matches!(
         error,
         Error::Refused(Refusal::HistoryLost { .. } | Refusal::TokenLost | Refusal::Behind { .. })
@@ -104,7 +104,7 @@ fn failure(error: Error, token: Option<SessionToken>) -> Failure {
     failure
 }
 
-fn said(token: Option<SessionToken>, ended: Result<(), Failure>) -> Result<(), Failure> {
+fn said(token: Option<WatchPosition>, ended: Result<(), Failure>) -> Result<(), Failure> {
     match token {
         Some(token) => say(format_args!("to continue from here, use --after {token}")),
         None => say("the watch ended too early: there is no token to continue from"),

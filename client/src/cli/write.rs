@@ -107,7 +107,9 @@ pub(super) async fn run_with_progress(
 ) -> Result<(), Failure> {
     // Connect to the leader before the write, so that the printed times do not include connecting. The user
     // may lack the right to read the key that it writes.
-    client.get(PROBE_KEY).await?;
+    if client.handle.routing.router.is_plain() {
+        client.get(PROBE_KEY).await?;
+    }
     let mut progress = call.progress();
     let (last, shown) = unless_interrupted(show_copies(&mut progress, format, out), LOOK).await?;
     match (last, progress.result()) {

@@ -57,6 +57,11 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("operator", "members remove 3", "--admin"),
     ("operator", "members replace 3=ADDRESS", "--admin"),
     ("operator", "quorum 3", "--admin"),
+    ("operator", "shards add ADDRESS", "--admin"),
+    ("operator", "shards rebalance", "--admin"),
+    ("operator", "shards move 0 --to 2", "--admin"),
+    ("operator", "shards remove 2", "--admin"),
+    ("operator", "shards repair", "--admin"),
     ("operator", "users", "--admin"),
     ("operator", "users add more", "--admin"),
     ("operator", "users allow app --read b/", "--admin"),
@@ -66,7 +71,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
 ];
 
 /// The commands that need no right.
-const FOR_EVERY_USER: [&str; 2] = ["status", "members"];
+const FOR_EVERY_USER: [&[&str]; 4] = [&["status"], &["members"], &["shards"], &["shards", "slot", "b/1"]];
 
 /// The commands that connect to no node.
 const WITHOUT_CLUSTER: [&str; 2] = ["completions", "man"];
@@ -108,7 +113,8 @@ fn each_command_is_documented_and_was_tried_without_its_right() {
         let command = commands.iter().filter(begins).max_by_key(|command| command.len());
         command.unwrap_or_else(|| panic!("no such command: {line}")).as_str()
     });
-    let known: BTreeSet<&str> = tried.chain(FOR_EVERY_USER).chain(WITHOUT_CLUSTER).collect();
+    let free = FOR_EVERY_USER.map(|words| words[..words.len().min(2)].join(" "));
+    let known: BTreeSet<&str> = tried.chain(free.iter().map(String::as_str)).chain(WITHOUT_CLUSTER).collect();
     assert_eq!(known, commands.iter().map(String::as_str).collect::<BTreeSet<_>>());
 }
 
@@ -167,7 +173,7 @@ fn a_user_without_rights_sees_the_status_and_a_stranger_only_the_members(cluster
     let servers = &servers(cluster);
     let idle = &add(root, servers, &["idle"]);
     for command in FOR_EVERY_USER {
-        quorate_as(idle, servers, &[command]).printed();
+        quorate_as(idle, servers, command).printed();
     }
     // A node that does not know the users yet would answer a stranger.
     cluster.wait_until_ready().unwrap();

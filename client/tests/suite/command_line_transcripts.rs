@@ -10,12 +10,16 @@ use quorate_server::testing::TestCluster;
 
 /// `quorate` talks to `$SERVER`. `$OTHER` is an empty store, and no server listens at `$NOBODY`.
 fn check(transcript: &str, server: &str, world: &dyn Fn(&[&str]) -> String) {
+    check_with(transcript, &[("SERVER", server), ("OTHER", &store()), ("NOBODY", &nobody())], world);
+}
+
+fn check_with(transcript: &str, variables: &[(&str, &str)], world: &dyn Fn(&[&str]) -> String) {
     let directory = tempfile::tempdir().unwrap();
     let shell = Shell {
         program: env!("CARGO_BIN_EXE_quorate"),
         start: r#"QUORATE_SERVERS=${QUORATE_SERVERS-$SERVER} "$PROGRAM" --timeout 20s"#,
         directory: directory.path(),
-        variables: &[("SERVER", server), ("OTHER", &store()), ("NOBODY", &nobody())],
+        variables,
         world,
     };
     shell.check(transcript);
@@ -57,6 +61,13 @@ fn deadlines_conditions_counters_and_locks_print_what_their_transcripts_say() {
         let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
         check(transcript, &servers(&cluster), &|_| String::new());
     }
+}
+
+#[test]
+fn changes_of_shards_print_what_their_transcript_says() {
+    let shards = [1, 2, 3].map(|shard| crate::shards::builder(1).shard(shard).start().unwrap());
+    let [first, second, third] = &shards.each_ref().map(servers);
+    check_with("shards", &[("SERVER", first), ("SECOND", second), ("THIRD", third)], &|_| String::new());
 }
 
 #[test]

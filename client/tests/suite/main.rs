@@ -13,6 +13,7 @@ mod command_line_lock;
 mod command_line_members;
 mod command_line_rights;
 mod command_line_settings;
+mod command_line_shards;
 mod command_line_status;
 mod command_line_transcripts;
 mod command_line_users;

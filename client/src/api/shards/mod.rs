@@ -2,7 +2,7 @@
 
 mod repair;
 pub(super) mod routing;
-mod users;
+pub(crate) mod users;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -68,6 +68,13 @@ impl Shards {
             (Ok(_) | Err(Error::Refused(Refusal::Unsupported(_))), map) | (_, map @ Some(_)) => Ok(map),
             (Err(error), None) => Err(error),
         }
+    }
+
+    /// Asks the cluster whose addresses the application has named what it is.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn own_report(&self) -> Result<Report, Error> {
+        let _open_call = self.client.handle.shared.calls.enter(self.client.deadline)?;
+        self.router().report(HOME, Request::Report, self.client.deadline).await
     }
 
     /// Asks each shard for its state, and waits at most the client's deadline. A cluster without shards counts as

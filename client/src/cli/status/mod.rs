@@ -1,7 +1,7 @@
 //! `quorate status`: asks each node for its own status and health.
 //!
 //! The output begins with the state of the cluster ([`summary`]). With `--verbose`, all counters of each node
-//! follow ([`details`]).
+//! follow ([`details`]). In a sharded cluster it does so for each shard ([`whole`]).
 
 mod details;
 mod json;
@@ -9,6 +9,7 @@ mod rows;
 mod summary;
 #[cfg(test)]
 pub(super) mod tests;
+mod whole;
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Write};
@@ -31,6 +32,8 @@ use crate::{
 };
 
 pub(super) use self::summary::{checkpoint_words, entries_words, time};
+use self::whole::Whole;
+pub(super) use self::whole::show_shards;
 
 /// If a node does not answer within this time, the command checks whether its port refuses connections.
 const PATIENCE: Duration = Duration::from_millis(50);
@@ -85,9 +88,54 @@ pub(super) async fn run(
     verbose: bool,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
+    let (nodes, refusal) = survey(arguments, token, &arguments.servers, arguments.format).await;
+    let whole = if arguments.shard.is_none() { Whole::of(arguments, token, &nodes).await } else { None };
+    let has_answer = nodes.iter().any(|node| node.answer.is_ok());
+    let json = |node: &QueriedServer| {
+        let mut json = json::node(node);
+        if let (Some(whole), Ok(answer)) = (&whole, &node.answer) {
+            (json["shard"], json["whole"]) = (whole.shard_of(answer.cluster).into(), whole.json());
+        }
+        json
+    };
+    match (arguments.format, &whole) {
+        (Format::Text, Some(whole)) => write!(out, "{}", whole.status(verbose))?,
+        // The refusal says everything. A table would only say that no node was reached, which is wrong.
+        (Format::Text, None) if !has_answer && refusal.is_some() => {}
+        (Format::Text, None) => {
+            write!(out, "{}", summary::text(&nodes))?;
+            if verbose {
+                write!(out, "{}", details::text(&nodes))?;
+            }
+        }
+        (Format::Json, _) => match nodes.as_slice() {
+            [node] => writeln!(out, "{}", json(node))?,
+            nodes => writeln!(out, "{}", Json::from_iter(nodes.iter().map(json)))?,
+        },
+    }
+    if let Some(whole) = whole {
+        return whole.reached();
+    }
+    if let Some(message) = summary::different_clusters(&nodes) {
+        return Err(Failure::new(Exit::WrongUse, message));
+    }
+    match refusal {
+        _ if has_answer => Ok(()),
+        Some(refusal) => Err(refusal),
+        None => Err(Failure::new(Exit::Later, no_answer(&nodes))),
+    }
+}
+
+/// Asks the nodes of a cluster. Also returns the first refusal.
+async fn survey(
+    arguments: &Arguments,
+    token: Option<&str>,
+    servers: &[String],
+    format: Format,
+) -> (Vec<QueriedServer>, Option<Failure>) {
     let mut deadline = Deadline::after(arguments.timeout);
     let ask = |server: &str, timeout| smol::spawn(ask(server.into(), builder(arguments, token), timeout));
-    let named = to_ask(&arguments.servers, arguments.format);
+    let named = to_ask(servers, format);
     let asking: Vec<_> = named.map(|server| ask(server, arguments.timeout)).collect();
     let (mut nodes, mut refusal) = (Vec::new(), None);
     for answer in asking {
@@ -96,7 +144,7 @@ pub(super) async fn run(
         refusal = refusal.or(refused);
     }
     // Only a node itself knows its links to the other followers, so the verdict needs the answers of all.
-    if arguments.format == Format::Text && summary::different_clusters(&nodes).is_none() {
+    if format == Format::Text && summary::different_clusters(&nodes).is_none() {
         // A server that hangs may have used up the time.
         let left = deadline.refresh().max(arguments.timeout / 4);
         let others = unasked(&nodes).into_iter().map(|(node, server)| (node, ask(&server, left)));
@@ -113,29 +161,7 @@ pub(super) async fn run(
             nodes.push(QueriedServer { server, is_named: false, answer });
         }
     }
-    let has_answer = nodes.iter().any(|node| node.answer.is_ok());
-    match arguments.format {
-        // The refusal says everything. A table would only say that no node was reached, which is wrong.
-        Format::Text if !has_answer && refusal.is_some() => {}
-        Format::Text => {
-            write!(out, "{}", summary::text(&nodes))?;
-            if verbose {
-                write!(out, "{}", details::text(&nodes))?;
-            }
-        }
-        Format::Json => match nodes.as_slice() {
-            [node] => writeln!(out, "{}", json::node(node))?,
-            nodes => writeln!(out, "{}", Json::from_iter(nodes.iter().map(json::node)))?,
-        },
-    }
-    if let Some(message) = summary::different_clusters(&nodes) {
-        return Err(Failure::new(Exit::WrongUse, message));
-    }
-    match refusal {
-        _ if has_answer => Ok(()),
-        Some(refusal) => Err(refusal),
-        None => Err(Failure::new(Exit::Later, no_answer(&nodes))),
-    }
+    (nodes, refusal)
 }
 
 /// Returns the servers to ask. The text shows a repeated server once. JSON has an element for each server that

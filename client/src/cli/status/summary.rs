@@ -40,6 +40,11 @@ pub(super) fn text(asked: &[QueriedServer]) -> String {
     text
 }
 
+/// Returns the sentence about the servers of one cluster.
+pub(super) fn verdict(asked: &[QueriedServer]) -> String {
+    Cluster::new(&Vec::from_iter(asked)).verdict()
+}
+
 /// Returns a warning if the servers belong to different clusters.
 pub(super) fn different_clusters(asked: &[QueriedServer]) -> Option<String> {
     let clusters = ids(asked).len();

@@ -5,11 +5,15 @@
 
 mod changes;
 mod output;
+mod shards;
 
 use std::io::Write;
 
-use super::arguments::{Format, UsersArguments};
-use super::exit::{Failure, printed};
+use quorate_protocol::user::name_in_token;
+
+use self::changes::Changed;
+use super::arguments::{Format, UsersArguments, UsersChange};
+use super::exit::{Exit, Failure, printed};
 use super::signals::unless_interrupted;
 use crate::Client;
 
@@ -21,12 +25,33 @@ const LOOK: &str = "`quorate users` shows whether it was made; if a token should
 pub(super) async fn run(
     client: &Client,
     arguments: &UsersArguments,
+    token: Option<&str>,
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let Some(change) = &arguments.change else {
         return Ok(output::users(out, format, &changes::all(client).await?)?);
     };
-    let changed = unless_interrupted(changes::make(client, change), LOOK).await?;
-    printed(output::changed(out, format, &changed), out)
+    let Some(first) = shards::first(client).await? else {
+        let changed = unless_interrupted(changes::make(client, change), LOOK).await?;
+        return printed(output::changed(out, format, &changed), out);
+    };
+    let everywhere = async {
+        // If a shard knew only the old token, no token would be valid in all shards, and `repair` needs one.
+        if let UsersChange::NewToken { name, drop_old: true, .. } = change
+            && token.and_then(|token| name_in_token(token.trim())) == Some(name)
+        {
+            shards::copy(&first, Exit::Later, "the old token stays valid, as the new one may be missing in")
+                .await?;
+        }
+        let changed = changes::make(&first, change).await?;
+        // A token is printed only once, so it does not wait for the other shards.
+        let is_token = matches!(changed, Changed::Token { token: Some(_), .. });
+        let early = is_token.then(|| printed(output::changed(out, format, &changed), out));
+        shards::copy(&first, Exit::Unknown, "the change is made, but does not hold yet in").await?;
+        early.unwrap_or_else(|| printed(output::changed(out, format, &changed), out))
+    };
+    let done = unless_interrupted(everywhere, &format!("{LOOK}; then run `quorate shards repair`")).await;
+    first.close().await;
+    done
 }

@@ -12,7 +12,7 @@ use quorate_protocol::{
     Members, NodeId, Quorums, parse,
 };
 
-use super::{Peer, listen, node, not_leader, status, written};
+use super::{Peer, extension_id, listen, node, not_leader, status, unsupported, written};
 
 /// What the leader knows.
 #[derive(Clone)]
@@ -77,7 +77,10 @@ pub(crate) fn cluster(voters: u8, quorum: u8) -> Served {
         thread::spawn(move || {
             let Some(mut peer) = Peer::accept(stream, None, 1024) else { return };
             while let Some(body) = peer.frame() {
-                let request: Request<'_> = parse(&body).unwrap();
+                let Ok(request) = parse::<Request<'_>>(&body) else {
+                    peer.answer(extension_id(&body), unsupported());
+                    continue;
+                };
                 let mut leader = cluster.lock().unwrap();
                 let outcome = leader.carry_out(&request.operation);
                 let hangs = leader.hangs_at_change && !leader.made.is_empty();

@@ -1,0 +1,91 @@
+//! The arguments of `quorate shards`.
+
+use std::ffi::OsString;
+
+use clap::builder::RangedI64ValueParser;
+use clap::{Args, Subcommand};
+use quorate_protocol::shard::{SHARD_MAX, ShardId, Slots};
+
+use super::server;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  quorate shards add 10.0.0.4:7401   add the nodes there as a shard
+  quorate shards rebalance           give each shard the same number of slots
+  quorate shards move 0-99 --to 2    move 100 slots to shard 2
+  quorate shards remove 2            move its slots away, and remove it
+  quorate --shard 2 members          show the members of one shard
+";
+
+#[derive(Subcommand, Debug)]
+pub(in crate::cli) enum ShardsCommand {
+    /// Add an empty cluster as a shard, without slots
+    ///
+    /// Start its nodes with `quorate-server --shard N`, where N is a free number from 2 on, and with the name and
+    /// the certificate authority of this cluster. The shard gets the users of this cluster.
+    #[command(after_help = "Example:\n  quorate shards add 10.0.0.4:7401")]
+    Add {
+        /// The address at which clients reach a node of the new shard
+        #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = server)]
+        nodes: Vec<String>,
+    },
+    /// Move slots until all shards have the same number
+    #[command(after_help = "Example:\n  quorate shards rebalance --dry-run")]
+    Rebalance {
+        /// Print the moves, and make none
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Move slots with their keys to a shard
+    #[command(after_help = "Example:\n  quorate shards move 0-99,200 --to 2")]
+    Move {
+        /// Numbers and ranges from 0 to 16383, with commas between them
+        slots: Slots,
+        /// The number of the shard that gets them
+        #[arg(long, value_name = "N", value_parser = shard())]
+        to: ShardId,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Move all slots of a shard to the others, and remove it
+    #[command(after_help = "Example:\n  quorate shards remove 2")]
+    Remove {
+        /// The number of the shard
+        #[arg(value_name = "N", value_parser = shard())]
+        number: ShardId,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// End open moves, give all shards the same users and addresses, and let restored shards serve
+    ///
+    /// The users are those of the lowest shard that was not restored. After a restore, each slot goes to the
+    /// shard that has its newest keys.
+    #[command(after_help = "Example:\n  quorate shards repair 10.0.0.4:7401")]
+    Repair {
+        /// One address of each shard that was restored from a backup, or that is empty and replaces a lost one
+        #[arg(value_name = "HOST:PORT", value_delimiter = ',', value_parser = server)]
+        restored: Vec<String>,
+        /// Give up the keys of slots that no shard has, and serve these slots empty
+        #[arg(long)]
+        accept_empty: bool,
+    },
+    /// Print the slot of a key, and the shard that has it
+    #[command(after_help = "Example:\n  quorate shards slot '{user/7}/name'")]
+    Slot {
+        /// If the key has a {tag}, only the tag counts
+        key: OsString,
+    },
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(in crate::cli) struct Force {
+    /// Make the first move although applications send batches across slots, which then fail
+    #[arg(long)]
+    pub(in crate::cli) force: bool,
+}
+
+pub(super) fn shard() -> RangedI64ValueParser<ShardId> {
+    clap::value_parser!(ShardId).range(1..=SHARD_MAX.into())
+}

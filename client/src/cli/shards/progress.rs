@@ -1,0 +1,60 @@
+//! Shows on standard error how far a move has come.
+
+use std::io::{self, IsTerminal};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use super::super::exit::{say, say_for_now};
+use super::super::safety::{count, size};
+use super::move_words;
+use crate::model::lock;
+use crate::{MoveProgress, MoveStage};
+
+/// How often the line on a terminal changes, and how often any other reader gets a line.
+const TERMINAL_PAUSE: Duration = Duration::from_millis(100);
+const LOG_PAUSE: Duration = Duration::from_secs(10);
+
+pub(super) struct Progress {
+    is_terminal: bool,
+    shown_at: Mutex<Instant>,
+    moved: Mutex<Vec<MoveProgress>>,
+}
+
+impl Progress {
+    pub(super) fn new() -> Self {
+        Self {
+            is_terminal: io::stderr().is_terminal(),
+            shown_at: Instant::now().into(),
+            moved: Mutex::default(),
+        }
+    }
+
+    pub(super) fn show(&self, step: &MoveProgress) {
+        let (what, keys) = (move_words(step.from, step.to, &step.slots), count(step.keys, "key"));
+        let copied = format!("{keys}, {}", size(step.bytes));
+        let line = match step.stage {
+            MoveStage::Moved => {
+                lock(&self.moved).push(step.clone());
+                return say(format_args!("moved {what}: {copied}"));
+            }
+            MoveStage::Aborted => return say(format_args!("gave up a move of {what}; no key is lost")),
+            MoveStage::Copying => format!("moving {what}: {copied}"),
+            MoveStage::Sweeping => format!("shard {} is removing keys that it does not own", step.from),
+        };
+        let mut shown_at = lock(&self.shown_at);
+        if shown_at.elapsed() >= if self.is_terminal { TERMINAL_PAUSE } else { LOG_PAUSE } {
+            *shown_at = Instant::now();
+            if self.is_terminal { say_for_now(&line) } else { say(line) }
+        }
+    }
+
+    /// Removes the line from the terminal.
+    pub(super) fn end(&self) {
+        say_for_now("");
+    }
+
+    /// The moves that this command has completed.
+    pub(super) fn moved(&self) -> Vec<MoveProgress> {
+        lock(&self.moved).clone()
+    }
+}
