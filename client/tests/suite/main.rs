@@ -38,6 +38,7 @@ mod programs;
 mod proxy;
 mod ranges;
 mod released;
+mod restored_shards;
 mod servers;
 mod session_reads;
 mod shards;

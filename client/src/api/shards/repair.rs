@@ -1,6 +1,7 @@
 //! Brings the shards into agreement after a command was interrupted, or after some were restored from backups.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_protocol::shard::{Location, Request, ShardId, Slots, Standing, Step};
 
@@ -8,6 +9,9 @@ use super::{Shards, users};
 use crate::Error;
 use crate::shards::plan::{Settlement, settle_restored};
 use crate::shards::{HOME, unknown};
+
+/// How long a shard that is to be replaced has to show that it still runs.
+const OLD_SHARD_WAIT: Duration = Duration::from_secs(1);
 
 /// What [`Shards::repair`] has found.
 #[derive(Clone, Debug, Default)]
@@ -89,6 +93,15 @@ impl Shards {
             let known = map.location(report.shard).ok_or_else(|| unknown(report.shard))?;
             if known.cluster == report.cluster {
                 continue;
+            }
+            // Otherwise two clusters would serve the same slots.
+            let within = self.client.deadline.min(OLD_SHARD_WAIT);
+            if self.router().report(report.shard, Request::Report, within).await.is_ok() {
+                return Err(Error::bad_request(format!(
+                    "shard {} still runs at {}: stop its nodes before another cluster replaces it",
+                    report.shard,
+                    known.addresses.join(",")
+                )));
             }
             // The backup of another shard may be older than the removal of this one, or newer.
             let location = Location::new(report.cluster, report.addresses);
