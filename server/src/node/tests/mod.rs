@@ -16,6 +16,7 @@ mod failover;
 mod freshness;
 mod half_formed;
 mod health;
+mod holds;
 mod removal;
 mod repair;
 mod rights;

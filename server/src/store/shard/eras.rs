@@ -57,7 +57,9 @@ impl Eras {
             return Token::default();
         };
         let last = self.list.get(at + 1).map_or(Index::MAX, |next| next.first - 1);
-        Token { index: last.min(token.index - self.list[at].offset), ..token }
+        let index = token.index - self.list[at].offset;
+        // A revision that the offset has skipped is from another log, so it gets a term that no entry has.
+        if index > last { Token { term: 0, index: last } } else { Token { index, ..token } }
     }
 
     /// The slots that the shard had at an entry, if it has `owned` now.

@@ -1,0 +1,142 @@
+//! Tests of a shard's leader during a move. The test is the mover, and the other shard.
+
+use quorate_protocol::extension::{Expiry, Record, ValueKind};
+use quorate_protocol::shard::{
+    self, Copied, Location, Map, MoveId, Page, Slots, Stage, State, Step, slot_of,
+};
+use quorate_protocol::{ClusterId, REPLICA_VERSION, SHARDS_VERSION, STEPS_VERSION};
+
+use super::sessions::{open_session, write_in};
+use super::steps::{put, steps};
+use super::*;
+
+const MOVER: ClientId = 9;
+
+/// Makes the cluster shard 1 of two. It has all slots, or the lower half.
+fn join(has_all: bool) -> Step {
+    let location = |id| Location::new(ClusterId([id; 16]), vec!["host:1".into()]);
+    let mut map = Map::new((1..=if has_all { 1 } else { 2 }).map(location).collect());
+    map.locate(2, &location(2));
+    Step::Join { shard: 1, map, replaces: false }
+}
+
+fn slots(key: &str) -> Slots {
+    slot_of(key.as_bytes()).into_iter().collect()
+}
+
+fn request(step: Step) -> extension::Operation<'static> {
+    extension::Operation::Shard(shard::Request::Step(step))
+}
+
+fn state(answer: &Answer) -> State {
+    let extension::Outcome::Shard(shard::Answer::Report(report)) = answer.result() else { panic!() };
+    report.state.unwrap()
+}
+
+fn step(world: &mut World, step: Step) -> State {
+    state(&world.ask_extension(1, MOVER, request(step)))
+}
+
+/// Begins to move the slot of "key", and reads pages until the hold is complete. Returns the step that releases it.
+fn hold(world: &mut World) -> Step {
+    step(world, join(true));
+    let begin = Step::Begin { slots: slots("key"), to: 2, secret: [7; 16], after: 0 };
+    let id = step(world, begin).moving.unwrap().id;
+    let is_complete = |pages: &u64| {
+        let read = extension::Operation::Shard(shard::Request::Read { id, pages: pages - 1 });
+        let answer = world.ask_extension(1, MOVER, read);
+        matches!(
+            answer.result(),
+            extension::Outcome::Shard(shard::Answer::Page { stage: Stage::Complete, .. })
+        )
+    };
+    Step::Release { id, pages: (1..1000).find(is_complete).unwrap(), target: Token::default() }
+}
+
+fn pass(world: &mut World, ticks: usize) {
+    for _ in 0..ticks {
+        world.advance(HEARTBEAT);
+        world.settle();
+    }
+}
+
+#[test]
+fn a_hold_ends_by_itself_and_its_writes_keep_their_order() {
+    let mut world = World::formed(3, 2);
+    let release = hold(&mut world);
+    (1..=3).for_each(|id| world.request(1, 2, id, set("key", &id.to_string())));
+    world.ask(1, set("other", "does not wait")).receipt();
+    assert_eq!(value(&world.ask(1, get(Consistency::Linearizable, "key"))).1, None);
+    pass(&mut world, 11);
+    let answers = world.answers(1);
+    assert_eq!(answers.iter().map(Answer::id).collect::<Vec<_>>(), [1, 2, 3]);
+    assert!(answers.is_sorted_by_key(|answer| answer.receipt().index));
+    assert_eq!(step(&mut world, release).moving.unwrap().ticket, None, "the target lacks these writes");
+    let found = value(&world.ask(1, get(Consistency::Linearizable, "key"))).1;
+    assert_eq!(found, Some((answers[2].receipt().index, "3".into())));
+}
+
+#[test]
+fn a_write_that_waits_for_a_release_is_sent_on_and_its_session_remembers_that() {
+    let mut world = World::formed(3, 2);
+    let session = open_session(&mut world, 1);
+    let release = hold(&mut world);
+    world.request(1, 2, 1, write_in(session, 1, "late"));
+    world.request_extension(1, MOVER, request(release));
+    world.settle();
+    let answers = world.answers(1);
+    assert!(state(&answers[0]).moving.unwrap().ticket.is_some() && answers[1].refusal().is_moved());
+    assert!(world.ask_without_rest(1, write_in(session, 1, "late")).refusal().is_moved());
+}
+
+#[test]
+fn a_full_source_releases_its_slots_and_says_that_they_have_moved() {
+    let mut world = bounds::with_memory(3, 2, 100 << 10);
+    let session = open_session(&mut world, 1);
+    bounds::fill(&mut world);
+    let large = "v".repeat(2048);
+    assert_eq!(world.ask(1, write_in(session, 1, &large)).refusal(), Obstacle::MemoryFull.into());
+    let release = hold(&mut world);
+    assert!(step(&mut world, release).moving.unwrap().ticket.is_some());
+    let new_session = open_session(&mut world, 1);
+    for write in [set("key", &large), write_in(session, 2, &large), write_in(new_session, 1, &large)] {
+        let refusal = world.ask(1, write).refusal();
+        assert!(refusal.is_moved(), "{refusal}");
+    }
+}
+
+#[test]
+fn the_due_keys_of_a_move_without_a_mover_do_not_keep_others_from_expiring() {
+    let mut world = World::formed(1, 1);
+    step(&mut world, join(false));
+    let id = MoveId { from: 2, number: 1 };
+    step(&mut world, Step::Expect { id, slots: slots("a"), secret: [7; 16] });
+    // One tick examines fewer keys.
+    let (mut page, hidden) = (Page { id, number: 0, bytes: Vec::new() }, 20_000);
+    let record = Some(Record { revision: 1, kind: ValueKind::STRING, deadline: Some(1), value: b"" });
+    (0..hidden).for_each(|at| page.push(&Copied { key: format!("{{a}}{at}").as_bytes(), record }));
+    step(&mut world, Step::Load(page));
+    world.ask_extension(1, 1, steps([put(b"b", Expiry::After(1000))])).result();
+    assert_eq!(world.machine(1).node.store().expiring_keys(), hidden + 1);
+    world.machine(1).effects.wall_clock += 1001;
+    pass(&mut world, 4);
+    let store = world.machine(1).node.store();
+    assert!(store.get(b"b").is_none() && store.expiring_keys() == hidden);
+}
+
+#[test]
+fn a_cluster_becomes_a_shard_only_once_all_members_know_shards() {
+    let mut world = World::formed(3, 2);
+    world.ask_extension(1, 1, steps([put(b"k", Expiry::Never)])).result();
+    world.machine(1).node.note_version(node_id(3), SHARDS_VERSION - 1);
+    let refusal = world.ask_extension(1, MOVER, request(join(true))).refusal();
+    assert!(
+        matches!(&refusal, Refusal::Unsupported(why) if why.contains("node 3 runs an older")),
+        "{refusal}"
+    );
+    assert_eq!(world.machine(1).node.replica_version_min(), STEPS_VERSION);
+    world.machine(1).node.note_version(node_id(3), REPLICA_VERSION);
+    world.request_extension(1, MOVER, request(join(true)));
+    assert_eq!(world.machine(1).node.replica_version_min(), SHARDS_VERSION, "before the entry is committed");
+    assert_eq!(state(&world.only_answer(1)).owned, Slots::all());
+}
