@@ -17,7 +17,7 @@ use super::read::read_at;
 use crate::cluster::deadline::Deadline;
 use crate::cluster::shared::Shared;
 use crate::model::reply::Reply;
-use crate::shards::{Merged, Seen, ShardPage, items_per_shard, merge};
+use crate::shards::{Merged, ShardPage, items_per_shard, merge};
 use crate::{Client, Consistency, Entry, EntryPage, Error, KeyRange, KeyValue, Page, Refusal, SessionToken};
 
 /// The default number of items per page.
@@ -66,7 +66,7 @@ pub struct Entries {
     /// The part of the range that is still to be read; none after the last page.
     rest: Option<KeyRange>,
     items: vec::IntoIter<Entry>,
-    running: Option<CallFuture<'static, (EntryPage, Seen)>>,
+    running: Option<CallFuture<'static, Merged>>,
 }
 
 #[derive(Clone)]
@@ -153,7 +153,16 @@ impl Entries {
     /// See [`Scan::next_page`].
     pub async fn next_page(&mut self) -> Option<Result<EntryPage, Error>> {
         self.items = Default::default();
-        Some(std::future::poll_fn(|cx| self.poll_page(cx)).await?.map(|(page, _)| page))
+        loop {
+            match std::future::poll_fn(|cx| self.poll_page(cx)).await? {
+                Ok(page) if page.entries.is_empty() && page.last.is_some() => {}
+                Ok(Merged { entries, last, seen }) => {
+                    let token = SessionToken(seen.0[0].1);
+                    return Some(Ok(EntryPage { token, entries, more: last.is_some() }));
+                }
+                Err(error) => return Some(Err(error)),
+            }
+        }
     }
 
     /// Returns the next entry; none after the last.
@@ -161,18 +170,16 @@ impl Entries {
         StreamExt::next(self).await
     }
 
-    pub(super) fn poll_page(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<(EntryPage, Seen), Error>>> {
+    /// The next page. It may be empty although more follow.
+    pub(super) fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Merged, Error>>> {
         let Some(rest) = &self.rest else { return Poll::Ready(None) };
         let running =
             self.running.get_or_insert_with(|| Box::pin(self.parameters.clone().page(rest.clone())));
         let page = ready!(running.as_mut().poll(cx));
         self.running = None;
-        if let Ok((page, _)) = &page {
-            self.rest =
-                page.entries.last().filter(|_| page.more).map(|last| self.parameters.beyond(rest, &last.key));
+        if let Ok(page) = &page {
+            let beyond = if self.parameters.reverse { KeyRange::below } else { KeyRange::above };
+            self.rest = page.last.as_ref().map(|last| beyond(rest, last));
         }
         Poll::Ready(Some(page))
     }
@@ -187,7 +194,7 @@ impl Stream for Entries {
                 return Poll::Ready(Some(Ok(item)));
             }
             match ready!(self.poll_page(cx)?) {
-                Some((page, _)) => self.items = page.entries.into_iter(),
+                Some(page) => self.items = page.entries.into_iter(),
                 None => return Poll::Ready(None),
             }
         }
@@ -195,32 +202,20 @@ impl Stream for Entries {
 }
 
 impl Parameters {
-    /// Reads the first page of a range that has items, or its last one.
-    async fn page(self, mut range: KeyRange) -> Result<(EntryPage, Seen), Error> {
-        let (handle, slots) = (&self.client.handle, &self.slots);
+    /// Reads the first page of a range.
+    async fn page(self, range: KeyRange) -> Result<Merged, Error> {
+        let (this, range, handle, slots) = (&self, &range, &self.client.handle, &self.slots);
         let items_max = self.items_per_page.clamp(1, limits::SCAN_ITEMS_MAX);
-        loop {
-            let open_call = handle.shared.calls.enter(self.client.deadline)?;
-            let (this, rest) = (&self, &range);
-            let attempt = |shared, part, consistency, deadline| async move {
-                let items_max = items_per_shard(items_max, &part, slots);
-                let is_plain = handle.routing.router.map().is_none() || slots.is_empty();
-                let (items_max, part) =
-                    if is_plain { (this.items_per_page, None) } else { (items_max, Some(part)) };
-                this.page_at(&shared, rest, items_max, part, consistency, deadline).await
-            };
-            let pages =
-                handle.routing.read(slots, self.client.consistency, open_call.deadline, attempt).await?;
-            let token = SessionToken(pages[0].1.token);
-            match merge(pages, self.reverse, items_max) {
-                Merged { entries, last: Some(last), .. } if entries.is_empty() => {
-                    range = self.beyond(&range, &last)
-                }
-                Merged { entries, last, seen } => {
-                    return Ok((EntryPage { token, entries, more: last.is_some() }, seen));
-                }
-            }
-        }
+        let open_call = handle.shared.calls.enter(self.client.deadline)?;
+        let attempt = |shared, part, consistency, deadline| async move {
+            let items_max = items_per_shard(items_max, &part, slots);
+            let is_plain = handle.routing.router.map().is_none() || slots.is_empty();
+            let (items_max, part) =
+                if is_plain { (this.items_per_page, None) } else { (items_max, Some(part)) };
+            this.page_at(&shared, range, items_max, part, consistency, deadline).await
+        };
+        let pages = handle.routing.read(slots, self.client.consistency, open_call.deadline, attempt).await?;
+        Ok(merge(pages, self.reverse, items_max))
     }
 
     /// Reads a page in one cluster. A shard is told which `slots` it is about.
@@ -264,10 +259,5 @@ impl Parameters {
             entries.iter_mut().for_each(|entry| entry.value = Vec::new());
         }
         Ok(ShardPage { token: token.0, entries, last })
-    }
-
-    /// The part of a range that the scan reaches after `key`.
-    fn beyond(&self, range: &KeyRange, key: &[u8]) -> KeyRange {
-        if self.reverse { range.below(key) } else { range.above(key) }
     }
 }

@@ -115,9 +115,9 @@ impl Client {
             .consistency(Consistency::Linearizable)
             .into_inner();
         let (mut removed, mut began) = (0, None);
-        while let Some((page, seen)) = poll_fn(|cx| scan.poll_page(cx)).await.transpose()? {
+        while let Some(page) = poll_fn(|cx| scan.poll_page(cx)).await.transpose()? {
             // Newer keys are passed over. Otherwise writers could keep the call busy for ever.
-            let began = &*began.get_or_insert(seen);
+            let began = &*began.get_or_insert(page.seen);
             let old = page
                 .entries
                 .iter()

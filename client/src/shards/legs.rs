@@ -20,7 +20,7 @@ use crate::model::token::SessionToken;
 
 /// The legs of a watch. No slot is in two of them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Legs(Vec<(Slots, Token)>);
+pub struct Legs(pub(crate) Vec<(Slots, Token)>);
 
 impl Legs {
     /// Adds a leg.

@@ -42,6 +42,7 @@ mod restored_shards;
 mod servers;
 mod session_reads;
 mod shards;
+mod shards_interrupted;
 mod streams;
 mod table_keys;
 mod tables;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::shard::{Location, Request, ShardId, Slots, Standing, Step};
+use quorate_protocol::shard::{Location, Move, Report, Request, ShardId, Slots, Standing, Step};
 
 use super::{Shards, users};
 use crate::Error;
@@ -43,6 +43,13 @@ impl Shards {
             match report.moving() {
                 // The restored shard has forgotten the move. The other one may have its slots, or still take them.
                 Some(moving) if is_restored(moving.id.from) || is_restored(moving.to) => {
+                    if !accept_empty && has_only_copy(moving, &reports) {
+                        let (from, slots) = (report.shard, &moving.slots);
+                        return Err(Error::bad_request(format!(
+                            "only shard {from} has the latest keys of the slots {slots}, which it has released: back \
+                             up shard {from} now and restore it, too, or give them up with --accept-empty"
+                        )));
+                    }
                     for step in [Step::Abort, Step::Finish, Step::Cancel] {
                         self.mover().step(report.shard, step(moving.id)).await?;
                     }
@@ -124,8 +131,8 @@ impl Shards {
     async fn resume(&self, shards: &[ShardId], accept_empty: bool) -> Result<(Vec<ShardId>, Slots), Error> {
         let (mut states, mut floor) = (BTreeMap::new(), self.known_map()?.last_move(&Slots::all()));
         for shard in shards {
-            // This step goes through the log, so the report is not old. It also spreads the new addresses.
-            let report = self.ask(*shard, Request::Step(Step::Learn((*self.known_map()?).clone()))).await?;
+            // This step goes through the log, so the report is not old. The new addresses may still be refused.
+            let report = self.ask(*shard, Request::Step(Step::Sweep)).await?;
             floor = floor.max(report.token.index);
             states.extend(report.state.map(|state| (*shard, state)));
         }
@@ -150,4 +157,11 @@ impl Shards {
         }
         Ok((slots.into_keys().collect(), lost))
     }
+}
+
+/// Whether a source has released slots that no shard has owned since.
+fn has_only_copy(Move { id, slots, ticket, .. }: &Move, reports: &[Report]) -> bool {
+    let states = reports.iter().filter_map(|report| report.state.as_ref());
+    let later = states.filter(|state| state.map.last_move(slots) >= id.number);
+    ticket.is_some() && !later.fold(slots.clone(), |left, state| left.without(&state.owned)).is_empty()
 }

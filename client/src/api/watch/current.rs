@@ -17,13 +17,14 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::task::{Context, Poll, ready};
 
 use quorate_protocol::Index;
+use quorate_protocol::shard::shard_of;
 
 use super::feed::Subject;
 use super::feeds::Feeds;
 use crate::cluster::call::Detail;
 use crate::model::event::Report;
-use crate::shards::{Place, Seen};
-use crate::{Consistency, Entries, EntryPage, Error, Event, Refusal};
+use crate::shards::{Merged, Place, Seen};
+use crate::{Consistency, Entries, Error, Event, Refusal};
 
 pub(super) struct Current {
     /// The revision that was last reported for each key.
@@ -77,7 +78,12 @@ impl Current {
     /// seen changes that others have not.
     pub(super) fn place(&self, place: Place) -> Option<Place> {
         let place = match (place, self.pages.first()?.seen.single()) {
-            (Place::Token(token), Some(first)) if token.index <= first.index => Place::Token(first),
+            // Until a target has taken the slots, its revisions may be below those that they have had.
+            (Place::Token(token), Some(first))
+                if shard_of(token) == shard_of(first) && token.index <= first.index =>
+            {
+                Place::Token(first)
+            }
             (place, _) => place,
         };
         let has_passed = self.pages.iter().all(|page| place.has_passed(&page.seen));
@@ -89,8 +95,7 @@ impl Current {
     }
 
     /// Reports how the next page differs from what was reported about its keys.
-    fn compare(&mut self, (EntryPage { entries, more, .. }, seen): (EntryPage, Seen)) {
-        let last = entries.last().filter(|_| more).map(|entry| entry.key.clone());
+    fn compare(&mut self, Merged { entries, last, seen }: Merged) {
         let before = self.pages.last().and_then(|page| page.last.as_ref());
         let covered = (before.map_or(Unbounded, Excluded), last.as_ref().map_or(Unbounded, Included));
         let known = self.revisions.range::<Vec<u8>, _>(covered).map(|(key, _)| key);

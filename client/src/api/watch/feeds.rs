@@ -13,10 +13,11 @@ use quorate_protocol::shard::{Departure, ShardId, Slots, Standing, shard_of};
 
 use super::feed::{AtShard, Feed, Subject};
 use crate::api::CallFuture;
+use crate::api::shards::routing::Routing;
 use crate::cluster::call::{Detail, Target};
 use crate::cluster::shared::Shared;
 use crate::model::event::Report;
-use crate::shards::{Legs, Place, unknown};
+use crate::shards::{Legs, Place, join_all, unknown};
 use crate::{Consistency, Error, ErrorKind, Refusal};
 
 pub(super) struct Feeds {
@@ -135,13 +136,8 @@ impl Sharded {
             let (shard, change) = match ready!(self.poll_any(subject, detail, cx)) {
                 (shard, Ok(change)) => (shard, change),
                 (shard, Err(error)) => {
-                    routing.note(&error);
-                    let standing = routing.router.map().and_then(|map| Some(map.location(shard)?.standing));
-                    let after = self.legs.start(shard).map_or(0, |after| after.index);
-                    return Poll::Ready(Err(match standing {
-                        Some(Standing::Removed) => Refusal::HistoryLost { after, oldest: after + 1 }.into(),
-                        _ => error,
-                    }));
+                    let after = self.legs.start(shard).unwrap_or_default();
+                    return Poll::Ready(Err(failed_at(routing, after, error)));
                 }
             };
             let is_wanted = self.legs.wants(shard, change.key(), change.index());
@@ -201,11 +197,12 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
     let begin = |shared, owned, after, target| {
         begin(subject.clone(), detail, after, AtShard { shared, owned, target })
     };
+    let what = if matches!(from, Some(Place::Legs(_))) { "position" } else { "token" };
     let mut legs = Legs::default();
     match &from {
         None => {}
         Some(Place::Token(after)) => legs.add(slots.clone(), *after),
-        Some(Place::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots("position"))?,
+        Some(Place::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots(what))?,
     }
     let is_unknown = |shard: &ShardId| routing.router.map().is_none_or(|map| map.location(*shard).is_none());
     if routing.router.map().is_none() || legs.shards().any(|shard| is_unknown(&shard)) {
@@ -224,20 +221,27 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
             };
             routing.read(&slots, Consistency::Local, deadline, attempt).await?
         }
-        Some(Place::Token(after)) => {
-            let attempt = |target| begin(routing.at(shard_of(after)), slots.clone(), Some(after), target);
-            let mut begun = attempt(Target::Any).await;
-            // The token may be from just before its shard has taken the slots.
-            if begun.as_ref().is_err_and(Error::is_moved) {
-                routing.router.follow(shard_of(after), client.deadline).await?;
-                begun = attempt(Target::Leader).await;
-            }
+        // Each shard confirms its legs, as it may have got the number of a removed one.
+        Some(_) => {
+            let resume = |(slots, after): (Slots, Token)| async move {
+                let attempt = |target| begin(routing.at(shard_of(after)), slots.clone(), Some(after), target);
+                let mut begun = attempt(Target::Any).await;
+                // The token may be from just before its shard has taken the slots.
+                if begun.as_ref().is_err_and(Error::is_moved) {
+                    routing.router.follow(shard_of(after), client.deadline).await?;
+                    begun = attempt(Target::Leader).await;
+                }
+                match begun {
+                    Ok(feed) => Ok((slots, feed)),
+                    Err(error) if error.is_moved() => Err(other_slots(what)),
+                    Err(error) => Err(failed_at(routing, after, error)),
+                }
+            };
             routing.router.doubt();
-            vec![(slots, begun.map_err(|error| if error.is_moved() { other_slots("token") } else { error })?)]
-        }
-        Some(Place::Legs(_)) => {
-            routing.router.doubt();
-            return Ok(Sharded { legs, ..Sharded::default() });
+            join_all(legs.0.into_iter().map(resume).collect())
+                .await
+                .into_iter()
+                .collect::<Result<_, Error>>()?
         }
     };
     let mut sharded = Sharded::default();
@@ -259,6 +263,17 @@ async fn begin(
 ) -> Result<Feed, Error> {
     let mut feed = Feed::new(subject, detail, after, Some(at));
     std::future::poll_fn(|cx| feed.poll_begin(cx)).await.map(|()| feed)
+}
+
+/// The error of a stream that was to go on after this entry. A removed shard may never answer again.
+fn failed_at(routing: &Routing, after: Token, error: Error) -> Error {
+    routing.note(&error);
+    match routing.router.map().and_then(|map| Some(map.location(shard_of(after))?.standing)) {
+        Some(Standing::Removed) => {
+            Refusal::HistoryLost { after: after.index, oldest: after.index.saturating_add(1) }.into()
+        }
+        _ => error,
+    }
 }
 
 fn other_slots(what: &str) -> Error {

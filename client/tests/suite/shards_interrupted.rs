@@ -1,0 +1,152 @@
+//! Moves that stop halfway, and watches that are read while their slots change hands.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+use futures_lite::StreamExt;
+use quorate_client::shard::{Report, Slots, slot_of};
+use quorate_client::{Client, ErrorKind, Event, starting_with};
+use quorate_server::testing::TestCluster;
+use smol::block_on;
+
+use crate::shards::{builder, connect};
+
+fn slot(key: &str) -> Slots {
+    slot_of(key.as_bytes()).into_iter().collect()
+}
+
+/// Two shards, of which the first has all slots.
+fn two() -> ([TestCluster; 2], Client) {
+    let shards = [1, 2].map(|shard| builder(1).shard(shard).start().unwrap());
+    let client = connect(&shards[0]);
+    block_on(client.shards().add(shards[1].addresses())).unwrap();
+    (shards, client)
+}
+
+fn reports(client: &Client) -> Vec<Report> {
+    block_on(client.shards().reports()).unwrap().into_iter().map(|(_, report)| report.unwrap()).collect()
+}
+
+/// Moves the slot of a key to shard 2, and drops the mover once the reports show that it is far enough.
+fn interrupt_move(first: &TestCluster, key: &str, is_far_enough: impl Fn(&[Report]) -> bool) {
+    let (observer, mover, slots) = (connect(first), connect(first).shards().force(true), slot(key));
+    loop {
+        let mut moving = pin!(mover.move_slots(&slots, 2));
+        let is_caught = poll_fn(|cx| match is_far_enough(&reports(&observer)) {
+            true => Poll::Ready(true),
+            false => moving.as_mut().poll(cx).map(|moved| moved.map(|()| false).unwrap()),
+        });
+        if block_on(is_caught) {
+            return;
+        }
+        block_on(mover.move_slots(&slots, 1)).unwrap();
+    }
+}
+
+fn has_released(source: &Report) -> bool {
+    source.moving().is_some_and(|moving| moving.ticket.is_some())
+}
+
+#[test]
+fn a_repair_does_not_remove_the_only_copy_of_released_keys_unless_it_may() {
+    let ([first, second], client) = two();
+    block_on(client.set("k", "the only copy")).unwrap();
+    interrupt_move(&first, "k", |reports| has_released(&reports[0]));
+    drop(second);
+    let empty = builder(1).shard(2).start().unwrap();
+    let client = connect(&first);
+    let refused = block_on(client.shards().repair(&empty.addresses(), false)).unwrap_err();
+    let source = &reports(&client)[0];
+    assert!(has_released(source) && source.keys == 1, "{source:?}");
+    assert!(refused.to_string().contains("back up shard 1"), "{refused}");
+    assert_eq!(block_on(client.shards().repair(&empty.addresses(), true)).unwrap().emptied, slot("k"));
+}
+
+#[test]
+fn a_repair_that_is_refused_sends_no_client_to_the_empty_cluster() {
+    let (shards, empty) = (builder(1).start_shards(2).unwrap(), builder(1).shard(2).start().unwrap());
+    let before = block_on(connect(&shards[0]).shards().map()).unwrap();
+    let refused = block_on(connect(&shards[0]).shards().repair(&empty.addresses(), false)).unwrap_err();
+    assert!(refused.to_string().contains("--accept-empty"), "{refused}");
+    assert_eq!(block_on(connect(&shards[0]).shards().map()).unwrap(), before);
+}
+
+#[test]
+fn current_then_changes_misses_no_key_that_is_written_behind_an_empty_page() {
+    let ([first, _second], client) = two();
+    // Shard 2 keeps hidden copies of these keys. A page of a scan passes over less than half of them.
+    let keys: Vec<_> = (0..17_000).map(|at| format!("{{x}}{at}")).collect();
+    for keys in keys.chunks(1000) {
+        block_on(client.batch_of(keys.iter().map(|key| client.set(key, "")))).unwrap();
+    }
+    block_on(client.shards().move_slots(&slot("other"), 2)).unwrap();
+    interrupt_move(&first, "x", |reports| reports[1].keys == 17_000 && reports[1].moving().is_some());
+    assert_eq!(block_on(client.delete_prefix("{x}")), Ok(17_000));
+    for polls in 1..8 {
+        let (mut events, mut copy, mut left) = (client.watch(..).with_current(), BTreeMap::new(), polls);
+        block_on(poll_fn(|cx| {
+            left -= 1;
+            if left == 0 { Poll::Ready(()) } else { events.poll_next(cx).map(drop) }
+        }));
+        block_on(client.set("a{t}", "")).unwrap();
+        // The second of these comes as a change, and so after all earlier changes of its slot.
+        for key in ["~{t}", "b{t}"] {
+            block_on(client.set(key, "")).unwrap();
+            while !copy.contains_key(key.as_bytes()) {
+                block_on(events.next()).unwrap().unwrap().apply_to(&mut copy);
+            }
+        }
+        assert!(copy.contains_key(&b"a{t}"[..]), "after {polls} polls");
+        block_on(client.delete_range(..)).unwrap();
+    }
+}
+
+#[test]
+fn the_token_of_current_then_changes_does_not_go_back_when_its_key_moves_to_lower_revisions() {
+    let (_shards, client) = two();
+    (0..50).for_each(|_| _ = block_on(client.set("k", "raises the revisions")).unwrap());
+    let mut events = client.watch_key(b"k").with_current();
+    while !matches!(block_on(events.next()).unwrap().unwrap(), Event::Current) {}
+    let reported = block_on(client.set("k", "reported")).unwrap().revision();
+    block_on(events.next()).unwrap().unwrap();
+    block_on(client.shards().move_slots(&slot("k"), 2)).unwrap();
+    block_on(poll_fn(|cx| {
+        assert!(events.poll_next(cx).is_pending());
+        let Some(token) = events.token() else { return Poll::Pending };
+        assert!(token.index() >= reported, "a watch after {token} would repeat the change {reported}");
+        if token.shard() == Some(2) { Poll::Ready(()) } else { Poll::Pending }
+    }));
+}
+
+#[test]
+fn a_position_in_a_removed_shard_is_refused_also_if_another_shard_has_its_number() {
+    let ([first, second], client) = two();
+    block_on(client.shards().move_slots(&slot("k"), 2)).unwrap();
+    let mut watch = client.watch(starting_with("k"));
+    block_on(watch.begin()).unwrap();
+    let position = watch.position().unwrap();
+    block_on(client.set("k", "must not be missed")).unwrap();
+    block_on(client.shards().remove(2)).unwrap();
+    drop((watch, second));
+    let again = builder(1).shard(2).start().unwrap();
+    block_on(client.shards().add(again.addresses())).unwrap();
+    block_on(client.shards().move_slots(&slot("other"), 2)).unwrap();
+    let mut watch = connect(&first).watch(starting_with("k")).after_position(position);
+    assert_ne!(block_on(watch.begin()).unwrap_err().kind(), ErrorKind::Retryable);
+}
+
+#[test]
+fn closing_a_client_ends_its_watches_and_sessions_at_all_shards() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let client = connect(&shards[0]);
+    ["a", "b"].into_iter().for_each(|key| _ = block_on(client.set(key, "")).unwrap());
+    let mut watch = client.watch_key(b"a");
+    block_on(watch.begin()).unwrap();
+    block_on(client.clone().close());
+    assert_eq!(block_on(watch.next()), Some(Err(quorate_client::Error::Closed)));
+    for shard in &shards {
+        assert_eq!(block_on(connect(shard).status(false)).unwrap().view().sessions, 0);
+    }
+}
