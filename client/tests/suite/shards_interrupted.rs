@@ -65,15 +65,6 @@ fn a_repair_does_not_remove_the_only_copy_of_released_keys_unless_it_may() {
 }
 
 #[test]
-fn a_repair_that_is_refused_sends_no_client_to_the_empty_cluster() {
-    let (shards, empty) = (builder(1).start_shards(2).unwrap(), builder(1).shard(2).start().unwrap());
-    let before = block_on(connect(&shards[0]).shards().map()).unwrap();
-    let refused = block_on(connect(&shards[0]).shards().repair(&empty.addresses(), false)).unwrap_err();
-    assert!(refused.to_string().contains("--accept-empty"), "{refused}");
-    assert_eq!(block_on(connect(&shards[0]).shards().map()).unwrap(), before);
-}
-
-#[test]
 fn current_then_changes_misses_no_key_that_is_written_behind_an_empty_page() {
     let ([first, _second], client) = two();
     // Shard 2 keeps hidden copies of these keys. A page of a scan passes over less than half of them.

@@ -131,8 +131,8 @@ impl Shards {
     async fn resume(&self, shards: &[ShardId], accept_empty: bool) -> Result<(Vec<ShardId>, Slots), Error> {
         let (mut states, mut floor) = (BTreeMap::new(), self.known_map()?.last_move(&Slots::all()));
         for shard in shards {
-            // This step goes through the log, so the report is not old. The new addresses may still be refused.
-            let report = self.ask(*shard, Request::Step(Step::Sweep)).await?;
+            // This step goes through the log, so the report is not old. It also spreads the new addresses.
+            let report = self.ask(*shard, Request::Step(Step::Learn((*self.known_map()?).clone()))).await?;
             floor = floor.max(report.token.index);
             states.extend(report.state.map(|state| (*shard, state)));
         }
