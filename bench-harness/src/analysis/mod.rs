@@ -9,4 +9,5 @@ pub mod merge;
 pub(crate) mod names;
 pub(crate) mod predict;
 pub(crate) mod rows;
+pub(crate) mod scale;
 pub(crate) mod versus;

@@ -102,6 +102,7 @@ fn aspects(case: &Case) -> Vec<Aspect> {
         (reads, _) if reads <= 0.0 => "no reads".to_owned(),
         (reads, ReadFrom::Leader) => format!("{} % reads from the leader", percent(reads)),
         (reads, ReadFrom::Followers) => format!("{} % reads from followers", percent(reads)),
+        (reads, ReadFrom::Replicas) => format!("{} % reads from all replicas", percent(reads)),
     };
     let arrivals = match load.arrivals {
         Arrivals::Closed => "closed loop".to_owned(),
@@ -118,6 +119,7 @@ fn aspects(case: &Case) -> Vec<Aspect> {
     vec![
         setting(case.place.is_empty(), case.place.clone()),
         setting(case.system == System::Quorate, system(&case.system)),
+        setting(case.shards.is_none(), counted(case.shards.unwrap_or(1).into(), "shard")),
         setting(false, counted(case.replicas.into(), "replica")),
         setting(false, case.durability.to_string()),
         setting(case.leadership == LeaderSettings::default(), case.leadership.to_string()),
@@ -129,6 +131,10 @@ fn aspects(case: &Case) -> Vec<Aspect> {
         setting(false, format!("{} values", load.value_bytes)),
         setting(has_usual_keys, format!("{} ({})", counted(load.keys, "key"), load.distribution)),
         listed(case.links.iter().map(ToString::to_string).collect(), "no slow links"),
+        listed(
+            case.capacity.iter().map(|its| format!("emulated capacity {its}")).collect(),
+            "no emulated capacity",
+        ),
         listed(faults(false), "no faults"),
         listed(faults(true), "nothing undone"),
         setting(true, format!("measured for {}", format_duration(load.duration))),

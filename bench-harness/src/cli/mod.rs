@@ -32,7 +32,7 @@ use crate::systems::{self, launcher};
 use crate::views::{self, Document, comparison, csv, markdown, prediction, terminal};
 use options::{
     Command, Compare, CompareFormat, Format, Measure, Merge, Options, OutputOptions, ParsedCommandLine,
-    Predict, PredictFormat, QuorumSweep, Versus,
+    Predict, PredictFormat, Versus,
 };
 use output::Output;
 use session::{Session, unfinished_search};
@@ -67,7 +67,12 @@ fn harness(arguments: Vec<OsString>) -> Result<(), Failure> {
     };
     match &options.command {
         None => measure(&options.measure),
-        Some(Command::Quorums(options)) => quorums(options),
+        Some(Command::Quorums(options)) => {
+            run_or_print(options.plan()?, options.dry_run, &options.output_options)
+        }
+        Some(Command::Scale(options)) => {
+            run_or_print(options.plan()?, options.dry_run, &options.output_options)
+        }
         Some(Command::Predict(options)) => predict(options),
         Some(Command::Versus(options)) => versus(options),
         Some(Command::Compare(options)) => compare(options),
@@ -98,13 +103,12 @@ fn measure(options: &Measure) -> Result<(), Failure> {
     run(plan, &options.output_options, options.slo, &access).map(drop)
 }
 
-/// Measures what each quorum of a cluster costs in each place, and what it survives.
-fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
-    let plan = options.plan()?;
-    if options.dry_run {
+/// Carries out a subcommand that only makes a plan.
+fn run_or_print(plan: Plan, dry_run: bool, output_options: &OutputOptions) -> Result<(), Failure> {
+    if dry_run {
         return print(plan.json());
     }
-    run(plan, &options.output_options, None, &Access::default()).map(drop)
+    run(plan, output_options, None, &Access::default()).map(drop)
 }
 
 /// Measures Quorate and other stores in turns.

@@ -53,7 +53,7 @@ impl Stage {
     async fn fill(&mut self, load: &Load, context: &RunContext<'_>) -> anyhow::Result<()> {
         let writes = Load {
             clients: 1,
-            in_flight: FILL_IN_FLIGHT,
+            in_flight: load.keys.min(FILL_IN_FLIGHT.into()) as u32,
             arrivals: Arrivals::Closed,
             reads: 0.0,
             distribution: Distribution::Sequential,

@@ -57,12 +57,13 @@ impl Stage {
         })
     }
 
-    /// Starts the probes, and runs the load without measuring it.
+    /// Starts the probes, limits the nodes to their capacity, and runs the load without measuring it.
     pub(super) async fn warm_up(&mut self, case: &Case, context: &RunContext<'_>) -> Result<(), Failure> {
         if let (Some(nodes), per_second @ 1..) = (self.system.nodes(), case.probes_per_second) {
             let visible = visible::start(nodes, per_second, self.orders.clone())?;
             self.probes = Some((visible, copies::start(nodes, per_second, self.orders.clone())?));
         }
+        self.system.limit(case.capacity)?;
         if context.access.may_change_quorum {
             self.system.settle(case).await?;
         }
@@ -136,6 +137,7 @@ impl Stage {
     }
 
     fn undo_faults(&mut self) -> anyhow::Result<()> {
+        self.system.limit(None)?;
         self.system.cluster().map_or(Ok(()), |cluster| self.faults.undo(cluster))
     }
 

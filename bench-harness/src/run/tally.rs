@@ -242,6 +242,8 @@ impl<'a> Tally<'a> {
             effects: sums.effects,
             turns: self.turns,
             restart: None,
+            shards: Vec::new(),
+            rebalance: None,
         })
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate_client::NodeStatus;
+use quorate_client::load::Control;
 use smol::Timer;
 
 use super::RunContext;
@@ -91,7 +92,7 @@ impl Stage {
             let mut wake = end.min(Instant::now() + LOOK);
             if let Some(tally) = &mut tally {
                 tally.sampler.sample_if_due(since).await;
-                self.inject(tally, since).await?;
+                self.inject(tally, &control, since).await?;
                 wake = self.faults.next_at().map_or(wake, |at| wake.min(since + at)).min(tally.sampler.next);
             }
             Timer::at(wake).await;
@@ -110,8 +111,8 @@ impl Stage {
     }
 
     /// Carries out the faults that are due.
-    async fn inject(&mut self, tally: &mut Tally<'_>, since: Instant) -> anyhow::Result<()> {
-        let (Some(cluster), sampler) = (self.system.cluster(), &mut tally.sampler) else { return Ok(()) };
+    async fn inject(&mut self, tally: &mut Tally<'_>, load: &Control, since: Instant) -> anyhow::Result<()> {
+        let sampler = &mut tally.sampler;
         while let Some(action) =
             self.faults.next_due(since.elapsed(), sampler.leader(), |node| sampler.bytes_behind(node))
         {
@@ -121,11 +122,15 @@ impl Stage {
             sampler.sample_if_due(since).await;
             let stopped = stopped_node(&action);
             let hit_leader = stopped.is_some() && stopped == sampler.leader().or(leader);
-            if let Action::Kill(FaultTarget::Node(node)) = action {
-                tally.killed.extend(cluster.process_id(node).and_then(Sample::of).map(|last| (node, last)));
+            if let (Action::Kill(FaultTarget::Node(node)), Some(cluster)) = (&action, self.system.cluster()) {
+                tally.killed.extend(cluster.process_id(*node).and_then(Sample::of).map(|last| (*node, last)));
             }
             let began = since.elapsed();
-            self.faults.carry_out(&action, cluster)?;
+            match self.system.cluster() {
+                Some(cluster) => self.faults.carry_out(&action, cluster)?,
+                // A plan has no other fault for a system that is not one cluster.
+                None => self.system.add_shard(load.clone(), since)?,
+            }
             let t_s = (since.elapsed().as_secs_f64() * 1e3).ceil() / 1e3;
             sampler.done(&action);
             tally.injected.push(InjectedFault { began, t_s, action, hit_leader });

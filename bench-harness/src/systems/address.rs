@@ -32,6 +32,9 @@ const HTTP_PORTS: u16 = 50;
 /// In a cluster's port range, the other nodes connect to node i at this offset + i.
 const PEER_PORTS: u16 = 100;
 
+/// In a cluster's port range, the proxy through which clients reach node i listens at this offset + i.
+const FRONT_PORTS: u16 = 150;
+
 /// In a cluster's port range, the proxy through which node i reaches node j listens at this offset +
 /// `LINK_PORTS_PER_NODE` × i + j.
 const LINK_PORTS: u16 = 200;
@@ -51,7 +54,7 @@ const ATTEMPTS_PER_PORT: u32 = 4;
 const FIRST_PORTS: u16 = 50;
 
 const _: () = assert!(CLIENT_PORTS + NODES_MAX < HTTP_PORTS && HTTP_PORTS + NODES_MAX < PEER_PORTS);
-const _: () = assert!(PEER_PORTS + NODES_MAX < LINK_PORTS);
+const _: () = assert!(PEER_PORTS + NODES_MAX < FRONT_PORTS && FRONT_PORTS + NODES_MAX < LINK_PORTS);
 // All ports of a cluster must differ and lie in its port range. The last range must end below 65536.
 const _: () = assert!(NODES_MAX < LINK_PORTS_PER_NODE);
 const _: () = assert!(LINK_PORTS + LINK_PORTS_PER_NODE * NODES_MAX + NODES_MAX < PORTS);
@@ -99,6 +102,7 @@ impl Reservation {
             check_free(reservation.client(node))?;
             check_free(reservation.http(node))?;
             check_free(reservation.peer(node))?;
+            check_free(reservation.front(node))?;
             (1..=replicas).try_for_each(|peer| check_free(reservation.link(node, peer)))?;
         }
         Ok(reservation)
@@ -117,6 +121,11 @@ impl Reservation {
     /// The address at which the other nodes connect to a node.
     pub(crate) fn peer(&self, node: u8) -> SocketAddr {
         (self.address, self.first_port + PEER_PORTS + u16::from(node)).into()
+    }
+
+    /// The address of the proxy through which clients reach a node.
+    pub(crate) fn front(&self, node: u8) -> SocketAddr {
+        (self.address, self.first_port + FRONT_PORTS + u16::from(node)).into()
     }
 
     /// The address of the proxy through which node `from` reaches node `to`.

@@ -14,21 +14,21 @@ pub mod resources;
 
 use std::path::Path;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use futures_lite::future;
-use quorate_client::load::Record;
+use quorate_client::load::{Control, Record};
 
 use crate::model::failure::Failure;
-use crate::model::plan::{Case, Load, Plan, System};
+use crate::model::plan::{Capacity, Case, Load, Plan, System};
 use crate::model::report::{Environment, Run, Verified};
 use access::Access;
 use generator::Generator;
 use peers::PeerCluster;
 use quorate::cluster::Cluster;
 use quorate::nodes::Nodes;
-use quorate::{Connected, Started};
+use quorate::{Connected, Sharded, Started};
 
 /// How long restarted servers may take to load their data.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(600);
@@ -56,6 +56,16 @@ pub trait RunningSystem {
 
     /// Fails if a node has ended by itself.
     fn check_running(&mut self) -> anyhow::Result<()>;
+
+    /// Gives each node the emulated capacity of its case, or lifts it.
+    fn limit(&self, _capacity: Option<Capacity>) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    /// Begins to add a shard and to rebalance, under a load whose measured time has begun at `since`.
+    fn add_shard(&mut self, _load: Control, _since: Instant) -> anyhow::Result<()> {
+        bail!("the harness cannot add a shard to this system")
+    }
 
     /// Gives the system the quorum of `case`, and waits until its followers have caught up.
     fn settle<'a>(&'a mut self, _case: &'a Case) -> Pending<'a, ()> {
@@ -87,7 +97,12 @@ pub async fn start(
     access: &Access,
 ) -> Result<Box<dyn RunningSystem>, Failure> {
     Ok(match &case.system {
-        System::Quorate | System::Build(_) => Box::new(Started::start(case, directory, seed, access).await?),
+        System::Quorate if case.shards.is_some() => {
+            Box::new(Sharded::start(case, directory, seed, access).await?)
+        }
+        System::Quorate | System::Build(_) => {
+            Box::new(Started::start(case, 1, directory, seed, access).await?)
+        }
         System::Connected(servers) => Box::new(Connected::connect(servers, access).await?),
         System::Peer(kind) => Box::new(PeerCluster::of_case(*kind, case, directory).await?),
     })

@@ -4,8 +4,10 @@ use std::cmp::Reverse;
 
 use quorate_protocol::Durability;
 
+use super::scale;
 use super::summary::added;
 use crate::analysis::answer::{self, AnswerRow, Group, Line};
+use crate::analysis::scale::lines as scale_lines;
 use crate::model::plan::{Case, System};
 use crate::model::report::{Percentile, Report, Run};
 use crate::model::statistics::{Estimate, PAIRS_MIN};
@@ -14,6 +16,9 @@ use crate::run::slo;
 
 /// The answer in words, for the JSON file: the costs in the first group, and then the most important sentence.
 pub(super) fn sentence(report: &Report) -> String {
+    if let lines @ [_, ..] = &scale_lines(report)[..] {
+        return scale::sentence(lines);
+    }
     let groups = answer::groups(report);
     let Some(group) = groups.first() else { return "Nothing was measured.".to_owned() };
     let costs = group
@@ -26,14 +31,15 @@ pub(super) fn sentence(report: &Report) -> String {
     }
 }
 
-/// The most important sentence: the result of a search, how two builds differ, or which quorum to take.
+/// The most important sentence: the result of a search, how two builds differ, what a rebalance did, or which quorum to take.
 pub(super) fn first(report: &Report, groups: &[Group<'_>]) -> String {
     if let Some(goal) = &report.goal {
         return slo::sentence(goal);
     }
-    let builds: Vec<_> = groups.iter().filter_map(builds).collect();
+    let rebalances = lines(groups).filter_map(|line| scale::rebalance(&line.row));
+    let results: Vec<_> = groups.iter().filter_map(builds).chain(rebalances).collect();
     match &quorums(groups)[..] {
-        _ if !builds.is_empty() => builds.join(" "),
+        _ if !results.is_empty() => results.join(" "),
         [] => String::new(),
         [best, _, ..] if best.node_losses > 0 => format!("Take {}: {}.", name(best), survives(best)),
         [only] => format!("At {}, {}.", name(only), survives(only)),
@@ -189,6 +195,10 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
         (
             lines(groups).any(|line| line.row.case.durability == Durability::Os),
             "With durability os, a machine that loses power or crashes counts as a lost disk.",
+        ),
+        (
+            lines(groups).any(|line| line.row.case.started_shards() > 1 && line.row.case.capacity.is_none()),
+            "All shards share this machine, so more of them need not be faster: see bench-harness scale.",
         ),
         (
             !checks.is_empty() && checks.iter().all(|clean| *clean == Some(true)),

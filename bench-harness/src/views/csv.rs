@@ -96,10 +96,15 @@ const RUN: [Column<Run>; 38] = [
 
 /// Columns that were added in later versions. They come last, so that programs that find a column by its
 /// position keep working.
-const RUN_LAST: [Column<Run>; 3] = [
+const RUN_LAST: [Column<Run>; 8] = [
     ("tls", |run| run.case.tls.to_string()),
     ("without_writes_max_s", |run| optional(run.without_writes_max_s().map(rounded))),
     ("place", |run| run.case.place.clone()),
+    ("shards", |run| optional(run.case.shards)),
+    ("capacity", |run| optional(run.case.capacity)),
+    ("rebalance_s", |run| optional(run.rebalance.map(|its| its.duration_s))),
+    ("rebalance_pause_max_us", |run| optional(run.rebalance.and_then(|its| its.pause_max_us))),
+    ("rebalance_rate_share", |run| optional(run.rebalance.and_then(|its| its.rate_share))),
 ];
 
 const FOLLOWER: [Column<Follower>; 14] = [

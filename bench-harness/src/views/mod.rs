@@ -15,6 +15,7 @@ mod html;
 pub mod markdown;
 pub(crate) mod prediction;
 mod remarks;
+mod scale;
 mod summary;
 pub mod terminal;
 #[cfg(test)]
@@ -28,10 +29,13 @@ pub use document::Document;
 use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::costs::Cost;
 use crate::analysis::rows::rows;
+use crate::analysis::scale::lines;
 use crate::model::report::Report;
 use document::Block;
 
-const TITLE: &str = "What a quorum costs";
+fn title(report: &Report) -> &'static str {
+    if lines(report).is_empty() { "What a quorum costs" } else { "How a cluster scales" }
+}
 
 /// One table and its conclusion. If `verbose`, all details come first, so that the summary can be read without
 /// scrolling.
@@ -42,7 +46,7 @@ pub fn brief(report: &Report, verbose: bool) -> Document {
         details::write(&mut document, report, &rows);
         case::write_all(&mut document, &rows);
         conditions::write(&mut document, report);
-        document.add(Block::Heading(TITLE.to_owned()));
+        document.add(Block::Heading(title(report).to_owned()));
     }
     summary::write(&mut document, report);
     document
@@ -51,7 +55,7 @@ pub fn brief(report: &Report, verbose: bool) -> Document {
 /// The summary and the figures of all cases, for a pull request or a wiki.
 pub fn article(report: &Report) -> Document {
     let mut document = Document::default();
-    document.add(Block::Heading(TITLE.to_owned()));
+    document.add(Block::Heading(title(report).to_owned()));
     summary::write(&mut document, report);
     details::write(&mut document, report, &rows(report));
     document
@@ -73,12 +77,15 @@ pub fn page(report: &Report) -> String {
     conditions::write(&mut document, report);
     let plan = Document(vec![Block::Verbatim(report.plan.json())]);
     document.add(Block::Folded("plan.json".to_owned(), plan));
-    html::render(TITLE, &document)
+    html::render(title(report), &document)
 }
 
 /// The picture with which the page opens, as an SVG file.
 pub fn picture(report: &Report) -> String {
-    html::svg_file(&charts::costs::side_by_side(&answer::groups(report)))
+    html::svg_file(&match &lines(report)[..] {
+        [] => charts::costs::side_by_side(&answer::groups(report)),
+        lines => charts::scale::svg(lines),
+    })
 }
 
 /// The report as it is saved. It begins with the field `answer`, which a harness ignores when it reads a

@@ -1,10 +1,11 @@
 //! The summary of a report: warnings, the picture, one table, and its conclusion.
 
 use super::document::{Block, Document};
-use super::{advice, charts, remarks, versus};
+use super::{advice, charts, remarks, scale, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::costs::Difference;
 use crate::analysis::names::common_settings;
+use crate::analysis::scale::lines;
 use crate::model::figures::{self, Figure};
 use crate::model::plan::{Arrivals, Case, NodeLink};
 use crate::model::report::Report;
@@ -37,6 +38,9 @@ const COLUMNS: [Column; 15] = [
 pub(super) fn write(document: &mut Document, report: &Report) {
     if let Some(figures) = versus::table(report) {
         return document.0.extend(figures.0);
+    }
+    if let lines @ [_, ..] = &lines(report)[..] {
+        return scale::write(document, report, lines);
     }
     let groups = answer::groups(report);
     document.add(Block::Warnings(remarks::warnings(report)));

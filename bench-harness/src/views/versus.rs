@@ -72,7 +72,7 @@ pub fn headline(report: &Report) -> Option<Document> {
     Some(document)
 }
 
-fn warnings(report: &Report) -> Vec<String> {
+pub(super) fn warnings(report: &Report) -> Vec<String> {
     let calls = report.runs.iter().map(Run::calls);
     let failed: u64 = calls.map(|Calls { refused, unknown, .. }| refused + unknown).sum();
     let failed = (failed > 0).then(|| format!("{} failed: --verbose says why.", counted(failed, "call")));
@@ -110,7 +110,7 @@ fn shown(quantity: Quantity, figure: f64) -> String {
     }
 }
 
-fn times(ratio: f64) -> String {
+pub(super) fn times(ratio: f64) -> String {
     format!("{ratio:.2} ×")
 }
 

@@ -48,6 +48,8 @@ fn case(quorum: u8) -> Case {
         faults: Vec::new(),
         probes_per_second: 0,
         preparation: None,
+        shards: None,
+        capacity: None,
     }
 }
 
@@ -98,6 +100,8 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         effects: Vec::new(),
         turns: Vec::new(),
         restart: None,
+        shards: Vec::new(),
+        rebalance: None,
     }
 }
 

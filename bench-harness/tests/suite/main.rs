@@ -11,6 +11,7 @@ mod links;
 mod lost_log;
 mod peers;
 mod runs;
+mod shards;
 mod stored;
 #[path = "../support/mod.rs"]
 mod support;

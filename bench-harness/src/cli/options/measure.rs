@@ -12,7 +12,8 @@ use crate::analysis::fail_if::Condition;
 use crate::model::failure::Failure;
 use crate::model::goal::LatencyGoal;
 use crate::model::plan::{
-    Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Scenario, System, Turns, durability_text,
+    Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Scenario, System,
+    Turns, durability_text,
 };
 use crate::model::units::{parse_bytes, parse_duration};
 use crate::systems::access::{Access, Token};
@@ -41,6 +42,14 @@ pub struct Measure {
     /// Replicas of the cluster, the leader included; a list measures each
     #[arg(long, value_name = "M[,M…]", default_value = "3", value_parser = parse_replicas, help_heading = "Cluster")]
     pub replicas: List<u8>,
+
+    /// Shards, each a cluster of --replicas nodes; a list measures each. Lag is not measured then
+    #[arg(long, value_name = "N[,N…]", help_heading = "Cluster")]
+    pub shards: Option<List<u8>>,
+
+    /// An emulated capacity: what each node can exchange with its clients, each way, such as 2MB/s
+    #[arg(long, value_name = "RATE", help_heading = "Cluster")]
+    pub capacity: Option<Capacity>,
 
     /// Replicas that must hold a write before it is acknowledged, the leader included: a number, a list (1,3), or
     /// "all". Several take turns on one cluster [default: 2, or 1 with one replica]
@@ -252,6 +261,7 @@ impl Measure {
                 }
             }
         }
+        cases = cases.into_iter().flat_map(|case| self.with_shards(case)).collect();
         let mut repeats = self.repeats;
         if cases.len() > 1 && self.can_choose_repeats() {
             repeats = REPEATS;
@@ -294,6 +304,18 @@ impl Measure {
         Ok(quorums)
     }
 
+    /// The case with each number of shards. A shard that a fault adds needs keys to move.
+    fn with_shards(&self, mut case: Case) -> Vec<Case> {
+        let shards = match &self.shards {
+            Some(List(shards)) => &shards[..],
+            None if case.adds_shard() => &[1],
+            None => return vec![case],
+        };
+        case.preparation = case.adds_shard().then_some(Preparation::Fill);
+        case.probes_per_second = if self.load.has("--probes") { case.probes_per_second } else { 0 };
+        shards.iter().map(|shards| Case { shards: Some(*shards), ..case.clone() }).collect()
+    }
+
     fn busy_polls(&self) -> Vec<Option<Duration>> {
         match &self.busy_poll {
             Some(List(times)) => times.iter().copied().map(Some).collect(),
@@ -318,6 +340,7 @@ impl Measure {
             leadership: self.leadership(),
             links: self.link.clone(),
             faults: self.fault.clone(),
+            capacity: self.capacity,
             ..Case::new(replicas, quorum, durability, load)
         };
         if let Some(scenario) = self.scenario {
@@ -327,7 +350,7 @@ impl Measure {
     }
 }
 
-fn parse_replicas(text: &str) -> Result<List<u8>, String> {
+pub(super) fn parse_replicas(text: &str) -> Result<List<u8>, String> {
     let max = limits::REPLICAS_MAX;
     let is_number = |word: &str| word.trim().parse().is_ok_and(|number: u8| (1..=max).contains(&number));
     match text.split(',').all(is_number) {

@@ -10,6 +10,7 @@ mod measure;
 mod plan_file;
 pub(crate) mod predict;
 mod quorums;
+mod scale;
 mod versus;
 mod words;
 
@@ -30,6 +31,7 @@ pub use compare::{Compare, CompareFormat};
 pub use measure::{Measure, OutputOptions};
 pub use predict::{Predict, PredictFormat};
 pub use quorums::QuorumSweep;
+pub use scale::Scale;
 pub use versus::Versus;
 pub use words::{List, Quorum};
 
@@ -47,6 +49,8 @@ const EXAMPLES: &str = "\
 Examples:
   bench-harness quorums
       what each quorum costs on one machine, across zones and across regions
+  bench-harness scale
+      writes and memory over 1, 2 and 4 shards, reads over 1, 3 and 5 replicas
   bench-harness
       3 replicas, quorum 2, 64 clients, 10 s
   bench-harness --quorum all
@@ -63,6 +67,8 @@ Examples:
       how long a follower takes to drain a backlog
   bench-harness --quorum all --scenario leader-kill
       how long writes stop when the leader is killed
+  bench-harness --fault '3s add-shard'
+      how long writes pause while half of the keys move to a new shard
   bench-harness --slo p99=5ms
       the highest rate at which p99 stays below 5 ms
   bench-harness --rate 2000 --fail-if 'p99>5ms'
@@ -84,7 +90,7 @@ Faults are 'WHEN ACTION':
   WHEN    a time since measuring began (3s), or 'behind NODE BYTES': as soon
           as the node lacks this much of the leader's log
   ACTION  pause N, resume N, kill N, restart N, slow-sync N TIME, link N LINK,
-          cut A>B, isolate N, heal
+          cut A>B, isolate N, heal, add-shard
   N       a node's number, leader, or follower (the one with the highest
           number)
   LINK    a delay each way, jitter, bytes per second: 5ms, 5ms±1ms (or
@@ -120,6 +126,8 @@ pub struct Options {
 pub enum Command {
     /// Measure what each quorum costs on one machine, across zones and across regions, in 90 s
     Quorums(QuorumSweep),
+    /// Measure how writes and memory scale with shards, and reads with replicas, in a minute
+    Scale(Scale),
     /// Say which failures a cluster would survive, and how long its writes would take, without measuring it
     Predict(Predict),
     /// Show what changed between two builds or two reports, and whether it may be chance

@@ -101,7 +101,7 @@ impl ClusterOptions {
 const VERSUS_HELP: &str = "\
 Other systems are built in with the features redis, postgres and etcd, or peers for all:
 
-  cargo run --release --features peers -- versus
+  cargo run --profile dist --features peers -- versus
 
 The feature etcd needs protoc to build. The systems must be installed: on Debian, redis-server, postgresql and \
 etcd-server.";

@@ -8,8 +8,8 @@ use quorate_protocol::{Quorums, limits};
 use quorate_server::server::BUSY_POLL_MAX;
 
 use super::{
-    Action, Arrivals, Case, Fault, FaultTarget, Load, PeerKind, Plan, Preparation, System, Trigger, Turns,
-    VERSION,
+    Action, Arrivals, Case, Fault, FaultTarget, Load, PeerKind, Plan, Preparation, ReadFrom, System, Trigger,
+    Turns, VERSION,
 };
 use crate::model::units::{counted, format_duration};
 
@@ -85,7 +85,12 @@ impl Case {
     pub fn check(&self) -> Result<(), String> {
         self.load.check()?;
         range("probes", self.probes_per_second.into(), 0, PROBES_MAX)?;
-        for (option, is_given) in [("--busy-poll", self.busy_poll.is_some()), ("--tls", self.tls)] {
+        self.check_shards()?;
+        for (option, is_given) in [
+            ("--busy-poll", self.busy_poll.is_some()),
+            ("--tls", self.tls),
+            ("--capacity", self.capacity.is_some()),
+        ] {
             if is_given && self.system != System::Quorate {
                 return Err(format!(
                     "{option} needs Quorate nodes that the harness starts: do not combine it with --connect or --target"
@@ -306,12 +311,20 @@ fn range(name: &str, number: u64, min: u64, max: u64) -> Result<(), String> {
 }
 
 /// Checks whether the harness and the nodes are allowed to open enough files for the plan. The harness and
-/// the leader need one socket per client, or two if the load has reads. Without this check, a run would fail
-/// later with an unclear error. `limit` is the shell's limit on open files.
+/// the leader need one socket per client and shard, and more for reads and the proxy. Without this check, a run
+/// would fail later with an unclear error. `limit` is the shell's limit on open files.
 pub fn check_open_files(plan: &Plan, limit: Option<u64>) -> Result<(), String> {
     let clients = plan.most_at_once(|case| case.load.clients.into());
     let reads = plan.cases.iter().any(|case| case.load.reads > 0.0);
-    let needed = clients * if reads { 2 } else { 1 } + OPEN_FILES_SPARE;
+    let sockets = |case: &Case| {
+        let nodes = match case.load.read_from {
+            ReadFrom::Replicas => u64::from(case.replicas) + 1,
+            _ => 1 + u64::from(reads),
+        };
+        let ends = if case.capacity.is_some() { 3 } else { 1 };
+        u64::from(case.load.clients) * u64::from(case.started_shards()) * nodes * ends
+    };
+    let needed = plan.most_at_once(sockets) + OPEN_FILES_SPARE;
     match limit {
         Some(limit) if limit < needed => Err(format!(
             "{} and the nodes need {needed} open files, but this shell allows {limit}: \

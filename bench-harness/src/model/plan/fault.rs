@@ -8,6 +8,7 @@
 //! 3s cut 1>2                  blocks messages from node 1 to node 2, but not from node 2 to node 1
 //! 3s isolate 2                blocks all messages to and from node 2
 //! 3s heal                     gives all links the settings that they had at the start
+//! 3s add-shard                adds a shard, and evens out the slots
 //! behind 2 64MiB resume 2     resumes node 2 as soon as it lacks 64 MiB of the leader's log
 //! ```
 //!
@@ -88,6 +89,8 @@ pub enum Action {
     Isolate(FaultTarget),
     /// Restores all links to the settings that they had at the start.
     Heal,
+    /// Adds a shard, and evens out the slots.
+    AddShard,
 }
 
 impl Action {
@@ -107,7 +110,7 @@ impl Action {
             | Self::Link(node, _)
             | Self::Isolate(node) => vec![*node],
             Self::Cut { from, to } => vec![*from, *to],
-            Self::Heal => Vec::new(),
+            Self::Heal | Self::AddShard => Vec::new(),
         }
     }
 
@@ -133,6 +136,7 @@ impl Action {
             Self::Cut { from, to } => format!("messages from {} to {} blocked", node(*from), node(*to)),
             Self::Isolate(target) => format!("{} cut off from all others", node(*target)),
             Self::Heal => "all links restored".to_owned(),
+            Self::AddShard => "shard added".to_owned(),
         }
     }
 
@@ -149,7 +153,7 @@ impl Action {
             Self::Link(target, settings) => Self::Link(node(*target), *settings),
             Self::Cut { from, to } => Self::Cut { from: node(*from), to: node(*to) },
             Self::Isolate(target) => Self::Isolate(node(*target)),
-            Self::Heal => Self::Heal,
+            Self::Heal | Self::AddShard => self.clone(),
         }
     }
 }
@@ -215,6 +219,7 @@ fn parse_action(words: &[&str]) -> Result<Option<Action>, String> {
         },
         ["isolate", node] => Action::Isolate(parse_node(node)?),
         ["heal"] => Action::Heal,
+        ["add-shard"] => Action::AddShard,
         _ => return Ok(None),
     }))
 }
@@ -261,6 +266,7 @@ impl fmt::Display for Action {
             Self::Cut { from, to } => write!(f, "cut {from}>{to}"),
             Self::Isolate(node) => write!(f, "isolate {node}"),
             Self::Heal => f.write_str("heal"),
+            Self::AddShard => f.write_str("add-shard"),
         }
     }
 }

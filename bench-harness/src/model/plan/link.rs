@@ -1,4 +1,4 @@
-//! The settings of a link, and their text form: `5ms±1ms,10MB/s`.
+//! The settings of a link, and their text form: `5ms±1ms,10MB/s`. The capacity of a node is a link, too.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,6 +27,44 @@ pub struct LinkSettings {
     pub jitter: Duration,
     /// Rate in bytes per second, from 1 kB to 4 GB. None for no limit.
     pub bytes_per_second: Option<u64>,
+}
+
+/// The emulated capacity of a node: the rate of its link to all clients together, each way. So it limits the
+/// writes of a leader and the reads of any replica. The text form is `2MB/s`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Capacity(LinkSettings);
+
+impl Capacity {
+    /// The settings of the link.
+    pub fn link(self) -> LinkSettings {
+        self.0
+    }
+}
+
+impl TryFrom<String> for Capacity {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl FromStr for Capacity {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let bytes = text.strip_suffix("/s").and_then(|bytes| parse_bytes(bytes).ok());
+        let bytes = bytes.ok_or_else(|| format!("{text:?} is not a rate: write for example 2MB/s"))?;
+        let link = LinkSettings { bytes_per_second: Some(bytes), ..LinkSettings::default() };
+        link.check().map(|()| Self(link))
+    }
+}
+
+impl fmt::Display for Capacity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
 impl LinkSettings {

@@ -75,6 +75,8 @@ pub enum ReadFrom {
     Leader,
     /// The followers, which may lack the latest writes
     Followers,
+    /// All replicas in turn, with session reads
+    Replicas,
 }
 
 /// How the key of each call is chosen.
@@ -187,6 +189,7 @@ impl fmt::Display for Load {
             let from = match read_from {
                 ReadFrom::Leader => "the leader",
                 ReadFrom::Followers => "followers",
+                ReadFrom::Replicas => "all replicas",
             };
             write!(f, ", {} % reads from {from}", reads * 100.0)?;
         }

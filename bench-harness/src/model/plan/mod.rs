@@ -15,6 +15,7 @@ mod load;
 mod peer;
 mod place;
 mod scenario;
+mod shards;
 mod turns;
 mod versus;
 
@@ -28,14 +29,14 @@ use serde::{Deserialize, Serialize};
 pub use check::check_open_files;
 pub use fault::{Action, Fault, FaultTarget, Trigger};
 pub use leadership::LeaderSettings;
-pub use link::LinkSettings;
+pub use link::{Capacity, LinkSettings};
 pub use load::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
 pub use peer::PeerKind;
 pub use place::{Place, SlowDisk};
 pub use scenario::Scenario;
 pub use turns::Turns;
 
-use crate::model::units::{format_duration, optional_duration};
+use crate::model::units::{counted, format_duration, optional_duration};
 
 /// Version of the format of plan files.
 pub const VERSION: u32 = 2;
@@ -112,6 +113,12 @@ pub struct Case {
     /// What is done before the load begins. None if the load finds an empty store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preparation: Option<Preparation>,
+    /// Number of shards, each a cluster of `replicas` nodes. With any number, lag is not measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u8>,
+    /// The emulated capacity of each node. None if only the machine limits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
 }
 
 /// What is done to a system before its load begins.
@@ -236,6 +243,8 @@ impl Case {
             faults: Vec::new(),
             probes_per_second: 0,
             preparation: None,
+            shards: None,
+            capacity: None,
         }
     }
 
@@ -293,6 +302,9 @@ impl fmt::Display for Case {
             write!(f, "{system}, ")?;
         }
         write!(f, "quorum {quorum} of {replicas}, {durability}")?;
+        if let Some(shards) = self.shards {
+            write!(f, ", {}", counted(shards.into(), "shard"))?;
+        }
         if let Some(time) = busy_poll {
             write!(f, ", busy poll {}", format_duration(*time))?;
         }

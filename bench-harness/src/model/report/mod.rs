@@ -8,6 +8,7 @@ mod distribution;
 mod environment;
 #[cfg(test)]
 pub(crate) mod sample;
+mod shards;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use distribution::{Distribution, Percentile, Values, tenths};
 pub use environment::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
+pub use shards::{Rebalance, Shard};
 pub use usage::{MachineUsage, Pressure, Usage};
 
 use super::failure::Failure;
@@ -91,7 +93,7 @@ pub struct Run {
     pub generator: Generator,
     /// Calls and latencies in each second of the measured time.
     pub seconds: Vec<Second>,
-    /// Lag of each follower. Empty for systems other than Quorate.
+    /// Lag of each follower. Empty for systems other than Quorate, and with shards.
     pub followers: Vec<Follower>,
     /// Resources that each node used.
     pub nodes: Vec<Node>,
@@ -129,6 +131,12 @@ pub struct Run {
     /// What the keys took in memory, and in a restart. None unless the case's preparation is a restart.
     #[serde(default)]
     pub restart: Option<Restart>,
+    /// The shards after the run. Empty if the case has none, or the run was not verified.
+    #[serde(default)]
+    pub shards: Vec<Shard>,
+    /// What the fault `add-shard` did to the load. None without it.
+    #[serde(default)]
+    pub rebalance: Option<Rebalance>,
 }
 
 /// What a system needed to hold all keys of its load, and to load them again.

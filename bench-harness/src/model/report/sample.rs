@@ -126,6 +126,8 @@ fn new_run(quorum: u8) -> Run {
         effects: Vec::new(),
         turns: Vec::new(),
         restart: None,
+        shards: Vec::new(),
+        rebalance: None,
         case,
     }
 }

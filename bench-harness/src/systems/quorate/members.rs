@@ -169,11 +169,14 @@ impl Members {
         patience: Duration,
         check: &mut dyn FnMut() -> anyhow::Result<()>,
     ) -> anyhow::Result<u8> {
-        let (leader, _) = self.wait_leader(patience, check).await?;
+        self.wait_leader(patience, check).await?;
         // A linearizable read returns a commit index that covers every acknowledged write, even if the leader
         // has just changed.
         let read = self.client_of_all()?.with_deadline(patience).get(ANY_KEY).await;
-        let commit = read.context("the leader did not answer a read request")?.token.index();
+        let revision = read.context("the leader did not answer a read request")?.token.index();
+        // In a shard, revisions can be higher than the indexes of its log.
+        let (leader, status) = self.wait_leader(patience, check).await?;
+        let commit = revision.min(status.view().last);
         for node in self.ids() {
             wait_applied(&self.client(node)?, commit, patience, check)
                 .await
@@ -282,6 +285,12 @@ impl ClusterInfo {
                 bail!("{address} and {other} are the same node: name only one of them");
             }
             if view.role == Role::Leader {
+                if client.shards().map().await.is_ok_and(|map| map.is_some()) {
+                    bail!(
+                        "the cluster at {address} has shards, and the harness can verify only those that it starts: \
+                         use --shards instead of --connect"
+                    );
+                }
                 leading = Some(Self {
                     members: Members { cluster: view.cluster.to_owned(), ..unnamed.clone() },
                     leader: view.node.get(),

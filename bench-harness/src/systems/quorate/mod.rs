@@ -7,8 +7,10 @@ pub mod members;
 pub mod node;
 pub mod nodes;
 pub mod proxy;
+mod sharded;
 mod started;
 pub mod verify;
 
 pub(super) use connected::Connected;
+pub(super) use sharded::Sharded;
 pub(super) use started::Started;

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use quorate_client::ReadFrom::Spread;
 use quorate_client::load::{KeyPrefix, QuorateTarget, Reads};
-use quorate_client::{Client, ConfigurationChange, Error, NodeStatus};
+use quorate_client::{Client, ConfigurationChange, Consistency, Error, NodeStatus};
 use smol::Timer;
 
 use super::members::{ANSWER_TIME_MAX, Members, leader_of, statuses};
@@ -27,6 +28,8 @@ const POLL: Duration = Duration::from_millis(2);
 pub struct Nodes {
     /// Their addresses.
     pub members: Members,
+    /// The addresses at which the load reaches them.
+    pub(super) served: Members,
     /// All keys of the harness begin with this.
     pub prefix: KeyPrefix,
     /// The node that led when the nodes were last asked.
@@ -43,7 +46,7 @@ impl Nodes {
     pub(super) fn new(members: Members, leader: u8, quorum: u8, prefix: KeyPrefix) -> anyhow::Result<Self> {
         let clients = members.clients(members.ids())?;
         let client = members.client_of_all()?.with_deadline(CHANGE_TIME_MAX);
-        Ok(Self { members, prefix, leader, clients, client, quorum: Some(quorum) })
+        Ok(Self { served: members.clone(), members, prefix, leader, clients, client, quorum: Some(quorum) })
     }
 
     /// The status of every node that answers, with histograms.
@@ -53,7 +56,7 @@ impl Nodes {
 
     /// Starts the clients of a load. If it reads from followers, reads go to all nodes except the leader.
     pub(super) fn generator(&self, load: &Load) -> anyhow::Result<Generator> {
-        let members = self.members.clone();
+        let members = self.served.clone();
         let followers: Vec<_> =
             members.others(self.leader).map(|node| members.address(node).into()).collect();
         let target = QuorateTarget {
@@ -66,7 +69,12 @@ impl Nodes {
             },
             exactly_once: true,
         };
-        Generator::start(target.with_builder(move || members.credentials()), self.prefix)
+        let read_from = load.read_from;
+        let builder = move || match read_from {
+            ReadFrom::Replicas => members.credentials().consistency(Consistency::Session).read_from(Spread),
+            ReadFrom::Leader | ReadFrom::Followers => members.credentials(),
+        };
+        Generator::start(target.with_builder(builder), self.prefix)
     }
 
     /// Changes the quorum, unless it is this one already.

@@ -11,7 +11,7 @@ use super::cluster::{Cluster, Links, Program, Settings};
 use super::nodes::Nodes;
 use super::verify::verify;
 use crate::model::floor::{Floor, FloorInputs, follower_delays_us};
-use crate::model::plan::{Case, Load, System};
+use crate::model::plan::{Capacity, Case, Load, System};
 use crate::model::report::{Environment, Run, Verified};
 use crate::systems::access::Access;
 use crate::systems::generator::Generator;
@@ -24,13 +24,14 @@ const READY_TIME_MAX: Duration = Duration::from_secs(30);
 const LEADER: u8 = 1;
 
 pub(in crate::systems) struct Started {
-    nodes: Nodes,
-    cluster: Cluster,
+    pub(super) nodes: Nodes,
+    pub(super) cluster: Cluster,
 }
 
 impl Started {
     pub(in crate::systems) async fn start(
         case: &Case,
+        shard: u8,
         directory: &Path,
         seed: u64,
         access: &Access,
@@ -39,8 +40,13 @@ impl Started {
             (System::Build(_), Some(program)) => program.clone(),
             _ => Program::harness(launcher::harness()?),
         };
+        // Other builds may not know this option.
+        let program = program.with_options((shard > 1).then(|| format!("--shard={shard}")));
         let mut cluster = Cluster::start(Settings {
-            program: program.with_options(case.server_options()).with_tls(case.tls),
+            program: program
+                .with_options(case.server_options())
+                .with_tls(case.tls)
+                .with_front(case.capacity.is_some()),
             quorums: case.quorums()?,
             durability: case.durability,
             leader: case.leadership.leader,
@@ -49,7 +55,8 @@ impl Started {
             links: if case.needs_proxy() { Links::Proxied { seed } } else { Links::Direct },
         })?;
         let leader = cluster.wait_ready(READY_TIME_MAX).await?;
-        let nodes = Nodes::new(cluster.members(), leader, case.quorum, KeyPrefix::DEFAULT)?;
+        let mut nodes = Nodes::new(cluster.members(), leader, case.quorum, KeyPrefix::DEFAULT)?;
+        nodes.served = cluster.advertised();
         let mut started = Self { nodes, cluster };
         started.place_leader(case).await?;
         Ok(started)
@@ -87,6 +94,10 @@ impl RunningSystem for Started {
 
     fn check_running(&mut self) -> anyhow::Result<()> {
         self.cluster.check_running()
+    }
+
+    fn limit(&self, capacity: Option<Capacity>) -> anyhow::Result<()> {
+        self.cluster.limit(capacity)
     }
 
     fn settle<'a>(&'a mut self, case: &'a Case) -> Pending<'a, ()> {

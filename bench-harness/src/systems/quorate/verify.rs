@@ -12,9 +12,11 @@ use std::time::Duration;
 use anyhow::Context;
 use quorate_client::load::{KeyPrefix, Record, key, key_number};
 use quorate_client::{Client, KeyValue, Range, RangeEnd, prefix};
+use quorate_protocol::shard::Slots;
 use quorate_protocol::{Index, limits};
 
 use crate::model::report::Verified;
+use crate::model::units::counted;
 use crate::systems::quorate::members::Members;
 
 /// How long a follower may apply nothing new while it still lacks entries. After that, the check fails.
@@ -68,6 +70,47 @@ pub async fn verify(
     Ok(check.result(leaders.keys, differing))
 }
 
+/// Like [`verify`], for a shard that owns these slots. A scan would go on to the other shards, so each node is
+/// asked for the keys of the slots, whose values have at most `value_bytes_max`. Its number of keys then shows
+/// whether it has any others, besides the `reserved` ones.
+pub async fn verify_shard(
+    members: &Members,
+    record: &Record,
+    owned: &Slots,
+    reserved: u64,
+    value_bytes_max: u64,
+    check_running: &mut dyn FnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<Verified> {
+    let leader = members.wait_caught_up(CATCH_UP_PATIENCE, check_running).await?;
+    let key_of = |number| key(record.prefix(), number);
+    let numbers: Vec<_> = (0..record.keys()).filter(|number| owned.has_key(&key_of(*number))).collect();
+    let expected = |number: u64, stored: Option<(Index, &[u8])>| match owned.has_key(&key_of(number)) {
+        true => record.check(number, stored).map_err(|violation| violation.to_string()),
+        false => Ok(()),
+    };
+    let mut check = Check::new(record.prefix(), record.keys(), &expected);
+    let keys_per_read =
+        (limits::SCAN_PAGE_BYTES_MAX / value_bytes_max as usize).clamp(1, limits::BATCH_MUTATIONS_MAX);
+    let mut sums = Vec::new();
+    for node in std::iter::once(leader).chain(members.others(leader)) {
+        let failed = || format!("cannot check whether node {node} has lost writes");
+        let client = members.client(node)?.with_deadline(PAGE_TIME_MAX);
+        let (mut copy, mut known) = (Replica::new(node), reserved);
+        for numbers in numbers.chunks(keys_per_read) {
+            let found = client.get_many(numbers.iter().map(|number| key_of(*number).to_vec())).await;
+            for entry in found.with_context(failed)?.entries.into_iter().flatten() {
+                check.item(&mut copy, &entry.into());
+                known += 1;
+            }
+        }
+        let others = client.status(false).await.with_context(failed)?.view().keys.saturating_sub(known);
+        check.others(node, others);
+        sums.push((node, check.end(copy)));
+    }
+    let differing = sums.iter().filter(|(_, sum)| *sum != sums[0].1).map(|(node, _)| *node).collect();
+    Ok(check.result(sums[0].1.keys, differing))
+}
+
 /// Reads all data of one node and checks it.
 async fn check_node(
     members: &Members,
@@ -96,6 +139,8 @@ struct Check<'a> {
     keys: u64,
     expected: &'a Expected<'a>,
     wrong: BTreeSet<Vec<u8>>,
+    /// The most keys that a node has beyond those that were read.
+    others: u64,
     first: Option<String>,
 }
 
@@ -126,7 +171,7 @@ impl Replica {
 
 impl<'a> Check<'a> {
     fn new(prefix: &'a KeyPrefix, keys: u64, expected: &'a Expected<'a>) -> Self {
-        Self { prefix, keys, expected, wrong: BTreeSet::new(), first: None }
+        Self { prefix, keys, expected, wrong: BTreeSet::new(), others: 0, first: None }
     }
 
     /// Checks the next key of a node. Keys must come in ascending order.
@@ -169,6 +214,16 @@ impl<'a> Check<'a> {
         copy.next = end;
     }
 
+    /// Records that a node has this number of keys which its shard should not have.
+    fn others(&mut self, node: u8, keys: u64) {
+        self.others = self.others.max(keys);
+        if keys > 0 {
+            self.first.get_or_insert_with(|| {
+                format!("node {node} keeps {} that its shard should not have", counted(keys, "key"))
+            });
+        }
+    }
+
     fn judge(&mut self, node: u8, key: &[u8], verdict: Result<(), String>) {
         if let Err(violation) = verdict {
             self.wrong.insert(key.to_vec());
@@ -177,7 +232,7 @@ impl<'a> Check<'a> {
     }
 
     fn result(self, keys: u64, differing: Vec<u8>) -> Verified {
-        Verified { keys, lost: self.wrong.len() as u64, differing, first: self.first }
+        Verified { keys, lost: self.wrong.len() as u64 + self.others, differing, first: self.first }
     }
 }
 

@@ -8,7 +8,6 @@ use std::fmt::Write as _;
 use super::super::html::Escaped;
 use super::axis::{Axis, Scale};
 use super::chart::{BOTTOM, RIGHT, WIDTH, begin, draw_x_axis};
-use super::short_us;
 
 /// Sizes in units of the drawing.
 const LEFT: f64 = 4.0;
@@ -26,7 +25,7 @@ const FAR: f64 = 20.0;
 /// If some bars are cut, the axis is this many times as long as the longest of the other bars.
 const ROOM: f64 = 1.25;
 
-/// A bar chart. All lengths are in microseconds.
+/// A bar chart.
 pub(super) struct BarChart {
     /// Title of the chart, which screen readers also read.
     pub(super) title: String,
@@ -34,6 +33,8 @@ pub(super) struct BarChart {
     pub(super) description: String,
     /// Label of the axis: what the length of a bar shows. It may be empty.
     pub(super) label: &'static str,
+    /// Formats a length for the axis.
+    pub(super) unit: fn(f64) -> String,
     /// Thickness of each bar, in units of the drawing.
     pub(super) thickness: f64,
     /// Whether the title stands in the drawing itself.
@@ -72,7 +73,7 @@ impl BarChart {
         let bars = self.groups.iter().flat_map(|group| &group.bars);
         let ends =
             bars.map(|bar| bar.interval.map_or(bar.length(), |(_, highest)| highest.max(bar.length())));
-        Axis::fitted(self.label, Scale::Linear, short_us, shown_length(ends.collect()).into_iter())
+        Axis::fitted(self.label, Scale::Linear, self.unit, shown_length(ends.collect()).into_iter())
     }
 
     /// Whether the axis is too short for one of the bars.
@@ -213,6 +214,7 @@ mod tests {
             title: "t".to_owned(),
             description: "d".to_owned(),
             label: "time",
+            unit: super::super::short_us,
             thickness: 8.0,
             has_heading: false,
             groups: lengths.iter().map(group).collect(),

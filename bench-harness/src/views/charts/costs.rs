@@ -5,7 +5,7 @@
 
 use super::bars::{self, Bar, BarChart, Group as Bars};
 use super::chart::WIDTH;
-use super::described;
+use super::{described, short_us};
 use crate::analysis::answer::{Group, Line};
 use crate::model::figures::{LAG_P50, READ_P50, WRITE_P50};
 use crate::views::summary::{added, title};
@@ -68,6 +68,7 @@ fn drawings(groups: &[Group<'_>]) -> impl Iterator<Item = BarChart> {
             title,
             description,
             label: "",
+            unit: short_us,
             thickness: 6.0,
             has_heading,
             groups,

@@ -1,6 +1,6 @@
 //! The charts of a report, with explanations of how to read them:
 //!
-//! - what each case costs, at the top of the page;
+//! - what each case costs or how it scales, at the top of the page;
 //! - latency percentiles, with one curve per case;
 //! - throughput, latency and lag over time, with the times of faults;
 //! - the parts of each follower's lag;
@@ -18,6 +18,7 @@ mod chart;
 pub(super) mod costs;
 mod faults;
 mod over_time;
+pub(super) mod scale;
 
 use std::collections::BTreeMap;
 
@@ -175,6 +176,7 @@ impl Figures {
             title: titled("Where the lag of each follower comes from", rows),
             description: described(groups.iter().map(|group| group.text.clone())),
             label: "mean time per write",
+            unit: short_us,
             thickness: 13.0,
             has_heading: false,
             groups,

@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 
 use super::{Cluster, Links, Reservation, Settings};
-use crate::model::plan::LinkSettings;
-use crate::systems::quorate::proxy::Proxy;
+use crate::model::plan::{Capacity, LinkSettings};
+use crate::systems::quorate::proxy::{CLIENTS, Proxy};
 
 impl Cluster {
     /// The proxy that carries the messages between nodes. It counts the traffic of each link, and can change
@@ -31,6 +31,15 @@ impl Cluster {
         let proxy = self.link_proxy()?;
         proxy.set(one, other, settings)?;
         proxy.set(other, one, settings)
+    }
+
+    /// Gives each node this capacity, or lifts it. This has no effect without [`Program::with_front`](super::Program::with_front).
+    pub fn limit(&self, capacity: Option<Capacity>) -> anyhow::Result<()> {
+        let (Some(front), link) = (&self.front, capacity.map(Capacity::link).unwrap_or_default()) else {
+            return Ok(());
+        };
+        self.ids()
+            .try_for_each(|node| front.set(CLIENTS, node, link).and_then(|()| front.set(node, CLIENTS, link)))
     }
 
     /// Holds back all messages from node `from` to node `to`, until [`Cluster::heal`] is called. Their
@@ -118,6 +127,18 @@ pub(super) fn start_proxy(settings: &Settings, reservation: &Reservation) -> any
         }
     }
     Ok(Some(proxy))
+}
+
+/// Starts a proxy between the clients and each node, if the program asks for one.
+pub(super) fn start_front(settings: &Settings, reservation: &Reservation) -> anyhow::Result<Option<Proxy>> {
+    if !settings.program.has_front {
+        return Ok(None);
+    }
+    let front = Proxy::start(0)?;
+    for node in 1..=settings.quorums.replicas() {
+        front.add_links(&[CLIENTS], node, reservation.front(node), reservation.client(node))?;
+    }
+    Ok(Some(front))
 }
 
 /// Replaces a file atomically: a reader sees either the old text or the new one.

@@ -94,6 +94,8 @@ pub struct Cluster {
     reservation: Reservation,
     nodes: Vec<Node>,
     proxy: Option<Proxy>,
+    /// The proxy between the clients and the nodes.
+    front: Option<Proxy>,
 }
 
 #[derive(Debug)]
@@ -119,7 +121,8 @@ impl Cluster {
         let reservation = Reservation::take(replicas)?;
         let nodes = (1..=replicas).map(|id| Node { id, process: None }).collect();
         let proxy = faults::start_proxy(&settings, &reservation)?;
-        let mut cluster = Self { settings, reservation, nodes, proxy };
+        let front = faults::start_front(&settings, &reservation)?;
+        let mut cluster = Self { settings, reservation, nodes, proxy, front };
         for id in 1..=replicas {
             let directory = cluster.data_directory(id);
             fs::create_dir_all(&directory)
@@ -179,7 +182,16 @@ impl Cluster {
 
     /// The nodes with their client addresses.
     pub fn members(&self) -> Members {
-        let nodes = self.ids().map(|node| (node, self.address(node).to_string()));
+        self.members_at(Reservation::client)
+    }
+
+    /// The nodes with the addresses that they tell clients. Only these are [limited](Self::limit).
+    pub fn advertised(&self) -> Members {
+        self.members_at(if self.front.is_some() { Reservation::front } else { Reservation::client })
+    }
+
+    fn members_at(&self, address: fn(&Reservation, u8) -> SocketAddr) -> Members {
+        let nodes = self.ids().map(|node| (node, address(&self.reservation, node).to_string()));
         Members::new(self.settings.name.clone(), nodes.collect()).with_certificates(self.certificates())
     }
 
@@ -332,6 +344,9 @@ impl Cluster {
         command.args(["--durability", &durability.to_string(), "--cluster", name]);
         if program.has_tls {
             command.arg("--tls").arg(certificates::of_node(&self.settings.directory.join(TLS), node));
+        }
+        if program.has_front {
+            command.args(["--advertise", &self.reservation.front(node).to_string()]);
         }
         if program.has_http {
             command.args(["--http", &self.http_address(node).to_string()]);

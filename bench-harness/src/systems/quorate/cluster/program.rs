@@ -26,6 +26,7 @@ pub struct Program {
     options: Vec<OsString>,
     pub(super) has_tls: bool,
     pub(super) has_http: bool,
+    pub(super) has_front: bool,
 }
 
 impl Program {
@@ -39,6 +40,7 @@ impl Program {
             options: Vec::new(),
             has_tls: false,
             has_http: false,
+            has_front: false,
         }
     }
 
@@ -65,6 +67,13 @@ impl Program {
     #[must_use]
     pub fn with_http(self) -> Self {
         Self { has_http: true, ..self }
+    }
+
+    /// If `has_front` is true, each node tells clients the address of a proxy, which can
+    /// [limit its capacity](super::Cluster::limit).
+    #[must_use]
+    pub fn with_front(self, has_front: bool) -> Self {
+        Self { has_front, ..self }
     }
 
     /// Another build: its `bench-harness` or its `quorate-server`. The kernel kills the nodes when the calling

@@ -14,12 +14,16 @@ use quorate_protocol::handshake::{ReplicaHello, Role};
 use quorate_protocol::{frame, limits};
 use smol::{Async, LocalExecutor, Timer};
 
+use super::CLIENTS;
 use super::direction::Direction;
 use super::pipe::Pipe;
 
 /// Highest number of open connections from one node to another through the proxy. Further ones are closed at
 /// once.
 const CONNECTIONS_MAX: usize = 64;
+
+/// The same for clients. A server takes no more.
+const CLIENT_CONNECTIONS_MAX: usize = 4096;
 
 /// How long connecting to the target may take.
 const TARGET_TIME_MAX: Duration = Duration::from_secs(5);
@@ -54,13 +58,15 @@ impl LinkListener {
         let link = Rc::new(self);
         let connections = LocalExecutor::new();
         let open = Rc::new(Cell::new(0));
+        let of_each =
+            if link.routes.contains_key(&CLIENTS) { CLIENT_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
         let accept = async {
             loop {
                 let Ok((dialler, _)) = link.listener.accept().await else {
                     Timer::after(ACCEPT_PAUSE).await;
                     continue;
                 };
-                if open.get() == CONNECTIONS_MAX * link.routes.len() {
+                if open.get() == of_each * link.routes.len() {
                     continue;
                 }
                 open.set(open.get() + 1);

@@ -62,8 +62,11 @@ use direction::Direction;
 pub use direction::Traffic;
 pub use pipe::WAITING_BYTES_MAX;
 
+/// The number that stands for all clients together, as the end of a link to a node.
+pub const CLIENTS: u8 = 0;
+
 /// How many connections of one link may wait to be accepted.
-const BACKLOG: i32 = 128;
+const BACKLOG: i32 = 4096;
 
 /// How many new links may wait until the proxy's thread serves them.
 const NEW_LINKS_MAX: usize = 16;

@@ -1,0 +1,87 @@
+//! What more shards and more replicas give, if each node has an emulated capacity.
+
+use super::rows::{Row, rows};
+use crate::model::plan::Case;
+use crate::model::report::{Report, Run};
+use crate::model::statistics::median;
+use crate::model::units::counted;
+
+/// A case, beside the first of those with which it took turns.
+pub(crate) struct Line<'a> {
+    pub(crate) row: Row<'a>,
+    pub(crate) first: Row<'a>,
+}
+
+/// The lines of a report. Empty unless all cases take turns with a capacity, and those with the same load differ
+/// only in their size.
+pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
+    let (rows, cases) = (rows(report), &report.plan.cases);
+    let size = |case: &Case| (case.shards, case.replicas);
+    let is_of_size = |(at, case): (usize, &Case)| {
+        let differs_in_size = |other: &Case| {
+            let (shards, replicas, quorum) = (case.shards, case.replicas, case.quorum);
+            size(other) != size(case) && Case { shards, replicas, quorum, ..other.clone() } == *case
+        };
+        let mut earlier = cases[..at].iter().filter(|other| other.is_compared_with(case));
+        case.capacity.is_some()
+            && case.shards.is_some()
+            && case.faults.is_empty()
+            && earlier.all(differs_in_size)
+    };
+    if report.plan.turns.is_none() || !cases.iter().enumerate().all(is_of_size) {
+        return Vec::new();
+    }
+    let line = |row: &Row<'_>| rows.iter().find(|first| first.case.is_compared_with(row.case)).cloned();
+    rows.iter().filter_map(|row| Some(Line { row: row.clone(), first: line(row)? })).collect()
+}
+
+impl Line<'_> {
+    /// Whether the load has only reads.
+    pub(crate) fn reads(&self) -> bool {
+        self.row.case.load.reads >= 1.0
+    }
+
+    /// The size of a case in words. It has the replicas if they matter.
+    pub(crate) fn size(&self, case: &Case) -> String {
+        let shards = counted(case.shards.unwrap_or(1).into(), "shard");
+        match (case.shards, self.reads()) {
+            (Some(1), true) => counted(case.replicas.into(), "replica"),
+            (_, false) if case.replicas == self.first.case.replicas => shards,
+            _ => format!("{shards} of {}", case.replicas),
+        }
+    }
+
+    /// The median ratio of the rates in two turns of one round. None without turns.
+    pub(crate) fn ratio(&self) -> Option<f64> {
+        let runs = self.row.runs.iter().zip(&self.first.runs);
+        let turns = runs.flat_map(|(its, first)| its.turns.iter().zip(&first.turns));
+        let ratios = turns.map(|(its, first)| its.per_second / first.per_second);
+        median(&ratios.filter(|ratio| ratio.is_finite()).collect::<Vec<_>>())
+    }
+
+    /// A figure of this case, divided by that of the first.
+    pub(crate) fn ratio_of(&self, figure: fn(&Run) -> Option<f64>) -> Option<f64> {
+        Some(self.row.median(figure)? / self.first.median(figure).filter(|first| *first > 0.0)?)
+    }
+}
+
+/// The memory of the largest store, by its own estimate.
+pub(crate) fn store_bytes(run: &Run) -> Option<f64> {
+    run.shards.iter().map(|shard| shard.store_memory_bytes).max().map(|bytes| bytes as f64)
+}
+
+/// The resident memory of the largest node at the end.
+pub(crate) fn resident_bytes(run: &Run) -> Option<f64> {
+    run.nodes.iter().filter_map(|node| Some(node.usage.as_ref()?.rss_bytes)).max().map(|bytes| bytes as f64)
+}
+
+/// The number of cores that the harness kept busy.
+pub(crate) fn harness_cores(run: &Run) -> Option<f64> {
+    Some(run.harness.as_ref().filter(|_| run.duration_s > 0.0)?.cpu_s() / run.duration_s)
+}
+
+/// The number of cores that the nodes and the harness kept busy.
+pub(crate) fn cores(run: &Run) -> Option<f64> {
+    let nodes_s: Option<f64> = run.nodes.iter().map(|node| Some(node.usage.as_ref()?.cpu_s())).sum();
+    Some(harness_cores(run)? + nodes_s? / run.duration_s)
+}

@@ -1,0 +1,96 @@
+//! The command `scale`: measures how writes and memory scale with shards, and reads with replicas.
+
+use std::time::Duration;
+
+use quorate_protocol::Durability;
+
+use super::measure::parse_replicas;
+use super::{List, OutputOptions};
+use crate::model::failure::Failure;
+use crate::model::plan::{
+    Arrivals, Capacity, Case, Distribution, Load, Plan, Preparation, ReadFrom, Turns, ValueBytes,
+};
+use crate::model::units::parse_duration;
+
+/// Large values fill a link with few calls, so that the processors have time to spare.
+const VALUE_BYTES: u64 = 4 << 10;
+
+/// These calls keep several nodes busy, and their queue at a single node is short beside a turn.
+const CLIENTS: u32 = 4;
+const IN_FLIGHT: u32 = 12;
+
+/// Highest number of keys for the reads. They do not measure memory.
+const READ_KEYS_MAX: u64 = 1_000;
+
+const HELP: &str = "\
+All nodes share this machine's processors, so more of them cannot do more. That is why each node gets an emulated \
+capacity: its link to the clients carries only --capacity each way. Values have 4 KiB. Each shard has 3 replicas, and \
+reads are session reads that are spread over all replicas.";
+
+/// A measurement of both ways to scale.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_help = HELP)]
+pub struct Scale {
+    /// The numbers of shards for writes and memory
+    #[arg(long, value_name = "N,N…", default_value = "1,2,4", help_heading = "Cluster")]
+    pub shards: List<u8>,
+
+    /// The numbers of replicas for reads
+    #[arg(long, value_name = "M,M…", default_value = "1,3,5", value_parser = parse_replicas, help_heading = "Cluster")]
+    pub replicas: List<u8>,
+
+    /// What each node can exchange with its clients, each way
+    #[arg(long, value_name = "RATE", default_value = "2MB/s", help_heading = "Cluster")]
+    pub capacity: Capacity,
+
+    /// Keys of all shards together; the default needs 3 GiB of memory
+    #[arg(long, value_name = "N", default_value_t = 60_000, help_heading = "Load")]
+    pub keys: u64,
+
+    /// How long each case is measured
+    #[arg(long, value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
+    pub duration: Duration,
+
+    /// Print the plan and do nothing
+    #[arg(long, help_heading = "Plan")]
+    pub dry_run: bool,
+
+    /// Where results go.
+    #[command(flatten)]
+    pub output_options: OutputOptions,
+}
+
+impl Scale {
+    /// Makes a plan in which the numbers of shards take turns, and then those of replicas.
+    pub fn plan(&self) -> Result<Plan, Failure> {
+        let writes = Load {
+            clients: CLIENTS,
+            in_flight: IN_FLIGHT,
+            arrivals: Arrivals::Closed,
+            reads: 0.0,
+            read_from: ReadFrom::Leader,
+            value_bytes: ValueBytes::fixed(VALUE_BYTES),
+            keys: self.keys,
+            distribution: Distribution::Uniform,
+            deadline: Duration::from_secs(30),
+            duration: self.duration,
+            warmup: self.duration / 10,
+        };
+        let keys = self.keys.min(READ_KEYS_MAX);
+        let reads = Load { reads: 1.0, read_from: ReadFrom::Replicas, keys, ..writes.clone() };
+        let case = |shards, replicas: u8, load: &Load| Case {
+            shards: Some(shards),
+            capacity: Some(self.capacity),
+            // Polling would take the processors from the other nodes.
+            busy_poll: Some(Duration::ZERO),
+            preparation: Some(Preparation::Fill),
+            ..Case::new(replicas, replicas / 2 + 1, Durability::Fsync, load.clone())
+        };
+        let cases = self.shards.0.iter().map(|shards| case(*shards, 3, &writes));
+        let cases = cases.chain(self.replicas.0.iter().map(|replicas| case(1, *replicas, &reads)));
+        let turns = Some(Turns { length: Turns::LENGTH_MAX, precision: None });
+        let plan = Plan { turns, ..Plan::new(1, cases.collect()) };
+        plan.check().map_err(Failure::WrongUse)?;
+        Ok(plan)
+    }
+}

@@ -1,0 +1,122 @@
+//! Both ways to scale: the summary of `scale`, and the result of the fault `add-shard`.
+
+use super::document::{Block, Document};
+use super::{charts, versus};
+use crate::analysis::rows::Row;
+use crate::analysis::scale::{Line, cores, harness_cores, resident_bytes, store_bytes};
+use crate::model::plan::ReadFrom;
+use crate::model::report::{Report, Run};
+use crate::model::units::{
+    NOT_MEASURED, count, counted, percent, show_bytes, show_count, show_seconds, show_us,
+};
+
+/// The processors may have limited a rate if they worked for more than this part of the time.
+const BUSY_SHARE: f64 = 0.8;
+
+/// The chart, the table and its conclusion.
+pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]) {
+    document.add(Block::Warnings(versus::warnings(report)));
+    document.add(Block::Picture(vec![charts::scale::svg(lines)], charts::scale::legend()));
+    document.add(Block::Lead(sentence(lines)));
+    let share = |run: &Run| Some(cores(run)? / report.environment.cores as f64);
+    let cells = |line: &Line<'_>| {
+        let memory = |of| line.row.median(of).filter(|_| !line.reads()).map(|bytes| show_bytes(bytes as u64));
+        let cells = [
+            Some(line.size(line.row.case)),
+            Some(count(line.row.median(|run| Some(run.calls().per_second)))),
+            line.ratio().map(versus::times),
+            memory(store_bytes as fn(&Run) -> Option<f64>),
+            memory(resident_bytes),
+            line.row.median(share).map(|share| format!("{} %", percent(share))),
+        ];
+        cells.map(|cell| cell.unwrap_or_else(|| NOT_MEASURED.to_owned())).into()
+    };
+    let section = |lines: &[Line<'_>]| {
+        let load = &lines[0].row.case.load;
+        let calls = match (lines[0].reads(), load.read_from) {
+            (false, _) => {
+                &format!("writes to shards of {}", counted(lines[0].row.case.replicas.into(), "replica"))
+            }
+            (true, ReadFrom::Replicas) => "session reads, spread over the replicas",
+            (true, _) => "reads from the leaders",
+        };
+        let title = format!("{calls}: {} keys of {}", show_count(load.keys), load.value_bytes);
+        (title, lines.iter().map(cells).collect())
+    };
+    let header = ["", "calls/s", "ratio", "store of a node", "resident in a node", "processors used"];
+    document.sections("", &header, groups(lines).map(section).collect());
+    if let Some(capacity) = lines[0].row.case.capacity {
+        document.text(format!(
+            "The capacity is emulated: each node exchanges at most {capacity} with its clients, each way. So the \
+             ratios show how evenly the work is divided, and not what this many machines reach."
+        ));
+    }
+    let most = |figure: &dyn Fn(&Run) -> Option<f64>| {
+        lines.iter().filter_map(|line| line.row.median(figure)).reduce(f64::max)
+    };
+    if let Some((all, harness)) = most(&share).zip(most(&harness_cores)) {
+        let verdict = match all.max(harness) > BUSY_SHARE {
+            true => "The processors may have been the limit, so choose a lower --capacity",
+            false => "The processors were not the limit",
+        };
+        let (cores, all, harness) =
+            (counted(report.environment.cores as u64, "core"), percent(all), percent(harness));
+        document.text(format!(
+            "{verdict}: all processes used up to {all} % of {cores}, and the harness {harness} % of one."
+        ));
+    }
+    document.note(
+        "A ratio is the median of pairs of turns. Memory is that of the largest node: its store's own estimate, and \
+         what is resident with all buffers.",
+    );
+    if report.runs.iter().all(|run| run.verified.is_some() && !run.has_lost()) {
+        document
+            .note("Every replica had every acknowledged write of its shard afterwards, and no other key.");
+    }
+}
+
+/// The lines that took turns with each other.
+fn groups<'l, 'a>(lines: &'l [Line<'a>]) -> impl Iterator<Item = &'l [Line<'a>]> {
+    lines.chunk_by(|one, next| one.first.case_number == next.first.case_number)
+}
+
+/// What the last case of each group gives.
+pub(super) fn sentence(lines: &[Line<'_>]) -> String {
+    let of_group = |lines: &[Line<'_>]| {
+        let line = lines.last().filter(|_| lines.len() > 1)?;
+        let (size, first) = (line.size(line.row.case), line.size(line.first.case));
+        let memory = line.ratio_of(store_bytes).zip(line.ratio_of(resident_bytes)).filter(|_| !line.reads());
+        let memory = memory.map_or(String::new(), |(store, resident)| {
+            format!(
+                ", and a node needs {} % of the memory for its store ({} % resident)",
+                percent(store),
+                percent(resident)
+            )
+        });
+        let (calls, times) = (if line.reads() { "reads" } else { "writes" }, versus::times(line.ratio()?));
+        Some(format!("With {size}, the rate of {calls} is {times} that with {first}{memory}."))
+    };
+    groups(lines).filter_map(of_group).collect::<Vec<_>>().join(" ")
+}
+
+/// What the fault `add-shard` did in a case: medians of its repeats, but the longest pause of any.
+pub(super) fn rebalance(row: &Row<'_>) -> Option<String> {
+    let took = show_seconds(row.median(|run| Some(run.rebalance?.duration_s))?);
+    let (shards, keys) = (row.case.started_shards(), show_count(row.case.load.keys));
+    let mut words = format!("The rebalance of {keys} keys to {shards} shards took {took}.");
+    let all = || row.runs.iter().filter_map(|run| run.rebalance);
+    let Some(pause_us) =
+        all().map(|its| its.pause_max_us).collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().max())
+    else {
+        return Some(words + " It outlasted the load: for its pause and rate, choose a longer --duration.");
+    };
+    let before = all().filter_map(|its| its.pause_max_before_us).max();
+    let before = before.map_or(String::new(), |before_us| format!(" ({} before)", show_us(before_us)));
+    words += &format!(" Meanwhile the longest call took {}{before}.", show_us(pause_us));
+    let rates =
+        row.median(|run| run.rebalance?.rate_share).zip(row.median(|run| run.rebalance?.rate_after_share));
+    words.extend(rates.map(|(during, after)| {
+        format!(" The rate was {} % of that before, and {} % afterwards.", percent(during), percent(after))
+    }));
+    Some(words)
+}
