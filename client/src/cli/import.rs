@@ -315,7 +315,8 @@ impl<'a> Import<'a> {
     }
 
     fn has_room(&self) -> bool {
-        let is_plain = self.client.handle.routing.router.is_plain();
+        // Only the first answer shows whether the cluster is sharded.
+        let is_plain = self.written > 0 && self.client.handle.routing.router.is_plain();
         self.flights.len() < if is_plain { FLIGHTS_MAX } else { SHARDED_FLIGHTS_MAX }
             && self.flight_bytes < FLIGHT_BYTES
             && !self.batch.pairs.iter().any(|pair| self.keys.contains(&pair.key))
