@@ -1,5 +1,5 @@
 # Alerts for Prometheus. docs/operating/monitoring.md says how to scrape the nodes, and what to do for each alert.
-# Each cluster needs a job of its own, whose name begins with "quorate".
+# Each cluster, and each shard of a cluster, needs a job of its own, whose name begins with "quorate".
 groups:
   - name: quorate
     rules:
@@ -140,3 +140,31 @@ groups:
         annotations:
           summary: "{{ $labels.job }} fails {{ $value | humanize }} writes a second"
           action: "Look at the outcomes and at the other alerts: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateSlotsMissing
+        # Only leaders count, as a follower may be behind. All shards of a cluster have the same origin.
+        expr: sum by (origin) (quorate_shard_slots and on (job, instance) quorate_leader == 1) != 16384
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The shards of the cluster {{ $labels.origin }} that have a leader own {{ $value }} slots, not 16384"
+          action: "'quorate shards' shows the shard or the move: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateMoveStalled
+        expr: |
+          quorate_shard_move_age_seconds > 10
+            and changes(quorate_shard_move_pages[2m]) == 0
+            and quorate_leader == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A move of slots at {{ $labels.job }} is {{ $value | humanizeDuration }} old, and copies nothing"
+          action: "Run its command again, or 'quorate shards repair': docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateShardWaitsForRepair
+        expr: max by (job) (quorate_shard_waiting{command="repair"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} was restored from a backup, and serves no key"
+          action: "Run 'quorate shards repair HOST:PORT': docs/operating/monitoring.md#alerts"

@@ -86,3 +86,53 @@ tests:
           - { labels: '{alertname="QuorateNodeDown"}', value: 1 }
           - { labels: '{alertname="QuorateSlowLogSyncs"}', value: 1 }
           - { labels: '{alertname="QuorateWritesFail"}', value: 1 }
+
+  - name: a long move, a follower that is behind, a new shard and a second cluster raise no alarm
+    interval: 15s
+    input_series:
+      - { series: 'quorate_leader{job="quorate-1", instance="a"}', values: "1x80" }
+      - { series: 'quorate_leader{job="quorate-2", instance="b"}', values: "1x80" }
+      - { series: 'quorate_leader{job="quorate-2", instance="c"}', values: "0x80" }
+      - { series: 'quorate_leader{job="quorate-other", instance="d"}', values: "1x80" }
+      - { series: 'quorate_shard_slots{job="quorate-1", instance="a", origin="x"}', values: "16384x59 12288x20" }
+      - { series: 'quorate_shard_slots{job="quorate-2", instance="b", origin="x"}', values: "0x60 4096x19" }
+      - { series: 'quorate_shard_slots{job="quorate-2", instance="c", origin="x"}', values: "7x80" }
+      - { series: 'quorate_shard_slots{job="quorate-other", instance="d", origin="y"}', values: "16384x80" }
+      - { series: 'quorate_shard_move_age_seconds{job="quorate-2", instance="b"}', values: "0+15x60 0x19" }
+      - { series: 'quorate_shard_move_pages{job="quorate-2", instance="b"}', values: "0+9x60 0x19" }
+      - { series: 'quorate_shard_move_age_seconds{job="quorate-2", instance="c"}', values: "0+15x80" }
+      - { series: 'quorate_shard_move_pages{job="quorate-2", instance="c"}', values: "3x80" }
+      - { series: 'quorate_writes_total{job="quorate-1", instance="a", outcome="refused"}', values: "0+100x80" }
+      - { series: 'quorate_shard_waiting{job="quorate-3", instance="e", command="add"}', values: "1x80" }
+    promql_expr_test:
+      - expr: 'count(count_over_time(ALERTS{alertstate="firing"}[20m])) or vector(0)'
+        eval_time: 20m
+        exp_samples: [{ labels: "{}", value: 0 }]
+
+  - name: the leader of one shard does not hide that another has none
+    interval: 15s
+    input_series:
+      - { series: 'quorate_leader{job="quorate-1", instance="a"}', values: "1x40" }
+      - { series: 'quorate_leader{job="quorate-2", instance="b"}', values: "0x40" }
+      - { series: 'quorate_shard_slots{job="quorate-1", instance="a", origin="x"}', values: "8192x40" }
+      - { series: 'quorate_shard_slots{job="quorate-2", instance="b", origin="x"}', values: "8192x40" }
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="QuorateNoLeader", job="quorate-2"}', value: 1 }
+          - { labels: '{alertname="QuorateSlotsMissing"}', value: 1 }
+
+  - name: a move stalls, and a shard waits for its repair
+    interval: 15s
+    input_series:
+      - { series: 'quorate_leader{job="quorate-1", instance="a"}', values: "1x40" }
+      - { series: 'quorate_shard_move_age_seconds{job="quorate-1", instance="a"}', values: "0+15x40" }
+      - { series: 'quorate_shard_move_pages{job="quorate-1", instance="a"}', values: "3x40" }
+      - { series: 'quorate_shard_waiting{job="quorate-2", instance="b", command="repair"}', values: "1x40" }
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuorateMoveStalled", job="quorate-1"}', value: 1 }
+          - { labels: '{alertname="QuorateShardWaitsForRepair", job="quorate-2"}', value: 1 }
