@@ -89,6 +89,7 @@ fn one_restored_shard_serves_after_the_repair_with_the_users_of_the_other() {
     drop(first);
     let first = restore(&saved, 1);
     waits("", &servers(&first), "get b", 4, &["quorate shards repair"]);
+    waits("", &servers(&first), "status", 0, &["┆ serves no key"]);
     waits(
         "",
         &servers(&first),
