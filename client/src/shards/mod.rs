@@ -24,7 +24,7 @@ pub use legs::{InvalidPosition, Legs, WatchPosition};
 pub use merge::{Merged, Seen, ShardPage, items_per_shard, merge};
 pub use mover::{MoveProgress, MoveStage, Mover};
 pub use router::{HOME, Router};
-pub(crate) use {legs::Place, router::unknown};
+pub(crate) use {legs::Place, router::no_owner, router::unknown};
 
 /// A future that any thread can run.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

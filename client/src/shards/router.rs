@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use event_listener::Event;
 use futures_lite::future;
 use quorate_protocol::response::Refusal;
-use quorate_protocol::shard::{Answer, Departure, Map, Owner, Report, Request, ShardId, Slot, Slots};
+use quorate_protocol::shard::{Answer, Departure, Map, Move, Owner, Report, Request, ShardId, Slot, Slots};
 
 use super::{Network, join_all};
 use crate::model::error::Error;
@@ -190,20 +190,21 @@ impl Router {
         left().map(drop).ok_or_else(no_owner)
     }
 
-    /// Learns what a shard knows. If the source of its move has released the slots, lets the target take them.
-    pub async fn follow(&self, shard: ShardId, within: Duration) -> Result<(), Error> {
+    /// Learns what a shard knows, and returns its report. If the source of its move has released the slots, lets the
+    /// target take them.
+    pub async fn follow(&self, shard: ShardId, within: Duration) -> Result<Report, Error> {
         let until = self.now() + within;
-        let mut report = self.report(shard, Request::Report, within).await?;
+        let report = self.report(shard, Request::Report, within).await?;
         // The rest only helps. The call may well be for a third shard, so it keeps most of its time.
         let within = until.saturating_duration_since(self.now()) / 4;
-        if let Some(from) = report.moving().map(|moving| moving.id.from).filter(|from| *from != report.shard)
-        {
-            report = self.report(from, Request::Report, within).await.unwrap_or(report);
+        let source = match report.moving().map(|moving| moving.id.from).filter(|from| *from != report.shard) {
+            Some(from) => self.report(from, Request::Report, within).await.ok(),
+            None => None,
+        };
+        if let Some(Move { ticket: Some(ticket), to, .. }) = source.as_ref().unwrap_or(&report).moving() {
+            _ = self.report(*to, Request::Take(*ticket), within).await;
         }
-        if let Some((ticket, to)) = report.moving().and_then(|moving| Some((moving.ticket?, moving.to))) {
-            _ = self.report(to, Request::Take(ticket), within).await;
-        }
-        Ok(())
+        Ok(report)
     }
 
     /// Sends a request that is answered with a report, and learns the map in it.
@@ -277,7 +278,7 @@ impl std::fmt::Debug for Router {
     }
 }
 
-fn no_owner() -> Error {
+pub(crate) fn no_owner() -> Error {
     let why = "the key's slot is on its way to another shard; if this lasts, run 'quorate shards repair'";
     Error::Refused(Refusal::NotReady(why.into()))
 }

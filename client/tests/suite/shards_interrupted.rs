@@ -129,6 +129,23 @@ fn a_position_in_a_removed_shard_is_refused_also_if_another_shard_has_its_number
 }
 
 #[test]
+fn current_then_changes_reads_again_if_its_shard_was_removed_and_another_has_the_number() {
+    let ([first, second], client) = two();
+    block_on(client.shards().move_slots(&slot("k"), 2)).unwrap();
+    let watcher = connect(&first);
+    let mut events = watcher.watch_key(b"k").with_current();
+    assert_eq!(block_on(events.next()), Some(Ok(Event::Current)));
+    block_on(client.set("k", "must not be missed")).unwrap();
+    block_on(client.shards().remove(2)).unwrap();
+    drop(second);
+    let again = builder(1).shard(2).start().unwrap();
+    block_on(client.shards().add(again.addresses())).unwrap();
+    block_on(watcher.shards().map()).unwrap();
+    assert!(matches!(block_on(events.next()), Some(Ok(Event::Set(_)))));
+    assert_eq!(block_on(events.next()), Some(Ok(Event::Current)));
+}
+
+#[test]
 fn closing_a_client_ends_its_watches_and_sessions_at_all_shards() {
     let shards = builder(1).start_shards(2).unwrap();
     let client = connect(&shards[0]);

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use quorate_protocol::parse;
 use quorate_protocol::request::Token;
-use quorate_protocol::shard::{Departure, ShardId, Slots, Standing, shard_of};
+use quorate_protocol::shard::{Departure, Location, Move, ShardId, Slots, Standing, shard_of};
+use quorate_protocol::{ClusterId, parse};
 
 use super::feed::{AtShard, Feed, Subject};
 use crate::api::CallFuture;
@@ -17,7 +17,7 @@ use crate::api::shards::routing::Routing;
 use crate::cluster::call::{Detail, Target};
 use crate::cluster::shared::Shared;
 use crate::model::event::Report;
-use crate::shards::{Legs, Place, join_all, unknown};
+use crate::shards::{Legs, Place, join_all, no_owner, unknown};
 use crate::{Consistency, Error, ErrorKind, Refusal};
 
 pub(super) struct Feeds {
@@ -42,6 +42,8 @@ struct Sharded {
     /// The shard whose feed is polled first. It stays so until its page is returned, so no other feed is ever within
     /// an entry when it has to begin again.
     first: ShardId,
+    /// The cluster in whose log the legs of each shard are.
+    clusters: BTreeMap<ShardId, ClusterId>,
 }
 
 impl Feeds {
@@ -133,6 +135,7 @@ impl Sharded {
     ) -> Poll<Result<Report, Error>> {
         let routing = &subject.client.handle.routing;
         loop {
+            self.check_clusters(routing)?;
             let (shard, change) = match ready!(self.poll_any(subject, detail, cx)) {
                 (shard, Ok(change)) => (shard, change),
                 (shard, Err(error)) => {
@@ -150,6 +153,10 @@ impl Sharded {
                 }
                 if self.legs.follow(&departure, entry.revision) {
                     self.feeds.remove(&departure.to);
+                    let cluster = departure.location.cluster;
+                    if self.clusters.insert(departure.to, cluster).is_some_and(|known| known != cluster) {
+                        return Poll::Ready(Err(history_lost(departure.after)));
+                    }
                 }
             }
             self.feeds[&shard].position.get().into_iter().for_each(|through| self.legs.reach(through));
@@ -159,6 +166,19 @@ impl Sharded {
         }
     }
 
+    /// Fails if another cluster has taken the place of a shard with legs: it was restored, or removed and added again.
+    fn check_clusters(&mut self, routing: &Routing) -> Result<(), Error> {
+        let Some(map) = routing.router.map() else { return Ok(()) };
+        self.clusters.retain(|shard, _| self.legs.start(*shard).is_some());
+        for (_, after) in &self.legs.0 {
+            let Some(Location { cluster, .. }) = map.location(shard_of(*after)) else { continue };
+            if self.clusters.entry(shard_of(*after)).or_insert(*cluster) != cluster {
+                return Err(history_lost(*after));
+            }
+        }
+        Ok(())
+    }
+
     /// The next change in the stream of any shard.
     fn poll_any(
         &mut self,
@@ -166,7 +186,7 @@ impl Sharded {
         detail: Detail,
         cx: &mut Context<'_>,
     ) -> Poll<(ShardId, Result<Report, Error>)> {
-        let Self { legs, feeds, first } = self;
+        let Self { legs, feeds, first, .. } = self;
         feeds.retain(|shard, _| legs.start(*shard).is_some());
         for shard in legs.shards() {
             feeds.entry(shard).or_insert_with(|| {
@@ -201,6 +221,8 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
     let mut legs = Legs::default();
     match &from {
         None => {}
+        // Reserved keys have no slot, so they get no leg.
+        Some(_) if slots.is_empty() => return Err(other_slots(what)),
         Some(Place::Token(after)) => legs.add(slots.clone(), *after),
         Some(Place::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots(what))?,
     }
@@ -228,8 +250,13 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
                 let mut begun = attempt(Target::Any).await;
                 // The token may be from just before its shard has taken the slots.
                 if begun.as_ref().is_err_and(Error::is_moved) {
-                    routing.router.follow(shard_of(after), client.deadline).await?;
+                    let report = routing.router.follow(shard_of(after), client.deadline).await?;
                     begun = attempt(Target::Leader).await;
+                    let is_coming =
+                        |its: &Move| its.to == report.shard && !its.slots.common(&slots).is_empty();
+                    if begun.as_ref().is_err_and(Error::is_moved) && report.moving().is_some_and(is_coming) {
+                        return Err(no_owner());
+                    }
                 }
                 match begun {
                     Ok(feed) => Ok((slots, feed)),
@@ -252,7 +279,7 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
             sharded.feeds.insert(shard_of(after), feed);
         }
     }
-    Ok(sharded)
+    sharded.check_clusters(routing).map(|()| sharded)
 }
 
 async fn begin(
@@ -269,11 +296,13 @@ async fn begin(
 fn failed_at(routing: &Routing, after: Token, error: Error) -> Error {
     routing.note(&error);
     match routing.router.map().and_then(|map| Some(map.location(shard_of(after))?.standing)) {
-        Some(Standing::Removed) => {
-            Refusal::HistoryLost { after: after.index, oldest: after.index.saturating_add(1) }.into()
-        }
+        Some(Standing::Removed) => history_lost(after),
         _ => error,
     }
+}
+
+fn history_lost(after: Token) -> Error {
+    Refusal::HistoryLost { after: after.index, oldest: after.index.saturating_add(1) }.into()
 }
 
 fn other_slots(what: &str) -> Error {
