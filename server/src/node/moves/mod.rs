@@ -39,6 +39,7 @@ pub(super) struct Moves {
 
 impl Moves {
     /// Answers a request, or lets it wait.
+    #[cold]
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn request(
         &mut self,

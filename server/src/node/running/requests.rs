@@ -22,12 +22,14 @@ impl Running {
         effects: &mut impl Effects,
     ) {
         let requester = Requester::new(now, client, request);
-        self.resume_held(base, now, effects);
+        if !self.moves.hold.is_empty() {
+            self.resume_held(base, now, effects);
+        }
         self.serve(base, now, requester, &request.operation, effects);
     }
 
     /// Takes up the writes that have waited for the end of a hold.
-    #[inline]
+    #[cold]
     pub(super) fn resume_held(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         while let Some(held) = self.moves.hold.next_to_resume(&base.storage.store) {
             let write = parse(&held.bytes).expect("the hold has encoded it");
@@ -41,7 +43,7 @@ impl Running {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn serve(
         &mut self,
         base: &mut Base,
@@ -77,7 +79,7 @@ impl Running {
     }
 
     /// Answers a request, or lets it [wait](super::waiting). After an error it has got no answer.
-    #[inline]
+    #[inline(always)]
     fn begin(
         &mut self,
         base: &mut Base,

@@ -301,6 +301,7 @@ impl Acknowledgements {
 
     /// The answer to a write whose entry, at `index`, is applied. For a repeated write, this is the result of
     /// the first execution.
+    #[inline]
     pub(crate) fn outcome(
         &self,
         replica: &Replica,

@@ -114,8 +114,7 @@ impl Writes {
         }
         // A write for another shard is appended, too. Its session then remembers that it was sent on, so a late
         // copy is not executed if the slot comes back (R33).
-        let is_owned = storage.store.owns_all(write);
-        if !is_owned && is_on(Mutant::WriteCheckedOnlyOnArrival) {
+        if is_on(Mutant::WriteCheckedOnlyOnArrival) && !storage.store.owns_all(write) {
             return Err(shard::moved());
         }
         let growth = growth(write, is_in_session, &storage.store);
@@ -131,7 +130,7 @@ impl Writes {
                 }
             }
             // Nothing may be said before the commit if the write may still be sent on, or get another revision.
-            if !is_owned || !self.extension.is_in_last_era(turn.replica) {
+            if !turn.base.storage.store.owns_all(write) || !self.extension.is_in_last_era(turn.replica) {
                 ack_level = match copies < turn.replica.quorums().quorum() {
                     true => AckLevel::Commit { copies },
                     false => AckLevel::Copies { copies, progress: false },
@@ -181,6 +180,7 @@ impl Writes {
 }
 
 /// Whether the keys of a write are in more than one slot.
+#[inline(never)]
 pub(super) fn is_across_slots(write: &Write<'_>) -> bool {
     let mut slots = write.steps().filter_map(|step| shard::slot_of(step.key));
     write.steps().len() > 1 && slots.next().is_some_and(|first| slots.any(|slot| slot != first))

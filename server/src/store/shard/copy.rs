@@ -60,6 +60,11 @@ impl SlotCopy {
         self.noted_bytes <= NOTED_BYTES_MAX
     }
 
+    #[cold]
+    fn is_changed_by(&self, write: &Write<'_>) -> bool {
+        write.steps().any(|step| self.slots.has_key(step.key))
+    }
+
     fn read_noted(&mut self, store: &Store) {
         while self.last.bytes.len() < PAGE_BYTES
             && let Some(key) = self.noted.pop_first()
@@ -114,10 +119,13 @@ impl Store {
     /// Tells the copy that a key is about to change.
     #[inline]
     pub(in crate::store) fn note_for_copy(&mut self, key: &[u8]) {
-        self.copy.take_if(|copy| !copy.note(key));
+        if self.copy.as_mut().is_some_and(|copy| !copy.note(key)) {
+            self.end_copy();
+        }
     }
 
     /// Gives up the copy, if there is one.
+    #[cold]
     pub fn end_copy(&mut self) {
         self.copy = None;
     }
@@ -157,15 +165,12 @@ impl Store {
     /// Whether the leader must not append this write now.
     #[inline]
     pub fn holds_back(&self, write: &Write<'_>) -> bool {
-        self.copy.is_some() && write.steps().any(|step| self.is_held(step.key))
-    }
-
-    fn is_held(&self, key: &[u8]) -> bool {
-        self.copy.as_ref().is_some_and(|copy| copy.is_held && copy.slots.has_key(key))
+        self.copy.as_ref().is_some_and(|copy| copy.is_held && copy.is_changed_by(write))
     }
 
     /// Whether the leader may append an entry now that removes this key for its deadline.
     pub fn may_expire(&self, key: &[u8]) -> bool {
-        self.owns(key) && (!self.is_held(key) || is_on(Mutant::ExpiryDuringHold))
+        let is_held = self.copy.as_ref().is_some_and(|copy| copy.is_held && copy.slots.has_key(key));
+        self.owns(key) && (!is_held || is_on(Mutant::ExpiryDuringHold))
     }
 }

@@ -134,7 +134,13 @@ impl Store {
     /// Whether this cluster answers for all keys of a write.
     #[inline]
     pub fn owns_all(&self, write: &Write<'_>) -> bool {
-        self.shard.is_none() || write.steps().all(|step| self.owns(step.key))
+        self.shard.is_none() || self.owns_each(write)
+    }
+
+    /// This stands apart, so that the code of a write stays small in a cluster without shards.
+    #[inline(never)]
+    fn owns_each(&self, write: &Write<'_>) -> bool {
+        write.steps().all(|step| self.owns(step.key))
     }
 
     /// Whether a scan or a watch that knows nothing of shards can be served.

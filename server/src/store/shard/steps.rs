@@ -30,6 +30,7 @@ impl Store {
     }
 
     /// Applies the step of the entry that was last passed to [`advance`](Store::advance).
+    #[cold]
     pub(in crate::store) fn apply_step(&mut self, step: &Step) {
         let Some(mut shard) = self.shard.take().or_else(|| self.join(step)) else { return };
         match step {
