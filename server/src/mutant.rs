@@ -191,6 +191,16 @@ pub(crate) enum Mutant {
     ExpiryDuringHold,
     /// A scan shows keys of slots that it has not asked for.
     HiddenKeysShown,
+    /// A mover lets the target give up a move before it asks the source. The simulation plants this bug and the
+    /// next two around the client's code.
+    #[cfg(test)]
+    TargetAbortsFirst,
+    /// A client sends a session read to any replica, although it may have missed a move.
+    #[cfg(test)]
+    NoProbe,
+    /// A watch follows slots to the present position of their target, instead of that before their first change.
+    #[cfg(test)]
+    WatchResumesAtNow,
 }
 
 #[cfg(not(test))]

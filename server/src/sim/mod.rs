@@ -5,13 +5,14 @@
 //!   checkpoint that it writes. The tests in `node/tests` use these three, too.
 //! - `node`: one such process, moved step by step for the tests of storage.
 //! - `history`: records what the node has stored and promised, and derives what its directory must hold.
-//! - `sessions`: a simple model of client sessions.
+//! - `sessions`, `keys`: simple models of client sessions, and of the store.
 //! - `script`: plays the rest of the cluster: a leader that changes its log, or clients and followers.
 //! - `crash_points`: cuts the power after every change to the disk.
 //! - `bit_rot`: flips bits, loses blocks and truncates files.
 //! - `installs`: cuts the power while a follower installs a checkpoint from its leader.
 //! - `io_errors`: makes every call to the disk fail.
 //! - `cluster`: runs all nodes of a cluster, with network, disks, clocks, clients and faults.
+//! - `shards`: runs several clusters as shards, with the client's router and mover.
 //! - `mutants`: switches on known bugs, each of which one of these tests must find.
 //!
 //! A seed determines everything. By default the tests try a sample. `QUORATE_EXHAUSTIVE=1` makes them try
@@ -25,16 +26,24 @@ pub(crate) mod effects;
 mod history;
 mod installs;
 mod io_errors;
+mod keys;
 mod mutants;
 mod node;
 pub(crate) mod process;
 mod script;
 mod sessions;
+mod shards;
 mod vanished;
 
 /// Whether the tests must try everything, not only a sample.
 pub(crate) fn is_exhaustive() -> bool {
     std::env::var_os("QUORATE_EXHAUSTIVE").is_some_and(|value| value != "0")
+}
+
+/// The number in a variable of the environment.
+fn setting(name: &str) -> Option<u64> {
+    let value = std::env::var(name).ok()?;
+    Some(value.parse().unwrap_or_else(|_| panic!("{name} is no number: {value}")))
 }
 
 /// All cases if the tests try everything. Otherwise `count` of them, which are the same in every run.

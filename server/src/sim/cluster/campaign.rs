@@ -23,7 +23,7 @@ use super::plan::Plan;
 use super::schedule::{Moment, SECOND};
 use super::trace::{Counts, Happened};
 use super::{Cluster, Ran};
-use crate::sim::{is_exhaustive, sample};
+use crate::sim::{is_exhaustive, sample, setting};
 
 /// The number of seeds, and the simulated seconds of each. The sample has one seed for each pair of m and n.
 const SAMPLE: (u64, u64) = (12, 10);
@@ -34,11 +34,6 @@ const SEEDS_FOR_ALL_EVENTS: u64 = 200;
 
 /// The part of a run's time that is left for the checks after the faults.
 const HEALING: Moment = 2 * SECOND;
-
-pub(super) fn setting(name: &str) -> Option<u64> {
-    let value = std::env::var(name).ok()?;
-    Some(value.parse().unwrap_or_else(|_| panic!("{name} is no number: {value}")))
-}
 
 /// Runs the cluster of a plan. An error contains everything that is needed to find its cause.
 pub(super) fn run(plan: Plan, seconds: u64, prints: bool) -> Result<Ran, String> {

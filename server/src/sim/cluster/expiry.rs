@@ -16,11 +16,11 @@ use quorate_protocol::{Index, parse};
 
 use super::Cluster;
 use super::answers::Answer;
-use super::keys::has_passed;
 use super::oracle::time_of;
 use super::schedule::{Moment, Place};
 use super::text::Text;
 use super::trace::Happened;
+use crate::sim::keys::has_passed;
 
 /// For each key: the moments at which a client has learnt that all its revisions below some index are gone. Both
 /// numbers ascend.

@@ -15,7 +15,7 @@
 //!   writes), `watchers`, `departed` (clients that disconnect at once), `changes` (a client that changes the
 //!   members and the quorum), `reads` (the work of other threads) and `faults`: everything around the nodes.
 //! - `deeds`: what a call asks for. `steps`: the choice of deadlines, conditions and increments. `answers`: what
-//!   the result of a call must be. `expiry` and `increments`: what these two promise. `keys`: their model.
+//!   the result of a call must be. `expiry` and `increments`: what these two promise.
 //! - `oracle`: the committed entries, the rules, and the reason why the checks prove linearizability.
 //!   `configurations`: the members at each index. `checks`: the rules for nodes and their messages. `rounds`
 //!   and `bounds`: the rules for heartbeats and queues. `divergence`: the nodes' own comparisons.
@@ -67,7 +67,6 @@ mod harm;
 mod healing;
 mod holdings;
 mod increments;
-mod keys;
 mod lives;
 mod machine;
 mod mutants;

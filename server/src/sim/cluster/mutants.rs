@@ -30,10 +30,10 @@
 //! - `LeaseEndsWithConnections`: a leader that runs must seem gone to an election quorum within its lease
 //!   (script `a_lease_outlasts_a_leader_that_seems_gone`).
 
-use super::campaign::{run, setting};
+use super::campaign::run;
 use super::plan::Plan;
 use crate::mutant::{Mutant, with};
-use crate::sim::is_exhaustive;
+use crate::sim::{is_exhaustive, setting};
 
 /// Number of seeds within which a mutant must be found.
 const SEEDS: u64 = 1000;

@@ -29,11 +29,11 @@ use quorate_protocol::{Incarnation, Index, Member, NodeId, Quorums, SequenceNumb
 use super::configurations::{Configurations, Roster};
 use super::holdings::Mark;
 use super::increments::Increments;
-use super::keys::Keys;
 use super::schedule::{Moment, Place};
 use super::text::{shown_items, shown_payload};
 use crate::replica::Promise;
 use crate::sim::history::checksum_of;
+use crate::sim::keys::Keys;
 use crate::sim::node::node_id;
 use crate::sim::sessions::{self, First, Sessions, Verdict};
 use crate::store::Store;

@@ -1,0 +1,341 @@
+//! The nodes of all shards: their processes, the work of their threads, and the links between them.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_protocol::entry::Entry;
+use quorate_protocol::shard::{ShardId, Step};
+use quorate_protocol::{Durability, Incarnation, Leadership, Member, Quorums, REPLICA_VERSION, parse};
+
+use super::World;
+use super::plan::Plan;
+use super::seed::{MILLISECOND, Moment, any, below, count, count_if, instant, now};
+use crate::checkpoint::CheckpointEvent;
+use crate::directory::DirectorySettings;
+use crate::disk::simulated::{Kept, SimDisk};
+use crate::log::{LogCommand, LogSettings, SEGMENT_BYTES_MIN};
+use crate::node::{ClientId, Event, NodeSettings, TransferEvent};
+use crate::sim::effects::Effect;
+use crate::sim::node::node_id;
+use crate::sim::process::{self, Process};
+use crate::store::Store;
+
+const TICK: Moment = 25 * MILLISECOND;
+
+/// A node's place among those of all shards.
+pub(super) type Place = usize;
+
+pub(super) struct Machine {
+    pub(super) shard: ShardId,
+    member: Member,
+    disk: SimDisk,
+    /// The number of processes that have ended.
+    lives: u32,
+    pub(super) life: Option<Life>,
+    pub(super) paused_until: Moment,
+    /// Until then, its messages to other nodes and theirs to it are lost. Clients still reach it.
+    pub(super) isolated_until: Moment,
+    skew_ms: u64,
+}
+
+/// One run of a node's process.
+pub(super) struct Life {
+    pub(super) process: Process,
+    began: Moment,
+    pub(super) inbox: Vec<Arrived>,
+    /// The commands that the log has not carried out yet.
+    asked: Vec<LogCommand>,
+    is_checkpoint_due: bool,
+}
+
+/// What waits for a node's next turn.
+pub(super) enum Arrived {
+    Event(Event<'static>),
+    Message(Member, Vec<u8>),
+    Request(ClientId, Rc<[u8]>),
+}
+
+/// A connection from one node to another.
+pub(super) struct Link {
+    number: u64,
+    /// When its last message arrives.
+    busy_until: Moment,
+}
+
+impl Machine {
+    pub(super) fn all(plan: &Plan) -> Vec<Self> {
+        let machine = |shard: ShardId, id: u8| Self {
+            shard,
+            member: Member {
+                node: node_id(id),
+                incarnation: Incarnation(u64::from(shard * 10) + u64::from(id)),
+            },
+            disk: SimDisk::default(),
+            lives: 0,
+            life: None,
+            paused_until: 0,
+            isolated_until: 0,
+            skew_ms: below(plan.skew_ms),
+        };
+        let shards = plan.shards().zip(&plan.replicas);
+        shards.flat_map(|(shard, replicas)| (1..=*replicas).map(move |id| machine(shard, id))).collect()
+    }
+
+    pub(super) fn store(&self) -> Option<&Store> {
+        Some(self.life.as_ref()?.process.node.store())
+    }
+
+    pub(super) fn is_in_move(&self) -> bool {
+        self.store().and_then(Store::shard).is_some_and(|shard| shard.moving().is_some())
+    }
+}
+
+impl World {
+    pub(super) fn places(&self, shard: ShardId) -> std::ops::Range<Place> {
+        let first = self.machines.partition_point(|machine| machine.shard < shard);
+        first..first + usize::from(self.plan.replicas[usize::from(shard) - 1])
+    }
+
+    /// The leader of the highest term.
+    pub(super) fn leader(&self, shard: ShardId) -> Option<Place> {
+        let term = |place: Place| {
+            let replica = self.machines[place].life.as_ref()?.process.node.replica()?;
+            replica.is_leader().then(|| (replica.term(), place))
+        };
+        self.places(shard).filter_map(term).max().map(|(_, place)| place)
+    }
+
+    pub(super) fn start(&mut self, place: Place) {
+        let Machine { shard, member, ref disk, life: None, .. } = self.machines[place] else { return };
+        let replicas = self.places(shard).len() as u8;
+        let directory = DirectorySettings {
+            cluster: "sim".into(),
+            node: member.node,
+            quorums: Quorums::new(replicas, replicas / 2 + 1).unwrap(),
+            leadership: Leadership::Elected,
+            durability: Durability::Fsync,
+        };
+        let settings = NodeSettings {
+            advertise: format!("shard-{shard}:{}", member.node),
+            election_timeout: Duration::from_millis(200),
+            election_seed: any(),
+            lease: self.plan.has_lease.then_some(Duration::from_millis(150)),
+            tail_bytes_max: 1 << 10,
+            checkpoint_interval_bytes: self.plan.checkpoint_bytes,
+            log_retention_bytes: 0,
+            watch_history_bytes: 64 << 10,
+            ..NodeSettings::new((1..=replicas).map(node_id).collect())
+        };
+        let log = LogSettings {
+            segment_bytes: SEGMENT_BYTES_MIN,
+            salt_seed: Some(any()),
+            ..LogSettings::default()
+        };
+        let opened = process::open(disk, &directory, member.incarnation, log, &settings).unwrap();
+        let mut process = Process::new(disk, opened, settings, usize::MAX);
+        process.node = process.node.of_shard(shard);
+        let life =
+            Life { process, began: now(), inbox: Vec::new(), asked: Vec::new(), is_checkpoint_due: false };
+        self.machines[place].life = Some(life);
+        count_if(self.machines[place].is_in_move(), "starts during a move");
+        self.check_store(place);
+        self.tick(place);
+        self.connect(place);
+    }
+
+    /// Ends a node's process. If `kept` is given, its machine loses power, too.
+    pub(super) fn kill(&mut self, place: Place, kept: Option<Kept>) {
+        let machine = &mut self.machines[place];
+        (machine.life, machine.paused_until, machine.lives) = (None, 0, machine.lives + 1);
+        let images = machine.disk.images();
+        machine.disk = SimDisk::with(match kept {
+            Some(kept) => images.crashed(kept),
+            None => images,
+        });
+        self.network.close_all(place);
+        self.disconnect(place);
+    }
+
+    pub(super) fn disconnect(&mut self, place: Place) {
+        let ended: Vec<_> =
+            self.links.extract_if(.., |(from, to), _| *from == place || *to == place).collect();
+        for ((from, to), _) in ended {
+            self.tell(from, Event::Disconnected(self.machines[to].member.node));
+        }
+    }
+
+    /// Connects a node that has no links with the others of its shard.
+    pub(super) fn connect(&mut self, place: Place) {
+        for other in self.places(self.machines[place].shard) {
+            if other == place || [place, other].iter().any(|its| self.machines[*its].life.is_none()) {
+                continue;
+            }
+            for (from, to) in [(place, other), (other, place)] {
+                let identity = self.life(to).process.node.introduction();
+                let process = &mut self.life(from).process;
+                process.meet(&identity).unwrap();
+                process.node.note_version(identity.node, REPLICA_VERSION);
+                self.links.insert((from, to), Link { number: any(), busy_until: 0 });
+                self.tell(from, Event::Connected(self.machines[to].member));
+            }
+        }
+    }
+
+    pub(super) fn tell(&mut self, place: Place, event: Event<'static>) {
+        self.arrives(place, Arrived::Event(event));
+    }
+
+    pub(super) fn arrives(&mut self, place: Place, arrived: Arrived) {
+        if let Some(life) = &mut self.machines[place].life {
+            life.inbox.push(arrived);
+            self.turn(place);
+        }
+    }
+
+    pub(super) fn check_store(&self, place: Place) {
+        let (machine, shard) = (&self.machines[place], self.machines[place].shard);
+        let node = &machine.life.as_ref().expect("it runs").process.node;
+        if let Some(replica) = node.replica() {
+            self.oracle.check_store(shard, replica.applied(), node.store());
+        }
+    }
+
+    fn life(&mut self, place: Place) -> &mut Life {
+        self.machines[place].life.as_mut().expect("it runs")
+    }
+
+    /// Schedules work for the present process of a node.
+    fn later(&mut self, place: Place, delay: Moment, work: impl FnOnce(&mut Self, Place) + 'static) {
+        let lives = self.machines[place].lives;
+        self.after(delay, move |world| {
+            if world.machines[place].lives == lives {
+                work(world, place);
+            }
+        });
+    }
+
+    fn tick(&mut self, place: Place) {
+        self.later(place, TICK - below(MILLISECOND), Self::tick);
+        if self.machines[place].paused_until <= now() {
+            self.tell(place, Event::Tick);
+        }
+    }
+
+    fn turn(&mut self, place: Place) {
+        let machine = &mut self.machines[place];
+        let Some(life) = machine.life.as_mut().filter(|_| machine.paused_until <= now()) else { return };
+        let (process, time) = (&mut life.process, Duration::from_micros(now() - life.began));
+        process.effects.wall_clock = 1_000_000_000_000 + now() / MILLISECOND + machine.skew_ms;
+        for arrived in std::mem::take(&mut life.inbox) {
+            match arrived {
+                Arrived::Event(event) => process.handle(time, event),
+                Arrived::Message(from, bytes) => process.handle(time, Event::message(from, &bytes).unwrap()),
+                Arrived::Request(client, bytes) => match parse(&bytes) {
+                    Ok(request) => process.handle(time, Event::Request { client, request }),
+                    Err(_) => {
+                        process.handle(time, Event::Extension { client, request: parse(&bytes).unwrap() })
+                    }
+                },
+            }
+        }
+        process.finish_turn(time).unwrap();
+        let (effects, has_more_to_do) = (process.effects.take(), process.node.has_more_to_do());
+        let mut is_check_due = false;
+        for effect in effects {
+            is_check_due |= self.carry_out(place, effect);
+        }
+        if is_check_due {
+            self.check_store(place);
+        }
+        if has_more_to_do {
+            self.later(place, 50, Self::turn);
+        }
+    }
+
+    /// Returns whether the node's slots or its whole store may have changed.
+    fn carry_out(&mut self, place: Place, effect: Effect) -> bool {
+        let shard = self.machines[place].shard;
+        match effect {
+            Effect::Send { to, message } => {
+                self.send(place, self.places(shard).start + usize::from(to.get()) - 1, message);
+            }
+            Effect::Respond { client, message } => self.respond(place, client, message),
+            Effect::Log(command) => {
+                if self.life(place).asked.is_empty() {
+                    self.later(place, self.delay(), Self::work_log);
+                }
+                self.life(place).asked.push(command);
+            }
+            Effect::ReadLog(request) => self.later(place, self.delay(), move |world, place| {
+                let read = world.life(place).process.read_log(request);
+                world.tell(place, Event::LogRead { to: request.to, read });
+            }),
+            Effect::Transfer => self.later(place, self.delay(), Self::work_transfer),
+            Effect::CheckpointBegins(_) | Effect::CheckpointBlock { .. } => {
+                if !std::mem::replace(&mut self.life(place).is_checkpoint_due, true) {
+                    self.later(place, 4 * self.delay(), Self::work_checkpoint);
+                }
+            }
+            Effect::Applied { bytes, .. } => {
+                let entry = Entry::parse(&bytes).unwrap();
+                if let Some(change) = self.oracle.applied(shard, &entry) {
+                    self.owner_changed(change);
+                }
+                return entry.shard_step().is_some_and(|step| !matches!(step, Step::Load(_)));
+            }
+            Effect::Discard { .. } => return true,
+            Effect::Store { .. } | Effect::Checksums(_) | Effect::ConnectTo(_) => {}
+        }
+        false
+    }
+
+    /// The time of a message, or of a write to a disk.
+    pub(super) fn delay(&self) -> Moment {
+        20 + below(self.plan.delay)
+    }
+
+    fn send(&mut self, from: Place, to: Place, message: Vec<u8>) {
+        let (delay, sender) = (self.delay(), self.machines[from].member);
+        let is_cut = [from, to].iter().any(|place| self.machines[*place].isolated_until > now());
+        let Some(link) = self.links.get_mut(&(from, to)).filter(|_| !is_cut) else { return };
+        link.busy_until = link.busy_until.max(now() + delay);
+        let (number, delay) = (link.number, link.busy_until - now());
+        self.after(delay, move |world| {
+            if world.links.get(&(from, to)).is_some_and(|link| link.number == number) {
+                world.arrives(to, Arrived::Message(sender, message));
+            }
+        });
+    }
+
+    fn work_log(&mut self, place: Place) {
+        let Life { process, asked, inbox, .. } = self.life(place);
+        asked.drain(..).for_each(|command| process.log.push(instant(now()), command));
+        while let Some(event) = process.log.step(|| instant(now())).unwrap() {
+            inbox.push(Arrived::Event(Event::Log(event)));
+        }
+        self.turn(place);
+    }
+
+    fn work_transfer(&mut self, place: Place) {
+        let process = &mut self.life(place).process;
+        let Some(event) = process.effects.transfers.pop_front().and_then(|command| process.transfer(command))
+        else {
+            return;
+        };
+        let installs = matches!(event, TransferEvent::Installed(_));
+        self.tell(place, Event::Transfer(event));
+        count_if(installs && self.machines[place].is_in_move(), "installs during a move");
+    }
+
+    fn work_checkpoint(&mut self, place: Place) {
+        self.life(place).is_checkpoint_due = false;
+        while self.life(place).process.takes_checkpoint() {
+            if let Some(event) = self.life(place).process.work_checkpoint() {
+                if matches!(event, CheckpointEvent::Written(_)) && self.machines[place].is_in_move() {
+                    count("checkpoints during a move");
+                }
+                return self.tell(place, Event::Checkpoint(event));
+            }
+        }
+    }
+}
