@@ -162,7 +162,7 @@ impl GetParameters<'_> {
         if self.core.routing.router.is_plain() {
             match self.run_at(&self.core.shared, self.consistency, open_call.deadline).await {
                 Err(error) if error.is_moved() => {}
-                done => return done,
+                done => return done.inspect(|_| self.core.routing.router.after_plain_call()),
             }
         }
         // Boxed, so that the future stays small in a cluster without shards.

@@ -203,7 +203,10 @@ impl WriteParameters<'_> {
         if self.core.routing.router.is_plain() {
             match self.run_at(&self.core.shared, open_call.deadline).await {
                 Err(error) if error.is_moved() => refused = true,
-                reply => return result(reply?).ok_or_else(|| Error::bad_answer_to_write(None)),
+                reply => {
+                    self.core.routing.router.after_plain_call();
+                    return result(reply?).ok_or_else(|| Error::bad_answer_to_write(None));
+                }
             }
         }
         // Boxed, so that the future stays small in a cluster without shards.

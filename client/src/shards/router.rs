@@ -7,7 +7,8 @@
 //!
 //! The client has a session token for each shard. That is not enough once slots move: a follower of the source may
 //! not know yet that it has lost them. So whenever the client may have missed something, it begins a new *epoch*,
-//! and its next session read at each shard is linearizable. That read raises the shard's token.
+//! and its next session read at each shard is linearizable. That read raises the shard's token. One such
+//! case is a slow call that a shard serves although the map names another by then: the slot has come back.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -74,6 +75,14 @@ impl Router {
         self.epoch.fetch_add(1, Ordering::AcqRel);
     }
 
+    /// Ends a call that has begun while the client was [plain](Self::is_plain).
+    #[inline]
+    pub(crate) fn after_plain_call(&self) {
+        if !self.is_plain() {
+            self.doubt();
+        }
+    }
+
     /// Merges a map into the client's own.
     pub fn learn(&self, other: &Map) {
         self.change_map(Some(other), |map| map.merge(other));
@@ -106,7 +115,12 @@ impl Router {
                 Err(error) if error.is_moved() => {
                     self.find_owners(shard, &slot.into_iter().collect(), refusals, until).await?
                 }
-                done => return done,
+                done => {
+                    if self.owner(slot) != shard {
+                        self.doubt();
+                    }
+                    return done;
+                }
             }
         }
         Err(no_owner())
@@ -138,6 +152,11 @@ impl Router {
                             let mut known = lock(&self.known);
                             let read_in = known.read_in.entry(shard).or_default();
                             *read_in = epoch.max(*read_in);
+                        }
+                        if self.epoch.load(Ordering::Acquire) != epoch
+                            && self.split(&slots).keys().ne([&shard])
+                        {
+                            self.doubt();
                         }
                         left = left.without(&slots);
                         done.push((slots, result));
@@ -285,4 +304,69 @@ pub(crate) fn no_owner() -> Error {
 
 pub(crate) fn unknown(shard: ShardId) -> Error {
     Error::bad_request(format!("the cluster has no shard {shard}: 'quorate shards' lists them"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::ClusterId;
+    use quorate_protocol::shard::Location;
+
+    use super::*;
+    use crate::shards::Boxed;
+
+    struct Unused;
+
+    impl Network for Unused {
+        fn ask<'a>(
+            &'a self,
+            _: Option<(ShardId, &'a Location)>,
+            _: Request,
+            _: Duration,
+        ) -> Boxed<'a, Result<Answer, Error>> {
+            unreachable!("no call is refused")
+        }
+
+        fn pause(&self, _: Duration) -> Boxed<'_, ()> {
+            unreachable!("no call is refused")
+        }
+
+        fn now(&self) -> Instant {
+            Instant::now()
+        }
+    }
+
+    #[test]
+    fn a_session_read_goes_to_the_leader_after_a_slow_call_was_served_by_a_shard_that_had_lost_the_slot() {
+        for is_write in [true, false] {
+            let (router, slots, until) = (Router::new(Arc::new(Unused)), Slots::from(0..1), Instant::now());
+            let map =
+                Map::new([1, 2].map(|id| Location::new(ClusterId([id; 16]), vec!["a:1".into()])).into());
+            router.learn(&map);
+            let session_read = async || {
+                let attempt = |shard, _, consistency| future::ready(Ok((shard, consistency)));
+                router.read(&slots, Consistency::Session, until, attempt).await.unwrap()[0].1
+            };
+            // The slot goes to shard 2 and comes back before shard 1 gets the call. The client learns only the former.
+            let slow_call = async || {
+                let mut map = map.clone();
+                map.assign(&slots, Owner { number: 1, shard: 2 });
+                router.learn(&map);
+                assert_eq!(session_read().await, (2, Consistency::Linearizable));
+                assert_eq!(session_read().await, (2, Consistency::Session));
+                Ok(())
+            };
+            future::block_on(async {
+                match is_write {
+                    true => router.write(Some(0), until, |_| slow_call()).await.unwrap(),
+                    false => {
+                        _ = router
+                            .read(&slots, Consistency::Local, until, |_, _, _| slow_call())
+                            .await
+                            .unwrap()
+                    }
+                }
+                assert_eq!(session_read().await, (2, Consistency::Linearizable));
+            });
+        }
+    }
 }
