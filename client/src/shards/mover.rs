@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::response::Refusal;
+use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::shard::{
     Answer, Move, MoveId, Report, Request, Secret, ShardId, Slots, Stage, Standing, State, Step,
 };
@@ -151,7 +151,11 @@ impl Mover<'_> {
     async fn conclude(&self, Move { id, to, slots, .. }: &Move) -> Result<bool, Error> {
         let (from, to, stage) = (id.from, *to, MoveStage::Copying);
         let mut progress = MoveProgress { from, to, slots: slots.clone(), stage, keys: 0, bytes: 0 };
-        let source = match self.copy(*id, &mut progress).await? {
+        let copied = self.copy(*id, &mut progress).await;
+        // An open move would keep the target full, and every later command would fail in the same way.
+        let is_full = matches!(copied, Err(Error::Refused(Refusal::Blocked(Obstacle::MemoryFull))));
+        let released = if is_full { None } else { copied? };
+        let source = match released {
             Some(released) => released,
             None => self.step(from, Step::Abort(*id)).await?,
         };
@@ -167,6 +171,12 @@ impl Mover<'_> {
         }
         progress.stage = if ticket.is_some() { MoveStage::Moved } else { MoveStage::Aborted };
         (self.progress)(&progress);
+        if is_full && ticket.is_none() {
+            return Err(Error::bad_request(format!(
+                "shard {to} has no memory for more keys: restart its nodes with a larger --memory-mib, or move \
+                 fewer slots to it"
+            )));
+        }
         Ok(ticket.is_some())
     }
 

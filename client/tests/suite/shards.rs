@@ -326,3 +326,16 @@ fn the_first_move_has_to_be_forced_if_applications_send_batches_across_slots() {
     block_on(client.shards().force(true).rebalance()).unwrap();
     assert_eq!(key_counts(&client), [1, 1]);
 }
+
+#[test]
+fn a_move_to_a_shard_without_room_is_given_up_and_blocks_no_other_command() {
+    let first = builder(1).start().unwrap();
+    let small = builder(1).shard(2).settings(|node| node.memory_bytes_max = 1 << 16).start().unwrap();
+    let (client, keys) = (connect(&first), keys(40));
+    keys.iter().for_each(|key| _ = block_on(client.set(key, "x".repeat(1 << 16))).unwrap());
+    block_on(client.shards().add(small.addresses())).unwrap();
+    let refused = block_on(client.shards().rebalance()).unwrap_err().to_string();
+    assert!(refused.contains("shard 2 has no memory"), "{refused}");
+    block_on(client.shards().remove(2)).unwrap();
+    assert_eq!(scanned(client.scan(..)), keys);
+}
