@@ -73,7 +73,7 @@ impl Client {
             }
         };
         let all = slots.iter().flatten().copied().collect();
-        let parts = routing.read(&all, self.consistency, deadline, attempt).await?;
+        let parts = routing.read(&all, self.consistency, deadline, attempt, |its| its.token.0).await?;
         let mut whole = Records { found: vec![None; count], ..parts[0].1 };
         for (part, Records { found, .. }) in parts {
             (0..count)
@@ -174,7 +174,8 @@ impl GetParameters<'_> {
             self.run_at(&shared, consistency, deadline).await
         };
         let slot = slot_of(&self.key.0).into_iter().collect();
-        Ok(self.core.routing.read(&slot, self.consistency, deadline, attempt).await?.remove(0).1)
+        let read = self.core.routing.read(&slot, self.consistency, deadline, attempt, |its| its.token.0);
+        Ok(read.await?.remove(0).1)
     }
 
     #[inline]

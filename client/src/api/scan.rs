@@ -214,7 +214,8 @@ impl Parameters {
                 if is_plain { (this.items_per_page, None) } else { (items_max, Some(part)) };
             this.page_at(&shared, range, items_max, part, consistency, deadline).await
         };
-        let pages = handle.routing.read(slots, self.client.consistency, open_call.deadline, attempt).await?;
+        let (consistency, deadline) = (self.client.consistency, open_call.deadline);
+        let pages = handle.routing.read(slots, consistency, deadline, attempt, |page| page.token).await?;
         Ok(merge(pages, self.reverse, items_max))
     }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
+use std::time::Duration;
 
-use futures_lite::StreamExt;
+use futures_lite::{StreamExt, future};
 use quorate_client::shard::{Report, Slots, slot_of};
-use quorate_client::{Client, ErrorKind, Event, starting_with};
+use quorate_client::{Client, Consistency, ErrorKind, Event, starting_with};
 use quorate_server::testing::TestCluster;
 use smol::block_on;
 
@@ -157,4 +158,32 @@ fn closing_a_client_ends_its_watches_and_sessions_at_all_shards() {
     for shard in &shards {
         assert_eq!(block_on(connect(shard).status(false)).unwrap().view().sessions, 0);
     }
+}
+
+/// A client of the second of two shards. It has written "a" there, and is given the token of an entry that is still
+/// to come, as after a write that was acknowledged below the quorum.
+fn with_early_token(entries_ahead: u64) -> (Vec<TestCluster>, Client) {
+    let shards = builder(1).start_shards(2).unwrap();
+    let client = connect(&shards[1]).with_consistency(Consistency::Session);
+    let old = block_on(client.set("a", "old")).unwrap().token();
+    let early = format!("{}-{:x}", old.to_string().rsplit_once('-').unwrap().0, old.index() + entries_ahead);
+    client.see(early.parse().unwrap());
+    (shards, client)
+}
+
+#[test]
+fn a_session_read_waits_for_the_entry_of_its_token_also_after_a_linearizable_read() {
+    let (_shards, client) = with_early_token(1000);
+    block_on(client.get("a").consistency(Consistency::Linearizable)).unwrap();
+    let read = block_on(client.with_deadline(Duration::from_millis(200)).get("a"));
+    assert_eq!(read.unwrap_err().kind(), ErrorKind::Retryable);
+}
+
+#[test]
+fn a_session_read_sees_the_entry_of_its_token_also_if_another_call_has_seen_it_first() {
+    let (_shards, client) = with_early_token(1);
+    let mut read = pin!(client.get("a"));
+    let early = block_on(future::poll_once(&mut read));
+    block_on(client.set("a", "new")).unwrap();
+    assert_eq!(early.unwrap_or_else(|| block_on(read)).unwrap().value.unwrap().value, b"new");
 }

@@ -56,23 +56,33 @@ impl Routing {
         self.clusters.at(map.as_ref().and_then(|map| Some((shard, map.location(shard)?))))
     }
 
-    /// Runs a read at each owner of some slots. See [`Router::read`].
+    /// Runs a read at each owner of some slots. See [`Router::read`]. `token` tells what an answer has seen.
     pub(crate) async fn read<T, F: Future<Output = Result<T, Error>>>(
         self: &Arc<Self>,
         slots: &Slots,
         consistency: Consistency,
         deadline: Deadline,
         attempt: impl Fn(Arc<Shared>, Slots, Consistency, Deadline) -> F,
+        token: fn(&T) -> Token,
     ) -> Result<Vec<(Slots, T)>, Error> {
         let (attempt, is_in_session) = (&attempt, consistency == Consistency::Session);
         let attempt = |shard, slots: Slots, raised| async move {
             let shared = self.at(shard);
-            let read = |slots| attempt(shared.clone(), slots, raised, deadline.refreshed());
-            if !is_in_session || raised != Consistency::Linearizable {
-                return read(slots).await;
+            let read = |slots, consistency| attempt(shared.clone(), slots, consistency, deadline.refreshed());
+            // Other calls may forget these tokens, and raise the session's own, while this one is under way.
+            let given = if is_in_session { lock(&self.given).clone() } else { BTreeMap::new() };
+            if given.is_empty() {
+                return read(slots, raised).await;
             }
-            let found = read(slots.clone()).await?;
-            if self.await_given(&shared, deadline).await? { read(slots).await } else { Ok(found) }
+            let mut found = read(slots.clone(), raised).await?;
+            let seen = token(&found);
+            let Some(&given) = given.get(&shard_of(seen)) else { return Ok(found) };
+            if given.index > seen.index || given.index > 0 && unmark(given.term).0 != unmark(seen.term).0 {
+                self.await_given(&shared, given, deadline).await?;
+                found = read(slots, Consistency::Linearizable).await?;
+            }
+            self.forget(given);
+            Ok(found)
         };
         self.router.read(slots, consistency, deadline.at, attempt).await.inspect_err(|error| self.note(error))
     }
@@ -86,25 +96,19 @@ impl Routing {
         self.router.doubt();
     }
 
-    /// After a linearizable read, waits for the entry of a given token if the read may have missed it: it may not be
-    /// committed yet, or be lost. Returns whether it has waited.
-    async fn await_given(&self, shared: &Arc<Shared>, deadline: Deadline) -> Result<bool, Error> {
-        let seen = shared.sessions.seen();
-        let Some(given) = lock(&self.given).get(&shard_of(seen)).copied() else { return Ok(false) };
-        let is_missed =
-            given.index > 0 && (unmark(given.term).0 != unmark(seen.term).0 || given.index > seen.index);
-        let mut probed = Ok(());
-        if is_missed {
-            let probe = Operation::Get { consistency: request::Consistency::Session(given), key: PROBE_KEY };
-            probed = Call::new(shared, deadline.refreshed(), Policy::Harmless(Target::Leader))
-                .run(&probe)
-                .await
-                .map(drop);
+    /// Waits for the entry of a given token that a read may have missed: it may not be committed yet, or be lost.
+    async fn await_given(&self, shared: &Arc<Shared>, given: Token, deadline: Deadline) -> Result<(), Error> {
+        let probe = Operation::Get { consistency: request::Consistency::Session(given), key: PROBE_KEY };
+        let probed =
+            Call::new(shared, deadline.refreshed(), Policy::Harmless(Target::Leader)).run(&probe).await;
+        if probed.as_ref().is_err_and(|error| error.kind() != ErrorKind::Retryable) {
+            self.forget(given);
         }
-        if !probed.as_ref().is_err_and(|error| error.kind() == ErrorKind::Retryable) {
-            lock(&self.given).retain(|_, its| *its != given);
-        }
-        probed.map(|()| is_missed)
+        probed.map(drop)
+    }
+
+    fn forget(&self, given: Token) {
+        lock(&self.given).retain(|_, its| *its != given);
     }
 
     /// Notes how a call has failed.

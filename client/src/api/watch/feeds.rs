@@ -241,7 +241,8 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
                     if consistency == Consistency::Local { Target::Any } else { Target::Leader },
                 )
             };
-            routing.read(&slots, Consistency::Local, deadline, attempt).await?
+            let token = |feed: &Feed| feed.position.get().unwrap_or_default();
+            routing.read(&slots, Consistency::Local, deadline, attempt, token).await?
         }
         // Each shard confirms its legs, as it may have got the number of a removed one.
         Some(_) => {
