@@ -22,6 +22,9 @@ const CHUNK_BYTES_LOW: usize = 1460;
 /// If the rate is limited, the size of a chunk is chosen so that this many chunks are sent per second.
 const CHUNKS_PER_SECOND: u64 = 1000;
 
+/// The same for the links of clients. They are always full, and each chunk wakes all their connections.
+const CLIENT_CHUNKS_PER_SECOND: u64 = 200;
+
 /// With a rate limit, the next chunk may be read this long before the previous one is completely sent. So the
 /// link does not fall idle if the proxy's thread wakes up late.
 const READ_AHEAD: Duration = Duration::from_millis(5);
@@ -47,6 +50,7 @@ pub(super) struct Direction {
 #[derive(Debug)]
 struct State {
     settings: LinkSettings,
+    chunks_per_second: u64,
     is_cut: bool,
     /// The time by which all bytes that were read so far will have been sent at the limited rate. None if no
     /// bytes were read under the present limit.
@@ -60,6 +64,7 @@ impl State {
     fn new(seed: u64) -> Self {
         Self {
             settings: LinkSettings::default(),
+            chunks_per_second: CHUNKS_PER_SECOND,
             is_cut: false,
             sent_at: None,
             random: Rng::with_seed(seed),
@@ -75,7 +80,7 @@ impl State {
     /// Highest number of bytes that may be read at once.
     fn chunk_bytes(&self) -> usize {
         let Some(rate) = self.settings.bytes_per_second else { return CHUNK_BYTES_MAX };
-        let bytes = usize::try_from(rate / CHUNKS_PER_SECOND).unwrap_or(CHUNK_BYTES_MAX);
+        let bytes = usize::try_from(rate / self.chunks_per_second).unwrap_or(CHUNK_BYTES_MAX);
         bytes.clamp(CHUNK_BYTES_LOW, CHUNK_BYTES_MAX)
     }
 
@@ -101,6 +106,13 @@ impl Direction {
     /// A direction that is not cut and has no delay or rate limit.
     pub(super) fn new(seed: u64) -> Self {
         Self { state: Mutex::new(State::new(seed)), changed: Event::new() }
+    }
+
+    /// Like [`Direction::new`], between a node and its clients.
+    pub(super) fn of_clients(seed: u64) -> Self {
+        let new = Self::new(seed);
+        new.state().chunks_per_second = CLIENT_CHUNKS_PER_SECOND;
+        new
     }
 
     /// Changes the settings. The caller must have checked them.

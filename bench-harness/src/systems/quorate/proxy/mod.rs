@@ -177,7 +177,8 @@ impl Proxy {
 
     fn make_direction(&self, from: u8, to: u8) -> Arc<Direction> {
         let seed = self.seed.wrapping_add(u64::from(u16::from_be_bytes([from, to])));
-        self.directions().entry((from, to)).or_insert_with(|| Arc::new(Direction::new(seed))).clone()
+        let new = if [from, to].contains(&CLIENTS) { Direction::of_clients } else { Direction::new };
+        self.directions().entry((from, to)).or_insert_with(|| Arc::new(new(seed))).clone()
     }
 }
 
