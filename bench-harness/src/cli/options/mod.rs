@@ -126,7 +126,7 @@ pub struct Options {
 pub enum Command {
     /// Measure what each quorum costs on one machine, across zones and across regions, in 90 s
     Quorums(QuorumSweep),
-    /// Measure how writes and memory scale with shards, and reads with replicas, in a minute
+    /// Measure how writes and memory scale with shards, and reads with replicas, in 90 s
     Scale(Scale),
     /// Say which failures a cluster would survive, and how long its writes would take, without measuring it
     Predict(Predict),
