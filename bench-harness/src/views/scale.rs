@@ -62,7 +62,7 @@ pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]
         let (cores, all, harness) =
             (counted(report.environment.cores as u64, "core"), percent(all), percent(harness));
         document.text(format!(
-            "{verdict}: all processes used up to {all} % of {cores}, and the harness {harness} % of one."
+            "{verdict}: nodes and harness used up to {all} % of {cores}, the harness {harness} % of one."
         ));
     }
     document.note(
