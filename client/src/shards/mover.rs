@@ -9,11 +9,12 @@
 //! throw keys away: the target cancels after the source's `Abort`, and the source finishes after the target's
 //! `Take`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::shard::{
-    Answer, Move, MoveId, Report, Request, Secret, ShardId, Slots, Stage, Standing, State, Step,
+    Answer, Map, Move, MoveId, Report, Request, Secret, ShardId, Slots, Stage, Standing, State, Step,
 };
 
 use super::Router;
@@ -87,7 +88,7 @@ impl Mover<'_> {
             let Some(first) = left.iter().next() else { return Ok(()) };
             let from = self.router.owner(Some(first));
             let source = self.settle(from).await?;
-            let map = self.router.map().expect("a report has brought one");
+            let map = self.map();
             if map.location(to).is_none_or(|its| its.standing != Standing::Member) {
                 return Err(Error::bad_request(format!(
                     "shard {to} is being removed: move the slots to another"
@@ -115,7 +116,11 @@ impl Mover<'_> {
     /// Ends the move in which a shard takes part, and waits for its sweep. Returns its state then.
     pub async fn settle(&self, shard: ShardId) -> Result<State, Error> {
         loop {
-            let state = self.state(shard, Request::Report).await?;
+            let state = match self.report(shard, Request::Report).await?.state {
+                Some(state) if !state.is_restored => state,
+                // A node that has just started may not have applied the shard's first steps yet.
+                _ => self.step(shard, Step::Learn(Map::clone(&*self.map()))).await?,
+            };
             match &state.moving {
                 _ if state.is_restored => return Err(restored(shard)),
                 Some(moving) => _ = self.conclude(moving).await?,
@@ -227,6 +232,10 @@ impl Mover<'_> {
         let not_added =
             || Error::bad_request(format!("shard {shard} was not added yet: run 'quorate shards add'"));
         self.report(shard, request).await?.state.ok_or_else(not_added)
+    }
+
+    fn map(&self) -> Arc<Map> {
+        self.router.map().expect("a mover's router has a map")
     }
 
     async fn report(&self, shard: ShardId, request: Request) -> Result<Report, Error> {
