@@ -77,10 +77,15 @@ impl SlotCopy {
     fn walk(&mut self, store: &Store) {
         let Some(next) = self.next.take() else { return };
         for (at, item) in store.map.ascending(&next).enumerate() {
-            if at == PAGE_EXAMINES || self.last.bytes.len() >= PAGE_BYTES {
+            // A full page still passes the keys that were written during the move. Otherwise a queue that grows faster
+            // than it is copied would stay ahead of the cursor, and no hold would begin.
+            let is_full = self.last.bytes.len() >= PAGE_BYTES;
+            if at == PAGE_EXAMINES || is_full && item.record.revision < self.id().number {
                 return self.next = Some(Key::from_slice(item.key));
             }
-            if self.slots.has_key(item.key) {
+            if is_full {
+                self.note(item.key);
+            } else if self.slots.has_key(item.key) {
                 self.last.push(&Copied { key: item.key, record: Some(item.record) });
             }
         }
@@ -100,7 +105,7 @@ pub struct CopyProgress {
     pub pages: u64,
     /// Whether the cursor has passed all keys.
     pub has_walked: bool,
-    /// The number of keys that have changed since they were read.
+    /// The number of keys that the cursor has passed, and that are still to be read.
     pub noted: usize,
     /// Whether the leader holds back all changes of the slots.
     pub is_held: bool,

@@ -48,7 +48,11 @@ impl Log {
     }
 
     fn set(&mut self, session: Option<SessionSequence>, value: &[u8]) -> Applied {
-        let write = request::Write::One(Mutation::Set { key: KEY, value }).into();
+        self.write(session, Mutation::Set { key: KEY, value })
+    }
+
+    fn write(&mut self, session: Option<SessionSequence>, mutation: Mutation<'_>) -> Applied {
+        let write = request::Write::One(mutation).into();
         self.apply(|index, out| {
             entry::encode_extension(1, index, &Payload::Write { now: 1, session, write }, out)
         })
@@ -263,4 +267,29 @@ fn a_revision_that_the_offset_has_skipped_names_no_entry() {
     // An earlier shard with the same number may have given out this token.
     let skipped = second.store.local(Token { index: 500, ..second.token() }).unwrap();
     assert!(skipped.index <= second.index && skipped.term != 1, "{skipped:?}");
+}
+
+#[test]
+fn the_walk_ends_although_a_queue_grows_faster_than_it_is_copied() {
+    let (mut first, mut second) = two();
+    let key = |at: u64| format!("{{b}}{at:06}").into_bytes();
+    // Each value fills a page. The queue keeps its last eight.
+    let push = |log: &mut Log, at: u64| {
+        log.write(None, Mutation::Set { key: &key(at + 8), value: &[7; 256] });
+        log.write(None, Mutation::Delete { key: &key(at) });
+    };
+    (0..8).for_each(|at| push(&mut first, at));
+    begin(&mut first, &mut second);
+    let mut pages = 0;
+    while let Some(copy) = first.store.copy_progress().filter(|copy| !copy.has_walked || copy.noted > 0) {
+        assert!(pages < 100, "{copy:?}");
+        // The hold can begin only after the walk.
+        if !copy.has_walked {
+            (0..2).for_each(|at| push(&mut first, 8 + 2 * pages + at));
+        }
+        second.step(Step::Load(first.store.read_copy(pages).unwrap()));
+        pages += 1;
+    }
+    assert_eq!((first.store.application_keys(), second.store.application_keys()), (9, 9));
+    assert!((0..300).all(|at| first.store.get(&key(at)) == second.store.get(&key(at))));
 }
