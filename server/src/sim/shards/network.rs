@@ -78,7 +78,8 @@ impl World {
             self.network.steps.entry(shard).or_default().push(request.clone());
             self.maybe_strike(shard);
         }
-        if kind != Kind::Read && self.is_unlucky() {
+        // A write has a late copy only if a try was not answered, as TCP doubles nothing. A refusal relies on that.
+        if kind == Kind::OfMove && self.is_unlucky() {
             self.repeat(below(one_of(&[20 * MILLISECOND, 3 * SECOND])), shard, vec![request.clone()]);
         }
         if self.is_unlucky() {
