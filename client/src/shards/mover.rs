@@ -26,6 +26,9 @@ const SLOTS_MAX: usize = 4096;
 /// The mover gives up after this many moves in a row have failed, or this many holds of one move.
 const FAILURES_MAX: u32 = 12;
 
+/// A source holds writes back for this long after the mover has asked for a page.
+const SLOW_PAGE: Duration = Duration::from_millis(500);
+
 /// While clients write to either shard, the mover rests this many times as long as a page has taken.
 const REST: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(100);
@@ -108,7 +111,7 @@ impl Mover<'_> {
             }
         }
         Err(Error::Refused(Refusal::NotReady(format!(
-            "{FAILURES_MAX} moves to shard {to} were given up in a row: leaders change too often, or another \
+            "{FAILURES_MAX} moves to shard {to} were given up in a row: leaders change too often, a shard is too slow, or another \
              command moves slots; see 'quorate shards', and run this command again"
         ))))
     }
@@ -158,7 +161,7 @@ impl Mover<'_> {
         let mut progress = MoveProgress { from, to, slots: slots.clone(), stage, keys: 0, bytes: 0 };
         let copied = self.copy(*id, &mut progress).await;
         // An open move would keep the target full, and every later command would fail in the same way.
-        let is_full = matches!(copied, Err(Error::Refused(Refusal::Blocked(Obstacle::MemoryFull))));
+        let is_full = copied.as_ref().is_err_and(is_memory_full);
         let released = if is_full { None } else { copied? };
         let source = match released {
             Some(released) => released,
@@ -213,6 +216,8 @@ impl Mover<'_> {
                 }
                 holds += 1;
             }
+            // If a page takes so long, the hold may end before each last one.
+            holds += u32::from(stage == Stage::CatchingUp && self.router.now() - began >= SLOW_PAGE);
             (self.progress)(progress);
             let is_busy = std::mem::replace(&mut last_revision, revision) != revision
                 || target.token.index > before + 1;
@@ -239,7 +244,8 @@ impl Mover<'_> {
     }
 
     async fn report(&self, shard: ShardId, request: Request) -> Result<Report, Error> {
-        self.router.report(shard, request, self.patience).await
+        let report = self.router.report(shard, request, self.patience).await;
+        report.map_err(|error| if is_memory_full(&error) { error } else { error.of_shard(shard) })
     }
 }
 
@@ -247,6 +253,10 @@ impl std::fmt::Debug for Mover<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Mover").field("router", self.router).finish_non_exhaustive()
     }
+}
+
+fn is_memory_full(error: &Error) -> bool {
+    matches!(error, Error::Refused(Refusal::Blocked(Obstacle::MemoryFull)))
 }
 
 fn restored(shard: ShardId) -> Error {

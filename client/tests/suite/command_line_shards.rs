@@ -135,7 +135,13 @@ fn a_shard_without_a_quorum_is_shown_and_does_not_hide_the_keys_of_another() {
     shards[0].kill(node(1)).unwrap();
     waits("", &second, "shards", 0, &["takes writes, but has problems: see shard 1", "2 of 3"]);
     shards[0].kill(node(2)).unwrap();
-    waits("", &first, "status", 0, &["some keys cannot be written: see shard 1", "no node leads"]);
+    waits(
+        "",
+        &first,
+        "status",
+        0,
+        &["some keys cannot be written, and maybe not read: see shard 1", "no node leads"],
+    );
     assert_eq!(waits("", &first, "get a", 0, &[]), "1\n");
     waits("", &first, "set a 2 --progress", 0, &["in shard 2"]);
     waits("", &first, "lock {a}lock -- echo held", 0, &["held"]);

@@ -95,7 +95,7 @@ fn one_restored_shard_serves_after_the_repair_with_the_users_of_the_other() {
         &servers(&first),
         "shards",
         0,
-        &["some keys cannot be written: see shard 1", "it was restored"],
+        &["some keys cannot be written, and maybe not read: see shard 1", "it was restored"],
     );
     let said = quorate(&servers(&second), &["shards", "repair", &servers(&first)]).printed();
     assert!(said.contains("copied to shard 1") && said.contains("serving again: shard 1"), "{said}");

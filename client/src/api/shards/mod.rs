@@ -241,8 +241,8 @@ impl Shards {
         for Report { shard, state, batches_across_slots: batches, .. } in &reports {
             if *batches > 0 && state.as_ref().is_some_and(|state| !state.is_divided) && !self.is_forced {
                 return Err(Error::bad_request(format!(
-                    "applications have sent {batches} batches across slots since the first shard was added, and such \
-                     batches fail after the first move: give their keys a common {{tag}}, then use --force"
+                    "applications have sent batches across slots since the first shard was added ({batches} so far), \
+                     and these fail after the first move: give their keys a common {{tag}}, then use --force"
                 )));
             }
             self.mover().settle(*shard).await?;
@@ -264,8 +264,13 @@ impl Shards {
         servers: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<(Client, Report), Error> {
         let other = self.client.beside(super::address::all_checked(servers)?, None);
-        let report = other.shards().ask(HOME, Request::Report).await?;
-        Ok((other, report))
+        match other.shards().ask(HOME, Request::Report).await {
+            Ok(report) => Ok((other, report)),
+            Err(Error::Unreachable(why)) => {
+                Err(Error::bad_request(format!("{why}; check the address, and that the shard's nodes run")))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// The step that tells a shard its standing.

@@ -35,7 +35,9 @@ impl Progress {
         let line = match step.stage {
             MoveStage::Moved => {
                 lock(&self.moved).push(step.clone());
-                return say(format_args!("moved {what}: {copied}"));
+                // An earlier command may have copied the keys.
+                let copied = if step.keys > 0 { format!(": {copied}") } else { String::new() };
+                return say(format_args!("moved {what}{copied}"));
             }
             MoveStage::Aborted => return say(format_args!("gave up a move of {what}; no key is lost")),
             MoveStage::Copying => format!("moving {what}: {copied}"),

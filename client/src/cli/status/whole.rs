@@ -168,7 +168,7 @@ impl Whole {
         let verdict = match self.those(stops) {
             _ if !self.unowned().is_empty() => "some keys cannot be used: their slots have no owner".into(),
             stopped if !stopped.is_empty() => {
-                format!("some keys cannot be written: see {}", numbered("shard", stopped))
+                format!("some keys cannot be written, and maybe not read: see {}", numbered("shard", stopped))
             }
             _ if !ill.is_empty() => format!("takes writes, but has problems: see {}", numbered("shard", ill)),
             _ => format!(
