@@ -187,3 +187,34 @@ fn a_session_read_sees_the_entry_of_its_token_also_if_another_call_has_seen_it_f
     block_on(client.set("a", "new")).unwrap();
     assert_eq!(early.unwrap_or_else(|| block_on(read)).unwrap().value.unwrap().value, b"new");
 }
+
+/// Fails the test if a future does not end.
+fn without_hanging<T>(future: impl Future<Output = T>) -> T {
+    block_on(future::or(future, async {
+        smol::Timer::after(Duration::from_secs(60)).await;
+        panic!("the call hangs")
+    }))
+}
+
+#[test]
+fn the_first_watch_of_a_client_does_not_wait_for_a_shard_without_its_keys() {
+    let mut shards = builder(1).start_shards(2).unwrap();
+    let writer = connect(&shards[1]);
+    let [old, _] = ["old", "new"].map(|value| block_on(writer.set("{a}", value)).unwrap().token());
+    drop(shards.remove(0));
+    let client = connect(&shards[0]).with_deadline(Duration::from_secs(3600));
+    let mut watch = client.watch(starting_with("{a}")).after(old).events();
+    let event = without_hanging(watch.next()).unwrap().unwrap();
+    assert!(matches!(&event, Event::Set(entry) if entry.value == b"new"), "{event:?}");
+}
+
+#[test]
+fn two_commands_that_remove_the_last_two_shards_end_and_lose_no_key() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let client = connect(&shards[0]);
+    block_on(client.set("a", "kept")).unwrap();
+    let [one, other] = [0, 1].map(|at| connect(&shards[at]).shards());
+    let removed = without_hanging(future::zip(one.remove(1), other.remove(2)));
+    assert!(removed.0.is_err() || removed.1.is_err());
+    assert_eq!(block_on(client.get("a")).unwrap().value.unwrap().value, b"kept");
+}

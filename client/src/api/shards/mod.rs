@@ -187,16 +187,19 @@ impl Shards {
     /// Moves all slots of a shard to the others, and removes it. Its nodes can then be stopped.
     pub async fn remove(&self, shard: ShardId) -> Result<(), Error> {
         self.prepare_moves().await?;
-        let map = self.known_map()?;
-        if !map.shards().any(|(other, its)| other != shard && its.standing == Standing::Member) {
-            return Err(Error::bad_request(format!("no other shard could take the slots of shard {shard}")));
-        }
-        if map.location(shard).ok_or_else(|| unknown(shard))?.standing != Standing::Removed {
+        let check_others = || {
+            let map = self.known_map()?;
+            let stays = map.shards().any(|(other, its)| other != shard && its.standing == Standing::Member);
+            let why = format!("no other shard could take the slots of shard {shard}");
+            if stays { Ok(map) } else { Err(Error::bad_request(why)) }
+        };
+        if check_others()?.location(shard).ok_or_else(|| unknown(shard))?.standing != Standing::Removed {
             // From this entry on the shard begins no move that would give it slots.
             let mut state = self.mover().step(shard, self.with_standing(shard, Standing::Leaving)?).await?;
             while !state.owned.is_empty() || state.moving.is_some() {
                 self.mover().settle(shard).await?;
                 self.spread().await?;
+                check_others()?; // Another command may be removing them.
                 self.balance(Some(shard)).await?;
                 state = self.mover().step(shard, Step::Learn((*self.known_map()?).clone())).await?;
             }

@@ -227,7 +227,11 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
         Some(Place::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots(what))?,
     }
     let is_unknown = |shard: &ShardId| routing.router.map().is_none_or(|map| map.location(*shard).is_none());
-    if routing.router.map().is_none() || legs.shards().any(|shard| is_unknown(&shard)) {
+    if routing.router.map().is_none() {
+        client.shards().map().await?;
+    }
+    // Only then are all shards asked, as that waits for those that are down.
+    if legs.shards().any(|shard| is_unknown(&shard)) {
         client.shards().reports().await?;
         legs.shards().find(is_unknown).map_or(Ok(()), |shard| Err(unknown(shard)))?;
     }
