@@ -17,7 +17,7 @@ use quorate_protocol::shard::{
     Answer, Map, Move, MoveId, Report, Request, Secret, ShardId, Slots, Stage, Standing, State, Step,
 };
 
-use super::Router;
+use super::{Router, unknown};
 use crate::model::error::Error;
 
 /// The most slots of one move. Each move walks through all keys of its source, so there should be few.
@@ -147,8 +147,7 @@ impl Mover<'_> {
         let is_wanted = |its: &Move| (its.id.from, its.to, &its.slots) == (from, to, &slots);
         let Some(moving) = source.moving.filter(is_wanted) else { return Ok(false) };
         // Another mover may have begun the same move. The target needs the secret that the source has.
-        let Answer::Secret(secret) = self.router.ask(from, Request::Secret(moving.id), self.patience).await?
-        else {
+        let Answer::Secret(secret) = self.ask(from, Request::Secret(moving.id)).await? else {
             return Ok(false);
         };
         self.step(to, Step::Expect { id: moving.id, slots, secret }).await?;
@@ -198,7 +197,7 @@ impl Mover<'_> {
         let (mut holds, mut last_revision) = (0, 0);
         while let Some(pages) = pages_of(&target).filter(|_| holds < FAILURES_MAX) {
             let (began, before) = (self.router.now(), target.token.index);
-            let read = self.router.ask(from, Request::Read { id, pages }, self.patience).await?;
+            let read = self.ask(from, Request::Read { id, pages }).await?;
             let Answer::Page { page, stage, revision } = read else {
                 target = self.report(to, Request::Report).await?;
                 if pages_of(&target) > Some(pages) {
@@ -244,8 +243,11 @@ impl Mover<'_> {
     }
 
     async fn report(&self, shard: ShardId, request: Request) -> Result<Report, Error> {
-        let report = self.router.report(shard, request, self.patience).await;
-        report.map_err(|error| if is_memory_full(&error) { error } else { error.of_shard(shard) })
+        self.router.report(shard, request, self.patience).await.map_err(|error| named(shard, error))
+    }
+
+    async fn ask(&self, shard: ShardId, request: Request) -> Result<Answer, Error> {
+        self.router.ask(shard, request, self.patience).await.map_err(|error| named(shard, error))
     }
 }
 
@@ -253,6 +255,11 @@ impl std::fmt::Debug for Mover<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Mover").field("router", self.router).finish_non_exhaustive()
     }
+}
+
+/// Says which shard has failed, unless the error gets or has its name in another way.
+fn named(shard: ShardId, error: Error) -> Error {
+    if is_memory_full(&error) || error == unknown(shard) { error } else { error.of_shard(shard) }
 }
 
 fn is_memory_full(error: &Error) -> bool {
