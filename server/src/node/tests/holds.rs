@@ -6,7 +6,7 @@ use quorate_protocol::shard::{
 };
 use quorate_protocol::{ClusterId, REPLICA_VERSION, SHARDS_VERSION, STEPS_VERSION};
 
-use super::sessions::{open_session, write_in};
+use super::sessions::{open_session, with_acks, write_in};
 use super::steps::{put, steps};
 use super::*;
 
@@ -87,6 +87,18 @@ fn a_write_that_waits_for_a_release_is_sent_on_and_its_session_remembers_that() 
     let answers = world.answers(1);
     assert!(state(&answers[0]).moving.unwrap().ticket.is_some() && answers[1].refusal().is_moved());
     assert!(world.ask_without_rest(1, write_in(session, 1, "late")).refusal().is_moved());
+}
+
+#[test]
+fn a_write_that_was_sent_on_is_not_appended_again_for_the_copies_that_it_asks_for() {
+    let mut world = World::formed(3, 2);
+    let session = open_session(&mut world, 1);
+    let release = hold(&mut world);
+    step(&mut world, release);
+    world.isolate(3);
+    let write = || with_acks(Acks::All, write_in(session, 1, "late"));
+    assert!(world.ask(1, write()).refusal().is_moved());
+    assert!(world.ask_without_rest(1, write()).refusal().is_moved());
 }
 
 #[test]

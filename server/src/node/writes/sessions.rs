@@ -131,7 +131,9 @@ impl Writes {
             Ok(AckLevel::Commit { copies } | AckLevel::Copies { copies, .. }) => copies,
             Err(_) => 0,
         };
-        let has_copies = replica.holders(done.index).len() >= usize::from(copies);
+        // A write that was sent on needs no copies. Appended again, it could report progress and then not happen.
+        let has_copies =
+            replica.holders(done.index).len() >= usize::from(copies) || done.result == WriteResult::Moved;
         // If too few replicas hold the entry of the first attempt, the write is appended again, and waits for
         // the copies of the new entry.
         has_copies.then(|| self.acknowledgements.outcome(replica, done.index, Applied::Repeated(done)))

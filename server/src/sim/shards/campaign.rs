@@ -87,19 +87,19 @@ const EVENTS: &[&str] = &[
 /// The known bugs, each with a seed that finds it. Any change of a node or of the client may change what a seed does.
 /// The search then goes on with the next seeds, and prints which one to write here.
 const MUTANTS: [(Mutant, u64); 15] = [
-    (Mutant::ReleaseWithoutHold, 10),
+    (Mutant::ReleaseWithoutHold, 13),
     (Mutant::WriteCheckedOnlyOnArrival, 0),
-    (Mutant::ReadCheckedOnlyOnArrival, 11),
+    (Mutant::ReadCheckedOnlyOnArrival, 20),
     (Mutant::MovedNotRemembered, 0),
     (Mutant::OwnershipBeforeSession, 0),
     (Mutant::OffsetNotRaised, 0),
     (Mutant::PageLoadedOutOfOrder, 0),
-    (Mutant::OldMoveExpected, 9),
-    (Mutant::TargetAbortsFirst, 2),
+    (Mutant::OldMoveExpected, 19),
+    (Mutant::TargetAbortsFirst, 75),
     (Mutant::MoveBeforeSweep, 0),
-    (Mutant::MapGrantsSlots, 1),
-    (Mutant::ExpiryDuringHold, 24),
-    (Mutant::NoProbe, 7),
+    (Mutant::MapGrantsSlots, 8),
+    (Mutant::ExpiryDuringHold, 96),
+    (Mutant::NoProbe, 35),
     (Mutant::HiddenKeysShown, 0),
     (Mutant::WatchResumesAtNow, 0),
 ];

@@ -307,7 +307,10 @@ impl Oracle {
                 assert_eq!(entry.call, Some(*call), "the receipt of write {call} names another entry");
                 assert!(self.outcome(*call).0 <= *index, "write {call} is sent on after its receipt");
             }
-            let survives = |entry: &Committed| (entry.call, entry.term) == (Some(*call), unmark(*term).0);
+            // An entry before the receipt's is an earlier attempt, which was sent on before the shard had the slot.
+            let survives = |entry: &Committed| {
+                (entry.call, entry.term) == (Some(*call), unmark(*term).0) && entry.revision >= *index
+            };
             if *is_early && log.entries.iter().any(survives) {
                 assert_eq!(
                     self.outcome(*call).0,
