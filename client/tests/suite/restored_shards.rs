@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_lite::future;
 use quorate_client::blocking::Wait;
 use quorate_client::shard::{Slots, slot_of};
-use quorate_client::{ErrorKind, Incarnation, starting_with};
+use quorate_client::{ErrorKind, Incarnation, MoveStage, starting_with};
 use quorate_server::disk::RealDisk;
 use quorate_server::offline;
 use quorate_server::testing::TestCluster;
@@ -198,4 +198,27 @@ fn a_repair_that_is_dropped_after_more_and_more_polls_goes_on_when_it_is_run_aga
         }
     }
     check([&first, &second], &[("4000-8191", "old"), ("0-16383", "new")]);
+}
+
+#[test]
+fn a_client_that_knows_of_a_move_that_no_backup_has_finds_the_owner_after_the_repair() {
+    let [first, second, third]: [_; 3] = builder(1).start_shards(3).unwrap().try_into().unwrap();
+    let client = connect(&third);
+    client.set("b", "old").wait().unwrap();
+    let saved = [&first, &second].map(backup);
+    let lost = (0..200).map(|_| client.set("b", "lost").wait().unwrap().revision()).max().unwrap();
+    // The command ends before it tells shard 3.
+    let (mover, slots) = (connect(&first).shards(), slot_of(b"b").into_iter().collect());
+    let (stages, seen) = smol::channel::unbounded();
+    let mover = mover.on_progress(move |progress| _ = stages.try_send(progress.stage));
+    let is_moved = async { while seen.recv().await != Ok(MoveStage::Moved) {} };
+    future::or(is_moved, async { mover.move_slots(&slots, 2).await.unwrap() }).wait();
+    client.get("b").wait().unwrap();
+    drop((first, second));
+    let (first, second) = (restore(&saved[0], 1), restore(&saved[1], 2));
+    connect(&third).shards().repair(&[servers(&first), servers(&second)], false).wait().unwrap();
+    let map = client.shards().map().wait().unwrap().unwrap();
+    assert!(map.slots_of(1).covers(&slots), "{map:?}");
+    assert_eq!(client.get("b").wait().unwrap().value.unwrap().value, b"old");
+    assert!(client.set("b", "new").wait().unwrap().revision() > lost);
 }

@@ -13,6 +13,10 @@ use crate::shards::{HOME, unknown};
 /// How long a shard that is to be replaced has to show that it still runs.
 const OLD_SHARD_WAIT: Duration = Duration::from_secs(1);
 
+/// How far the revisions of restored shards jump. Clients may know of moves that no backup has, and their maps take
+/// only a higher number. After 1,000 such jumps a revision still fits into the 48 bits of a small record.
+const REVISION_JUMP: u64 = 1 << 38;
+
 /// What [`Shards::repair`] has found.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -149,8 +153,11 @@ impl Shards {
             )));
         }
         for (shard, slots) in &slots {
-            let resume =
-                Step::Resume { slots: slots.clone(), floor: floor + 1, map: (*self.known_map()?).clone() };
+            let resume = Step::Resume {
+                slots: slots.clone(),
+                floor: floor + REVISION_JUMP,
+                map: (*self.known_map()?).clone(),
+            };
             if self.mover().step(*shard, resume).await?.is_restored {
                 return Err(again());
             }
