@@ -215,9 +215,9 @@ impl Mover<'_> {
                 }
                 holds += 1;
             }
-            // If a page takes so long, the hold may end before each last one.
-            holds += u32::from(stage == Stage::CatchingUp && self.router.now() - began >= SLOW_PAGE);
             (self.progress)(progress);
+            // If a page and its report take so long, the hold may end before each last one.
+            holds += u32::from(stage == Stage::CatchingUp && self.router.now() - began >= SLOW_PAGE);
             let is_busy = std::mem::replace(&mut last_revision, revision) != revision
                 || target.token.index > before + 1;
             if stage == Stage::Walking && is_busy {

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures_lite::{StreamExt, future};
-use quorate_client::shard::{Report, Slots, slot_of};
-use quorate_client::{Client, Consistency, ErrorKind, Event, starting_with};
+use quorate_client::shard::{Report, Slots, Standing, slot_of};
+use quorate_client::{Client, Consistency, ErrorKind, Event, MoveStage, starting_with};
 use quorate_server::testing::TestCluster;
 use smol::block_on;
 
@@ -209,12 +211,76 @@ fn the_first_watch_of_a_client_does_not_wait_for_a_shard_without_its_keys() {
 }
 
 #[test]
-fn two_commands_that_remove_the_last_two_shards_end_and_lose_no_key() {
+fn two_commands_that_remove_the_last_two_shards_end_and_leave_one_that_takes_slots() {
     let shards = builder(1).start_shards(2).unwrap();
     let client = connect(&shards[0]);
     block_on(client.set("a", "kept")).unwrap();
     let [one, other] = [0, 1].map(|at| connect(&shards[at]).shards());
     let removed = without_hanging(future::zip(one.remove(1), other.remove(2)));
     assert!(removed.0.is_err() || removed.1.is_err());
+    reports(&client);
+    let map = block_on(client.shards().map()).unwrap().unwrap();
+    let (stays, _) = map.shards().find(|(_, its)| its.standing == Standing::Member).expect("a shard stays");
+    block_on(client.shards().remove(3 - stays)).unwrap();
     assert_eq!(block_on(client.get("a")).unwrap().value.unwrap().value, b"kept");
+}
+
+#[test]
+fn a_move_is_given_up_if_each_hold_ends_while_its_progress_is_reported() {
+    let ([first, _second], client) = two();
+    // These keys take two pages. During a hold, the first write waits for its end.
+    let writer = connect(&first);
+    let write = move || {
+        for key in ["{k}1", "{k}2"] {
+            block_on(writer.set(key, vec![7; 128 << 10])).unwrap();
+        }
+    };
+    write();
+    let is_aborted = Arc::new(AtomicBool::new(false));
+    let has_aborted = is_aborted.clone();
+    let mover = client.shards().on_progress(move |progress| {
+        is_aborted.fetch_or(progress.stage == MoveStage::Aborted, Ordering::Relaxed);
+        if progress.stage == MoveStage::Copying && progress.keys < 30 && !is_aborted.load(Ordering::Relaxed) {
+            write();
+        }
+    });
+    block_on(mover.move_slots(&slot("k"), 2)).unwrap();
+    assert!(has_aborted.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_token_of_a_removed_shard_holds_up_session_reads_only_if_its_number_is_used_again() {
+    for (number, failure) in [(3, Some(ErrorKind::Retryable)), (4, None)] {
+        let mut shards = builder(1).start_shards(3).unwrap();
+        let client = connect(&shards[0]);
+        (0..200).for_each(|_| _ = block_on(client.set("a", "raises the revisions")).unwrap());
+        let token = block_on(client.set("a", "")).unwrap().token();
+        let its = block_on(client.shards().map()).unwrap().unwrap().slots_of(3);
+        block_on(client.shards().move_slots(&its, 1)).unwrap();
+        block_on(client.shards().remove(3)).unwrap();
+        shards[2] = builder(1).shard(number).start().unwrap();
+        block_on(client.shards().add(shards[2].addresses())).unwrap();
+        // This slot is from shard 2, whose revisions are below that of the token.
+        block_on(client.shards().move_slots(&slot("c"), number)).unwrap();
+        client.see(token);
+        let read = client.get("c").consistency(Consistency::Session);
+        let read = if failure.is_some() { read.deadline(Duration::from_millis(200)) } else { read };
+        assert_eq!(block_on(read).err().map(|error| error.kind()), failure);
+    }
+}
+
+#[test]
+fn an_interrupted_add_goes_on_also_if_the_new_shard_has_the_lowest_number() {
+    let [first, new, third] = [1, 2, 3].map(|shard| builder(1).shard(shard).start().unwrap());
+    let shards = connect(&first).shards();
+    block_on(shards.add(third.addresses())).unwrap();
+    block_on(shards.remove(1)).unwrap();
+    let (observer, adder) = (connect(&third).shards(), connect(&third).shards());
+    let mut adding = Box::pin(adder.add(new.addresses()));
+    block_on(poll_fn(|cx| match block_on(observer.map()).unwrap().unwrap().location(2) {
+        Some(_) => Poll::Ready(()),
+        None => adding.as_mut().poll(cx).map(|added| _ = added.unwrap()),
+    }));
+    drop(adding);
+    assert_eq!(block_on(observer.add(new.addresses())), Ok(2));
 }

@@ -49,7 +49,8 @@ pub struct Shards {
 }
 
 impl Shards {
-    /// Calls a function after each page that is copied, and after each move.
+    /// Calls a function after each page that is copied, and after each move. Writes may wait for it, so
+    /// it must be quick.
     pub fn on_progress(self, progress: impl Fn(&MoveProgress) + Send + Sync + 'static) -> Self {
         Self { progress: Arc::new(progress), ..self }
     }
@@ -140,8 +141,10 @@ impl Shards {
             let map = Map::new(vec![Location::new(own.cluster, own.addresses)]);
             self.ask(HOME, Request::Step(Step::Join { shard: 1, map, replaces: false })).await?;
         }
-        // The lowest shard decides, so that two clusters never get the same number.
-        let first = self.known()?[0];
+        // The lowest shard decides, so that two clusters never get the same number. The map may have the new one
+        // already, from a call that was interrupted.
+        let has_joined = |its: &ShardId| *its != shard || report.state.is_some();
+        let first = self.known()?.into_iter().find(has_joined).unwrap_or(shard);
         let mut map = self.mover().state(first, Request::Report).await?.map;
         let location = Location::new(report.cluster, report.addresses);
         let version = match map.location(shard) {
@@ -187,21 +190,18 @@ impl Shards {
     /// Moves all slots of a shard to the others, and removes it. Its nodes can then be stopped.
     pub async fn remove(&self, shard: ShardId) -> Result<(), Error> {
         self.prepare_moves().await?;
-        let check_others = || {
-            let map = self.known_map()?;
-            let stays = map.shards().any(|(other, its)| other != shard && its.standing == Standing::Member);
-            let why = format!("no other shard could take the slots of shard {shard}");
-            if stays { Ok(map) } else { Err(Error::bad_request(why)) }
-        };
-        if check_others()?.location(shard).ok_or_else(|| unknown(shard))?.standing != Standing::Removed {
-            // From this entry on the shard begins no move that would give it slots.
-            let mut state = self.mover().step(shard, self.with_standing(shard, Standing::Leaving)?).await?;
-            while !state.owned.is_empty() || state.moving.is_some() {
+        self.check_others(shard).await?;
+        if self.known_map()?.location(shard).ok_or_else(|| unknown(shard))?.standing != Standing::Removed {
+            loop {
+                // From this entry on the shard begins no move that would give it slots.
+                let state = self.mover().step(shard, self.with_standing(shard, Standing::Leaving)?).await?;
+                if state.owned.is_empty() && state.moving.is_none() {
+                    break;
+                }
                 self.mover().settle(shard).await?;
                 self.spread().await?;
-                check_others()?; // Another command may be removing them.
+                self.check_others(shard).await?; // Another command may be removing them.
                 self.balance(Some(shard)).await?;
-                state = self.mover().step(shard, Step::Learn((*self.known_map()?).clone())).await?;
             }
             // Clients that still know only this shard learn the others from it.
             self.mover().step(shard, self.with_standing(shard, Standing::Removed)?).await?;
@@ -229,6 +229,20 @@ impl Shards {
             reports.iter().filter(|report| report.state.as_ref().is_some_and(|state| state.map != map));
         let learn = behind.map(|report| self.ask(report.shard, Request::Step(Step::Learn(map.clone()))));
         join_all(learn.collect()).await.into_iter().try_for_each(|learned| learned.map(drop))
+    }
+
+    /// Fails unless another shard can take the slots of this one. It then stays, or none might ever take slots again.
+    async fn check_others(&self, shard: ShardId) -> Result<(), Error> {
+        let map = self.known_map()?;
+        if map.shards().any(|(other, its)| other != shard && its.standing == Standing::Member) {
+            return Ok(());
+        }
+        let is_leaving = map.location(shard).is_some_and(|its| its.standing == Standing::Leaving);
+        if is_leaving && !map.slots_of(shard).is_empty() {
+            self.mover().step(shard, self.with_standing(shard, Standing::Member)?).await?;
+            self.spread().await?;
+        }
+        Err(Error::bad_request(format!("no other shard could take the slots of shard {shard}")))
     }
 
     async fn balance(&self, only_from: Option<ShardId>) -> Result<(), Error> {
