@@ -15,6 +15,7 @@ use crate::command_line_shards::waits;
 use crate::programs::users::{add, quorate_as, refused};
 use crate::programs::{Program, quorate, servers};
 use crate::shards::{builder, connect};
+use crate::shards_interrupted::interrupt_add;
 
 /// The slots that move from shard 1 to shard 2.
 const MOVED: &str = "0-3999";
@@ -221,4 +222,33 @@ fn a_client_that_knows_of_a_move_that_no_backup_has_finds_the_owner_after_the_re
     assert!(map.slots_of(1).covers(&slots), "{map:?}");
     assert_eq!(client.get("b").wait().unwrap().value.unwrap().value, b"old");
     assert!(client.set("b", "new").wait().unwrap().revision() > lost);
+}
+
+#[test]
+fn the_users_of_a_backup_are_not_replaced_by_those_of_an_empty_cluster() {
+    let shards = two_shards();
+    let root = &add("", &servers(&shards[0]), &["root", "--admin"]);
+    let saved = backup(&shards[1]);
+    drop(shards);
+    let (empty, second) = (builder(1).start().unwrap(), restore(&saved, 2));
+    quorate(&servers(&second), &["shards", "repair", &servers(&empty), "--accept-empty"]).printed();
+    for shard in [&empty, &second] {
+        let users = quorate_as(root, &servers(shard), &["users"]).printed();
+        assert!(users.contains("root"), "{users}");
+    }
+    check([&empty, &second], &[("8192-16383", "old")]);
+}
+
+#[test]
+fn a_shard_that_is_lost_during_an_add_is_repaired_and_the_add_goes_on() {
+    let [first, second] = [1, 2].map(|shard| builder(1).shard(shard).start().unwrap());
+    fill(&first, "old");
+    interrupt_add(&first, &second, 2).wait();
+    let saved = backup(&first);
+    drop(first);
+    let first = restore(&saved, 1);
+    let shards = connect(&first).shards();
+    assert_eq!(shards.repair(&[], false).wait().unwrap().resumed, [1]);
+    assert_eq!(shards.add(second.addresses()).wait(), Ok(2));
+    check([&first, &second], &[("0-16383", "old")]);
 }

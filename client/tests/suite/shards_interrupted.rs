@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
@@ -270,17 +270,81 @@ fn a_token_of_a_removed_shard_holds_up_session_reads_only_if_its_number_is_used_
 }
 
 #[test]
-fn an_interrupted_add_goes_on_also_if_the_new_shard_has_the_lowest_number() {
-    let [first, new, third] = [1, 2, 3].map(|shard| builder(1).shard(shard).start().unwrap());
+fn interrupted_adds_go_on_also_if_the_new_shards_have_the_lowest_numbers() {
+    let [first, second, third, last] = [1, 2, 3, 4].map(|shard| builder(1).shard(shard).start().unwrap());
     let shards = connect(&first).shards();
-    block_on(shards.add(third.addresses())).unwrap();
+    block_on(shards.add(last.addresses())).unwrap();
     block_on(shards.remove(1)).unwrap();
-    let (observer, adder) = (connect(&third).shards(), connect(&third).shards());
-    let mut adding = Box::pin(adder.add(new.addresses()));
-    block_on(poll_fn(|cx| match block_on(observer.map()).unwrap().unwrap().location(2) {
-        Some(_) => Poll::Ready(()),
-        None => adding.as_mut().poll(cx).map(|added| _ = added.unwrap()),
+    block_on(future::zip(interrupt_add(&last, &second, 2), interrupt_add(&last, &third, 3)));
+    let shards = connect(&last).shards();
+    assert_eq!(block_on(shards.add(second.addresses())), Ok(2));
+    assert_eq!(block_on(shards.add(third.addresses())), Ok(3));
+}
+
+/// Adds a shard, and drops the call once the map has its number.
+pub(crate) async fn interrupt_add(home: &TestCluster, new: &TestCluster, number: u16) {
+    let (observer, adder) = (connect(home).shards(), connect(home).shards());
+    let mut adding = pin!(adder.add(new.addresses()));
+    while observer.map().await.unwrap().is_none_or(|map| map.location(number).is_none()) {
+        if let Some(added) = future::poll_once(&mut adding).await {
+            assert_eq!(added, Ok(number));
+            return;
+        }
+    }
+}
+
+#[test]
+fn of_two_clusters_that_are_added_at_once_with_the_same_number_one_is_refused() {
+    let ([first, _second], _client) = two();
+    for number in 3..9 {
+        let new = [number; 2].map(|shard| builder(1).shard(shard).start().unwrap());
+        let [one, other] = [(); 2].map(|()| connect(&first).shards());
+        let added = block_on(future::zip(one.add(new[0].addresses()), other.add(new[1].addresses())));
+        assert!(added.0.is_ok() != added.1.is_ok(), "{added:?}");
+        let refused = added.0.and(added.1).unwrap_err().to_string();
+        assert!(refused.contains(&format!("there is a shard {number} already")), "{refused}");
+        block_on(one.remove(number)).unwrap();
+    }
+}
+
+/// Removes shard 2, and pauses the call after the first move that it has ended.
+fn paused_removal(first: &TestCluster) -> Pin<Box<impl Future<Output = ()> + use<>>> {
+    let (stages, seen) = smol::channel::unbounded();
+    let shards = connect(first).shards().on_progress(move |progress| _ = stages.try_send(progress.stage));
+    let mut removing = Box::pin(async move { shards.remove(2).await.unwrap() });
+    let has_ended =
+        async { while !matches!(seen.recv().await, Ok(MoveStage::Moved | MoveStage::Aborted)) {} };
+    block_on(future::or(has_ended, async {
+        removing.as_mut().await;
+        panic!("the removal has ended no move")
     }));
-    drop(adding);
-    assert_eq!(block_on(observer.add(new.addresses())), Ok(2));
+    removing
+}
+
+#[test]
+fn a_removal_leaves_no_move_open_that_needs_the_removed_shard() {
+    let ([first, second], client) = two();
+    let third = builder(1).shard(3).start().unwrap();
+    block_on(client.shards().add(third.addresses())).unwrap();
+    block_on(client.shards().move_slots(&slot("k"), 3)).unwrap();
+    // The removal ends this move after it has looked at shard 1, where another command then begins one.
+    interrupt_move(&first, "k", |reports| reports[2].moving().is_some());
+    let removing = paused_removal(&first);
+    interrupt_move(&first, "other", |reports| reports[0].moving().is_some());
+    block_on(removing);
+    drop(second);
+    block_on(client.shards().rebalance()).unwrap();
+}
+
+#[test]
+fn a_slow_removal_does_not_bring_back_a_shard_that_another_has_removed() {
+    let ([first, second], client) = two();
+    block_on(client.shards().move_slots(&slot("k"), 2)).unwrap();
+    let mut removing = paused_removal(&first);
+    block_on(client.shards().remove(2)).unwrap();
+    let observer = connect(&second).shards();
+    while block_on(future::poll_once(&mut removing)).is_none() {
+        let map = block_on(observer.map()).unwrap().unwrap();
+        assert_eq!(map.location(2).unwrap().standing, Standing::Removed);
+    }
 }

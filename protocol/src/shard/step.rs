@@ -104,6 +104,14 @@ pub enum Step {
         /// What the other shards know.
         map: Map,
     },
+    /// Puts a new shard into the map, unless another has its number. With [`Learn`](Self::Learn), the second of two
+    /// clusters could replace the first.
+    Add {
+        /// The new shard's number.
+        shard: ShardId,
+        /// Where it is.
+        location: Location,
+    },
 }
 
 impl Step {

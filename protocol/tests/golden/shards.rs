@@ -35,6 +35,7 @@ pub(crate) fn goldens() -> Vec<Golden> {
         ("Cancel", Step::Cancel(id)),
         ("Sweep", Step::Sweep),
         ("Resume", Step::Resume { slots: slots(), floor: 300, map: map() }),
+        ("Add", Step::Add { shard: 2, location: location(2) }),
     ];
     let requests = vec![
         ("Report", Request::Report),

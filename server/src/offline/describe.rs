@@ -34,6 +34,7 @@ fn step(step: &shard::Step) -> String {
     match step {
         Join { shard, .. } => format!("becomes shard {shard}"),
         Learn(_) => "merges a map of the shards".into(),
+        Add { shard, .. } => format!("adds shard {shard} to the map"),
         Begin { slots, to, .. } => format!("begins to move the slots {slots} to shard {to}"),
         Expect { id, slots, .. } => format!("expects the slots {slots} by {}", of(id)),
         Load(page) => {

@@ -141,20 +141,18 @@ impl Shards {
             let map = Map::new(vec![Location::new(own.cluster, own.addresses)]);
             self.ask(HOME, Request::Step(Step::Join { shard: 1, map, replaces: false })).await?;
         }
-        // The lowest shard decides, so that two clusters never get the same number. The map may have the new one
-        // already, from a call that was interrupted.
-        let has_joined = |its: &ShardId| *its != shard || report.state.is_some();
-        let first = self.known()?.into_iter().find(has_joined).unwrap_or(shard);
-        let mut map = self.mover().state(first, Request::Report).await?.map;
-        let location = Location::new(report.cluster, report.addresses);
-        let version = match map.location(shard) {
-            Some(known) if known.standing == Standing::Removed => Some(known.version + 1),
-            known => known.is_none().then_some(0),
-        };
-        if let Some(version) = version {
-            map.locate(shard, &Location { version, ..location });
-            map = self.mover().step(first, Step::Learn(map)).await?.map;
+        // The lowest shard decides, so that two clusters never get the same number. The map may have shards that
+        // have not joined, from calls that were interrupted.
+        let mut first = shard;
+        for known in self.known()?.into_iter().filter(|its| *its != shard || report.state.is_some()) {
+            if self.tell_map(known).await?.state.is_some() {
+                first = known;
+                break;
+            }
         }
+        let version = self.known_map()?.location(shard).map_or(0, |known| known.version + 1);
+        let location = Location { version, ..Location::new(report.cluster, report.addresses) };
+        let map = self.mover().step(first, Step::Add { shard, location }).await?.map;
         if map.location(shard).is_none_or(|its| its.cluster != report.cluster) {
             return refuse(format!(
                 "there is a shard {shard} already: start the new one with another --shard"
@@ -191,22 +189,25 @@ impl Shards {
     pub async fn remove(&self, shard: ShardId) -> Result<(), Error> {
         self.prepare_moves().await?;
         self.check_others(shard).await?;
-        if self.known_map()?.location(shard).ok_or_else(|| unknown(shard))?.standing != Standing::Removed {
-            loop {
-                // From this entry on the shard begins no move that would give it slots.
-                let state = self.mover().step(shard, self.with_standing(shard, Standing::Leaving)?).await?;
-                if state.owned.is_empty() && state.moving.is_none() {
-                    break;
-                }
+        while self.location(shard)?.standing != Standing::Removed {
+            // From this entry on the shard begins no move that would give it slots.
+            let state = self.mover().step(shard, self.with_standing(shard, Standing::Leaving)?).await?;
+            if !state.owned.is_empty() || state.moving.is_some() {
                 self.mover().settle(shard).await?;
                 self.spread().await?;
                 self.check_others(shard).await?; // Another command may be removing them.
                 self.balance(Some(shard)).await?;
+            } else if self.location(shard)?.standing == Standing::Leaving {
+                // Clients that still know only this shard learn the others from it.
+                self.mover().step(shard, self.with_standing(shard, Standing::Removed)?).await?;
             }
-            // Clients that still know only this shard learn the others from it.
-            self.mover().step(shard, self.with_standing(shard, Standing::Removed)?).await?;
         }
-        self.spread().await
+        self.spread().await?;
+        // Another command may have left a move open, which cannot end once this shard is stopped.
+        for other in self.known()? {
+            self.mover().settle(other).await?;
+        }
+        Ok(())
     }
 
     /// Tells all shards the present addresses of all others, and which slots they have. Call this after the members
@@ -290,12 +291,18 @@ impl Shards {
         }
     }
 
-    /// The step that tells a shard its standing.
+    /// The step that tells a shard its standing. Only a change gets a new version, so a second removal does not
+    /// outbid the end of the first.
     fn with_standing(&self, shard: ShardId, standing: Standing) -> Result<Step, Error> {
-        let mut map = (*self.known_map()?).clone();
-        let known = map.location(shard).ok_or_else(|| unknown(shard))?.clone();
-        map.locate(shard, &Location { version: known.version + 1, standing, ..known });
+        let (known, mut map) = (self.location(shard)?, (*self.known_map()?).clone());
+        let version = known.version + u64::from(known.standing != standing);
+        map.locate(shard, &Location { version, standing, ..known });
         Ok(Step::Learn(map))
+    }
+
+    /// Tells a shard this client's map. That goes through its log, so the report is not old.
+    async fn tell_map(&self, shard: ShardId) -> Result<Report, Error> {
+        self.ask(shard, Request::Step(Step::Learn((*self.known_map()?).clone()))).await
     }
 
     async fn ask(&self, shard: ShardId, request: Request) -> Result<Report, Error> {
@@ -305,6 +312,10 @@ impl Shards {
 
     fn known(&self) -> Result<Vec<ShardId>, Error> {
         Ok(self.known_map()?.shards().map(|(shard, _)| shard).collect())
+    }
+
+    fn location(&self, shard: ShardId) -> Result<Location, Error> {
+        self.known_map()?.location(shard).cloned().ok_or_else(|| unknown(shard))
     }
 
     fn known_map(&self) -> Result<Arc<Map>, Error> {

@@ -37,7 +37,11 @@ impl Shards {
     /// keys. If none has them, the call fails unless `accept_empty` is set.
     pub async fn repair(&self, restored: &[String], accept_empty: bool) -> Result<Repaired, Error> {
         self.locate_restored(restored).await?;
-        let reports = self.all_reports().await?;
+        let mut reports = Vec::new();
+        for Report { shard, .. } in self.all_reports().await? {
+            // Keys are thrown away on the word of these reports. A shard that has not joined is left to `add`.
+            reports.extend(Some(self.tell_map(shard).await?).filter(|its| its.state.is_some()));
+        }
         let is_restored = |shard| {
             reports
                 .iter()
@@ -66,10 +70,14 @@ impl Shards {
                 _ => _ = self.mover().settle(report.shard).await?,
             }
         }
-        // A restored shard may have users who have been removed since, so it gets them before it serves.
+        // A restored shard may have users who have been removed since, so it gets them before it serves. An
+        // empty cluster that stands for a lost shard has no slots, and knows the users least of all.
+        let doubt = |report: &&Report| {
+            report.state.as_ref().filter(|its| its.is_restored).map(|its| its.owned.is_empty())
+        };
+        let first = reports.iter().min_by_key(doubt).ok_or(Error::BadAnswer)?.shard;
+        let (source, mut repaired) = (self.client_of(first).await?, Repaired::default());
         let shards = self.known()?;
-        let first = shards.iter().find(|shard| !is_restored(**shard)).unwrap_or(&shards[0]);
-        let (source, mut repaired) = (self.client_of(*first).await?, Repaired::default());
         for shard in &shards {
             if users::copy(&source, &self.client_of(*shard).await?)
                 .await
@@ -135,8 +143,7 @@ impl Shards {
     async fn resume(&self, shards: &[ShardId], accept_empty: bool) -> Result<(Vec<ShardId>, Slots), Error> {
         let (mut states, mut floor) = (BTreeMap::new(), self.known_map()?.last_move(&Slots::all()));
         for shard in shards {
-            // This step goes through the log, so the report is not old. It also spreads the new addresses.
-            let report = self.ask(*shard, Request::Step(Step::Learn((*self.known_map()?).clone()))).await?;
+            let report = self.tell_map(*shard).await?;
             floor = floor.max(report.token.index);
             states.extend(report.state.map(|state| (*shard, state)));
         }

@@ -68,11 +68,16 @@ impl Store {
         match step {
             Step::Join { .. } | Step::Load(_) | Step::Sweep => {}
             // The map of a restored shard says how old its slots are.
-            Step::Learn(_) if shard.is_restored() => {}
+            Step::Learn(_) | Step::Add { .. } if shard.is_restored() => {}
             Step::Learn(map) => {
                 shard.map.merge(map);
                 if is_on(Mutant::MapGrantsSlots) {
                     shard.standing.owned = shard.owned().with(&shard.map.slots_of(own));
+                }
+            }
+            Step::Add { shard: new, location } => {
+                if shard.map.shards().all(|(known, _)| known != *new) {
+                    shard.map.locate(*new, location);
                 }
             }
             Step::Begin { slots, to, secret, after } => {
