@@ -252,3 +252,17 @@ fn a_shard_that_is_lost_during_an_add_is_repaired_and_the_add_goes_on() {
     assert_eq!(shards.add(second.addresses()).wait(), Ok(2));
     check([&first, &second], &[("0-16383", "old")]);
 }
+
+#[test]
+fn a_repair_learns_from_a_running_shard_what_was_added_after_the_backups() {
+    let [first, second] = two_shards();
+    let saved = [&first, &second].map(backup);
+    let third = builder(1).shard(3).start().unwrap();
+    connect(&first).shards().add(third.addresses()).wait().unwrap();
+    quorate(&servers(&first), &["shards", "move", MOVED, "--to", "3"]).printed();
+    fill(&first, "new");
+    drop((first, second));
+    let (first, second) = (restore(&saved[0], 1), restore(&saved[1], 2));
+    quorate(&servers(&third), &["shards", "repair", &servers(&first), &servers(&second)]).printed();
+    check([&first, &third], &[(MOVED, "new"), ("0-16383", "old")]);
+}
