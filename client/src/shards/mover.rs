@@ -36,6 +36,10 @@ const REST_MAX: Duration = Duration::from_millis(100);
 /// How often the mover asks whether a sweep has ended.
 const SWEEP_POLL: Duration = Duration::from_millis(20);
 
+/// After this many of those questions it appends a step of the sweep itself. That fails if the shard has no quorum
+/// or its disk is full, while reports still come.
+const SWEEP_POLLS_MAX: u32 = 50;
+
 /// What a move is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -118,6 +122,7 @@ impl Mover<'_> {
 
     /// Ends the move in which a shard takes part, and waits for its sweep. Returns its state then.
     pub async fn settle(&self, shard: ShardId) -> Result<State, Error> {
+        let mut polls = 0;
         loop {
             let state = match self.report(shard, Request::Report).await?.state {
                 Some(state) if !state.is_restored => state,
@@ -127,17 +132,22 @@ impl Mover<'_> {
             match &state.moving {
                 _ if state.is_restored => return Err(restored(shard)),
                 Some(moving) => _ = self.conclude(moving).await?,
-                None if state.is_sweeping => self.await_sweep(shard).await,
+                None if state.is_sweeping => self.await_sweep(shard, &mut polls).await?,
                 None => return Ok(state),
             }
         }
     }
 
-    /// Waits a moment for a shard that is sweeping.
-    pub(crate) async fn await_sweep(&self, shard: ShardId) {
+    /// Waits a moment for a shard that is sweeping. `polls` counts these waits.
+    pub(crate) async fn await_sweep(&self, shard: ShardId, polls: &mut u32) -> Result<(), Error> {
         let (slots, stage) = (Slots::default(), MoveStage::Sweeping);
         (self.progress)(&MoveProgress { from: shard, to: shard, slots, stage, keys: 0, bytes: 0 });
         self.router.pause(SWEEP_POLL).await;
+        *polls += 1;
+        if polls.is_multiple_of(SWEEP_POLLS_MAX) {
+            self.step(shard, Step::Sweep).await?;
+        }
+        Ok(())
     }
 
     /// Runs one move. Returns whether the target has taken the slots.

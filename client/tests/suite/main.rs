@@ -43,6 +43,7 @@ mod servers;
 mod session_reads;
 mod shards;
 mod shards_interrupted;
+mod shards_late;
 mod streams;
 mod table_keys;
 mod tables;

@@ -51,7 +51,7 @@ pub enum Step {
         /// Whether the cluster stands for a shard that was lost. It then waits for [`Resume`](Self::Resume).
         replaces: bool,
     },
-    /// Merges a map into the shard's own.
+    /// Merges a map into the shard's own, unless it calls the shard removed while that has slots or a move.
     Learn(Map),
     /// Begins a move at its source.
     Begin {

@@ -35,6 +35,8 @@ impl Shards {
     /// A shard that was restored from a backup is a new cluster, so `restored` needs one address of each. An empty
     /// cluster with the number of a lost shard counts, too. Each slot then goes to the shard that has its newest
     /// keys. If none has them, the call fails unless `accept_empty` is set.
+    ///
+    /// If a shard has run on, this client must be connected to such a one. Backups do not know later shards.
     pub async fn repair(&self, restored: &[String], accept_empty: bool) -> Result<Repaired, Error> {
         self.locate_restored(restored).await?;
         let mut reports = Vec::new();
@@ -63,8 +65,9 @@ impl Shards {
                     }
                 }
                 _ if is_restored(report.shard) => {
+                    let mut polls = 0;
                     while self.mover().state(report.shard, Request::Report).await?.is_sweeping {
-                        self.mover().await_sweep(report.shard).await;
+                        self.mover().await_sweep(report.shard, &mut polls).await?;
                     }
                 }
                 _ => _ = self.mover().settle(report.shard).await?,

@@ -65,10 +65,13 @@ impl Store {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn change(&mut self, shard: &mut Shard, step: &Step) {
         let (own, revision) = (shard.id(), self.applied + self.offset);
+        let is_removed = |its: &shard::Location| its.standing == shard::Standing::Removed;
         match step {
             Step::Join { .. } | Step::Load(_) | Step::Sweep => {}
             // The map of a restored shard says how old its slots are.
             Step::Learn(_) | Step::Add { .. } if shard.is_restored() => {}
+            // A removal may end late, when another command has let the shard stay.
+            Step::Learn(map) if shard.is_needed() && map.location(own).is_some_and(is_removed) => {}
             Step::Learn(map) => {
                 shard.map.merge(map);
                 if is_on(Mutant::MapGrantsSlots) {
@@ -213,6 +216,11 @@ impl Shard {
 
     fn is_target_of(&self, id: MoveId) -> bool {
         self.moving().is_some_and(|moving| moving.id == id && moving.to == self.id())
+    }
+
+    /// Whether keys could be lost if this shard were stopped.
+    fn is_needed(&self) -> bool {
+        !self.owned().is_empty() || self.moving().is_some()
     }
 
     fn can_move(&self, slots: &Slots, to: ShardId) -> bool {
