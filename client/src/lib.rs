@@ -179,6 +179,9 @@ mod cluster;
 #[cfg(feature = "load")]
 pub mod load;
 mod model;
+#[cfg(feature = "resp")]
+#[doc(hidden)]
+pub mod redis;
 #[doc(hidden)]
 pub mod shards;
 

@@ -1,0 +1,3 @@
+//! The Redis face.
+
+pub mod resp;
