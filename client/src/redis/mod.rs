@@ -1,3 +1,5 @@
 //! The Redis face.
 
 pub mod resp;
+#[cfg(feature = "redis")]
+mod scripts;

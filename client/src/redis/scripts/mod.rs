@@ -1,0 +1,143 @@
+//! [`Scripts`]: the scripts of one user, and the contained interpreter that runs them.
+//!
+//! The interpreter is Luau, which takes the scripts of Lua 5.1 and was made for the code of strangers.
+//! - Only source text is loaded, and a script sees only what `environment.lua` lists.
+//! - All of that is read-only, so nothing survives a run. The face may run a script again.
+//! - A run that is over its [`Budget`](budget::Budget) ends, whatever the script catches.
+
+mod budget;
+mod interpreter;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use self::interpreter::Interpreter;
+use super::resp::Reply;
+
+/// A longer script is refused. Nothing can interrupt the compiler.
+const SOURCE_BYTES_MAX: usize = 128 << 10;
+/// Beyond these, the scripts that were used least recently are dropped. Libraries then load them again.
+const KEPT_SCRIPTS_MAX: usize = 1000;
+const KEPT_SOURCE_BYTES_MAX: usize = 2 << 20;
+
+/// Runs one command for a script. The second argument says whether the command may write.
+type Call<'a> = dyn FnMut(Vec<Bytes>, bool) -> Reply + 'a;
+
+#[derive(Default)]
+pub(super) struct Scripts {
+    /// By their SHA-1 in lower-case hex.
+    kept: RefCell<HashMap<Vec<u8>, Script>>,
+    uses: Cell<u64>,
+    interpreter: OnceCell<mlua::Result<Interpreter>>,
+}
+
+#[derive(Clone)]
+struct Script {
+    function: mlua::Function,
+    may_write: bool,
+    source_bytes: usize,
+    last_use: u64,
+}
+
+impl Scripts {
+    /// Compiles and keeps a script, or finds it. Returns its SHA-1 in lower-case hex.
+    pub(super) fn load(&self, source: &[u8]) -> Result<String, Reply> {
+        if source.len() > SOURCE_BYTES_MAX {
+            let text =
+                format!("ERR the script is longer than {SOURCE_BYTES_MAX} bytes, and nothing was written");
+            return Err(Reply::error(text + ". Pass its data as arguments"));
+        }
+        let digest = sha1_hex(source);
+        if self.find(digest.as_bytes()).is_some() {
+            return Ok(digest);
+        }
+        let (may_write, body) = shebang(source).map_err(|text| Reply::error(format!("ERR {text}")))?;
+        let function = self.interpreter()?.compile(body)?;
+        let mut kept = self.kept.borrow_mut();
+        let mut bytes = source.len() + kept.values().map(|script| script.source_bytes).sum::<usize>();
+        while kept.len() >= KEPT_SCRIPTS_MAX || bytes > KEPT_SOURCE_BYTES_MAX {
+            let Some((oldest, script)) = kept.iter().min_by_key(|(_, script)| script.last_use) else { break };
+            bytes -= script.source_bytes;
+            let oldest = oldest.clone();
+            kept.remove(&oldest);
+        }
+        let script = Script { function, may_write, source_bytes: source.len(), last_use: self.next_use() };
+        kept.insert(digest.clone().into(), script);
+        Ok(digest)
+    }
+
+    pub(super) fn exists(&self, digest: &[u8]) -> bool {
+        self.find(digest).is_some()
+    }
+
+    pub(super) fn flush(&self) {
+        self.kept.take();
+    }
+
+    /// Returns the script's answer, which may be an error: what it has written until then counts, as in Redis.
+    /// `Err` says that it went over a limit, and that the caller must discard its writes.
+    pub(super) fn run(
+        &self,
+        digest: &[u8],
+        keys: &[Bytes],
+        arguments: &[Bytes],
+        call: &mut Call<'_>,
+    ) -> Result<Reply, Reply> {
+        match self.find(digest) {
+            Some(script) => self.interpreter()?.run(&script, digest, [keys, arguments], call),
+            None => Ok(Reply::error("NOSCRIPT No matching script. Please use EVAL.")),
+        }
+    }
+
+    fn find(&self, digest: &[u8]) -> Option<Script> {
+        let mut kept = self.kept.borrow_mut();
+        let script = kept.get_mut(&digest.to_ascii_lowercase())?;
+        script.last_use = self.next_use();
+        Some(script.clone())
+    }
+
+    fn next_use(&self) -> u64 {
+        self.uses.replace(self.uses.get() + 1)
+    }
+
+    fn interpreter(&self) -> Result<&Interpreter, Reply> {
+        let interpreter = self.interpreter.get_or_init(Interpreter::new).as_ref();
+        interpreter.map_err(|error| Reply::error(format!("ERR Lua could not be started: {error}")))
+    }
+}
+
+fn sha1_hex(bytes: &[u8]) -> String {
+    sha1_smol::Sha1::from(bytes).digest().to_string()
+}
+
+/// Reads a first line such as `#!lua flags=no-writes`. Returns whether the script may write, and the rest of it.
+fn shebang(source: &[u8]) -> Result<(bool, &[u8]), String> {
+    if !source.starts_with(b"#!") {
+        return Ok((true, source));
+    }
+    // The line end stays, so that errors name the right line.
+    let end = source.iter().position(|&byte| byte == b'\n').ok_or("Invalid script shebang")?;
+    let line = String::from_utf8_lossy(&source[..end]);
+    let mut words = line.split_ascii_whitespace();
+    if let Some(engine) = words.next().filter(|&engine| engine != "#!lua") {
+        return Err(format!("Unexpected engine in script shebang: {engine}"));
+    }
+    let mut may_write = true;
+    for word in words {
+        let flags =
+            word.strip_prefix("flags=").ok_or_else(|| format!("Unknown lua shebang option: {word}"))?;
+        for flag in flags.split_terminator(',') {
+            match flag {
+                "no-writes" => may_write = false,
+                "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                _ => return Err(format!("Unexpected flag in script shebang: {flag}")),
+            }
+        }
+    }
+    Ok((may_write, &source[end..]))
+}
