@@ -15,7 +15,7 @@ pub(crate) mod read;
 mod readable;
 pub(crate) mod scan;
 pub(crate) mod shards;
-mod steps;
+pub(crate) mod steps;
 pub mod table;
 pub(crate) mod typed;
 mod update;

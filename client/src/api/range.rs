@@ -19,7 +19,7 @@ impl KeyRange {
     }
 
     /// The part of the range that lies above `key`.
-    pub(super) fn above(&self, key: &[u8]) -> Self {
+    pub(crate) fn above(&self, key: &[u8]) -> Self {
         Range { start: &after(key), ..self.borrowed() }.into()
     }
 

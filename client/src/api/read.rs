@@ -47,7 +47,7 @@ impl Client {
         Ok(Lookups { token, entries: found.into_iter().zip(keys).map(with_key).collect() })
     }
 
-    pub(super) async fn records(&self, keys: &[Data<'_>], values: bool) -> Result<Records, Error> {
+    pub(crate) async fn records(&self, keys: &[Data<'_>], values: bool) -> Result<Records, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         let (count, max) = (keys.len(), limits::BATCH_MUTATIONS_MAX);
         if count > max {

@@ -22,15 +22,15 @@ pub(super) enum Steps<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct Step<'a> {
-    pub(super) key: Data<'a>,
-    pub(super) condition: Option<Condition<'a>>,
-    pub(super) action: Action<'a>,
+pub(crate) struct Step<'a> {
+    pub(crate) key: Data<'a>,
+    pub(crate) condition: Option<Condition<'a>>,
+    pub(crate) action: Action<'a>,
 }
 
 /// See [`extension::Action`].
 #[derive(Debug)]
-pub(super) enum Action<'a> {
+pub(crate) enum Action<'a> {
     Check,
     Put { value: Data<'a>, kind: ValueKind, expiry: Expiry },
     Delete,

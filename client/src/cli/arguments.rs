@@ -1,6 +1,7 @@
 //! The command-line arguments of `quorate`.
 
 mod keys;
+mod redis;
 mod shards;
 mod users;
 
@@ -18,6 +19,7 @@ use quorate_protocol::user::has_token;
 
 pub(super) use self::keys::{Conditions, LockArguments, TimeToLive};
 use self::keys::{time_to_live, time_to_live_or_none};
+pub(super) use self::redis::RedisArguments;
 pub(super) use self::shards::ShardsCommand;
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
@@ -301,6 +303,8 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: Option<ShardsCommand>,
     },
+    /// Serve the keys of the cluster to Redis clients, until Ctrl-C
+    Redis(RedisArguments),
     #[command(flatten)]
     Reference(Reference),
 }

@@ -15,6 +15,8 @@ mod lines;
 mod lock;
 mod members;
 mod output;
+#[cfg(feature = "redis")]
+mod redis;
 mod safety;
 mod shards;
 mod signals;
@@ -97,6 +99,10 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
         tls.warning().iter().for_each(say);
     }
     let token = token::find(arguments.token_file.as_deref())?;
+    #[cfg(feature = "redis")]
+    if let Command::Redis(redis) = &arguments.command {
+        return redis::run(arguments, redis, token.as_deref(), out).await.map(|()| ExitCode::SUCCESS);
+    }
     if let Command::Status { verbose } = arguments.command {
         if let Some(shard) = arguments.shard {
             let client = builder(arguments, token.as_deref()).servers(&arguments.servers).connect()?;
@@ -233,6 +239,7 @@ async fn run_with(
         Command::Members(arguments) => members::run(client, arguments, format, out).await,
         Command::Quorum { quorum } => members::set_quorum(client, *quorum, format, out).await,
         Command::Shards { command: Some(command) } => shards::run(client, command, format, out).await,
+        Command::Redis(_) => Err(Failure::new(Exit::WrongUse, "this program was built without `--features redis`")),
         Command::Status { .. }
         | Command::Reference(_)
         | Command::Lock(_)

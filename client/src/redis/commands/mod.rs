@@ -1,0 +1,247 @@
+//! The table of all commands. Those on keys are pure functions over an [`Overlay`].
+
+mod expiry;
+mod hashes;
+mod keys;
+mod strings;
+
+use std::ops::Deref;
+
+use quorate_protocol::request::check_key;
+use quorate_protocol::user::is_reserved;
+
+pub(super) use self::expiry::plain_expiry;
+pub(super) use self::strings::amount;
+use super::errors::{self, NOT_AN_INTEGER, quoted};
+use super::overlay::Overlay;
+use super::resp::{self, ARGUMENT_OVERHEAD_BYTES, Bytes, Reply};
+
+/// The answer to a command. Both sides go to the client.
+pub(super) type Answer = Result<Reply, Reply>;
+
+type Run = fn(&mut Overlay<'_>, &Command) -> Answer;
+
+/// What is known of a command before it runs.
+pub(super) struct Spec {
+    pub(super) name: &'static str,
+    /// The number of words with the name, as Redis counts it: -2 means two or more.
+    pub(super) arity: i8,
+    pub(super) keys: Keys,
+    pub(super) action: Action,
+}
+
+/// Which words of a command are keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keys {
+    None,
+    One,
+    Two,
+    All,
+    /// Every other word, as keys and values take turns.
+    Pairs,
+    /// As many as the third word says.
+    Counted,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Action {
+    Reads(Run),
+    /// Writes what depends on the keys as they are.
+    Changes(Run),
+    /// Writes without looking at the keys, unless an option asks for it.
+    Overwrites(Run),
+    Script,
+    /// The connection answers it by itself.
+    Local,
+    /// The connection waits for the cluster outside of any group, so this cannot be part of a transaction.
+    Alone,
+    /// Begins or ends a transaction, or the connection. It is never queued.
+    Control,
+}
+
+macro_rules! table {
+    ($($($name:literal)|+, $arity:literal, $keys:ident, $action:expr;)*) => {{
+        use Action::*;
+        &[$($(Spec { name: $name, arity: $arity, keys: Keys::$keys, action: $action },)+)*]
+    }};
+}
+
+pub(super) static TABLE: &[Spec] = table! {
+    "get", 2, One, Reads(strings::get);
+    "set", -3, One, Overwrites(strings::set);
+    "setnx", 3, One, Changes(strings::set_all);
+    "setex" | "psetex", 4, One, Overwrites(strings::set_expiring);
+    "getset", 3, One, Changes(strings::get_and_set);
+    "getdel", 2, One, Changes(strings::get_and_delete);
+    "getex", -2, One, Changes(strings::get_and_expire);
+    "mget", -2, All, Reads(strings::get_all);
+    "mset", -3, Pairs, Overwrites(strings::set_all);
+    "msetnx", -3, Pairs, Changes(strings::set_all);
+    "incr" | "decr", 2, One, Changes(strings::add);
+    "incrby" | "decrby", 3, One, Changes(strings::add);
+    "incrbyfloat", 3, One, Changes(strings::add_fraction);
+    "append", 3, One, Changes(strings::append);
+    "strlen", 2, One, Reads(strings::length);
+    "getrange", 4, One, Reads(strings::get_range);
+    "setrange", 4, One, Changes(strings::set_range);
+
+    "del" | "unlink", -2, All, Changes(keys::delete);
+    "exists", -2, All, Reads(keys::exists);
+    "type", 2, One, Reads(keys::type_of);
+    "rename" | "renamenx", 3, Two, Changes(keys::rename);
+    "expire" | "pexpire" | "expireat" | "pexpireat", -3, One, Changes(expiry::expire);
+    "ttl" | "pttl" | "expiretime" | "pexpiretime", 2, One, Reads(expiry::time_left);
+    "persist", 2, One, Changes(expiry::persist);
+    "scan", -2, None, Alone;
+    "keys", 2, None, Alone;
+    "dbsize", 1, None, Alone;
+    "flushdb" | "flushall", -1, None, Alone;
+
+    "hset" | "hmset", -4, One, Changes(hashes::set);
+    "hsetnx", 4, One, Changes(hashes::set_if_absent);
+    "hget" | "hexists" | "hstrlen", 3, One, Reads(hashes::field);
+    "hmget", -3, One, Reads(hashes::fields);
+    "hgetall" | "hkeys" | "hvals" | "hlen", 2, One, Reads(hashes::whole);
+    "hdel", -3, One, Changes(hashes::delete);
+    "hincrby", 4, One, Changes(hashes::add);
+    "hincrbyfloat", 4, One, Changes(hashes::add_fraction);
+    "hscan", -3, One, Reads(hashes::scan);
+
+    "multi" | "exec" | "discard" | "reset", 1, None, Control;
+    "watch", -2, All, Control;
+    "unwatch", 1, None, Local;
+    "eval" | "evalsha" | "eval_ro" | "evalsha_ro", -3, Counted, Script;
+    "script" | "function" | "client" | "config", -2, None, Local;
+
+    "ping", -1, None, Reads(echo);
+    "echo", 2, None, Reads(echo);
+    "select", 2, None, Reads(select);
+    "time", 1, None, Reads(time);
+    "info" | "command", -1, None, Local;
+    "hello", -1, None, Alone;
+    "auth" | "cluster", -2, None, Alone;
+    "wait", 3, None, Alone;
+    "waitaof", 4, None, Alone;
+    "quit", -1, None, Control;
+};
+
+pub(super) fn find(name: &[u8]) -> Option<&'static Spec> {
+    TABLE.iter().find(|spec| is(name, spec.name))
+}
+
+/// A known command with a possible number of words. The first word is its name.
+pub(super) struct Command {
+    pub(super) spec: &'static Spec,
+    words: Vec<Bytes>,
+}
+
+impl Command {
+    pub(super) fn new(words: Vec<Bytes>) -> Result<Self, Reply> {
+        let spec = find(&words[0]).ok_or_else(|| unknown(&words))?;
+        let fewest = spec.arity.unsigned_abs().into();
+        match words.len() == fewest || words.len() > fewest && spec.arity < 0 {
+            true => Ok(Self { spec, words }),
+            false => Err(errors::arity(spec.name)),
+        }
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        self.spec.name
+    }
+
+    /// The keys that the command names. Some of them may be impossible.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        let (first, count, step) = match self.spec.keys {
+            Keys::None => (0, 0, 1),
+            Keys::One => (1, 1, 1),
+            Keys::Two => (1, 2, 1),
+            Keys::All => (1, self.len(), 1),
+            Keys::Pairs => (1, self.len(), 2),
+            Keys::Counted => (3, integer(&self[2]).unwrap_or(0).max(0) as usize, 1),
+        };
+        self[first..].iter().step_by(step).take(count)
+    }
+
+    pub(super) fn check_keys(&self) -> Result<(), Reply> {
+        self.keys().try_for_each(|key| check(key))
+    }
+
+    /// Whether the command will probably look at its keys.
+    pub(super) fn reads(&self) -> bool {
+        match self.spec.action {
+            Action::Overwrites(_) => self.name() == "set" && self[3..].iter().any(|word| strings::looks(word)),
+            _ => true,
+        }
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        match self.spec.action {
+            Action::Changes(_) | Action::Overwrites(_) => true,
+            Action::Script => !self.name().ends_with("_ro"),
+            _ => false,
+        }
+    }
+
+    /// The memory that the command takes.
+    pub(super) fn weight(&self) -> usize {
+        size_of::<Self>() + self.iter().map(|word| word.len() + ARGUMENT_OVERHEAD_BYTES).sum::<usize>()
+    }
+}
+
+impl Deref for Command {
+    type Target = [Bytes];
+
+    fn deref(&self) -> &[Bytes] {
+        &self.words
+    }
+}
+
+/// Refuses a key that the store cannot have, or keeps for itself.
+pub(super) fn check(key: &[u8]) -> Result<(), Reply> {
+    check_key(key).map_err(|invalid| Reply::error(format!("ERR {invalid}")))?;
+    if is_reserved(key) { Err(Reply::error("ERR this key belongs to the cluster itself")) } else { Ok(()) }
+}
+
+fn unknown(words: &[Bytes]) -> Reply {
+    let mut shown = String::new();
+    for word in &words[1..] {
+        let Some(room @ 1..) = 128usize.checked_sub(shown.len()) else { break };
+        shown += &format!("'{}' ", quoted(&word[..word.len().min(room)]));
+    }
+    let between = if shown.is_empty() { "" } else { ", with args beginning with: " };
+    Reply::error(format!("ERR unknown command '{}'{between}{shown}", quoted(&words[0])))
+}
+
+/// Whether a word is this name, in any case.
+pub(super) fn is(word: &[u8], name: &str) -> bool {
+    word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+/// Returns which of the names a word is.
+pub(super) fn one_of(word: &[u8], names: &[&'static str]) -> Option<&'static str> {
+    names.iter().copied().find(|name| is(word, name))
+}
+
+pub(super) fn integer(word: &[u8]) -> Result<i64, Reply> {
+    resp::integer(word).ok_or(NOT_AN_INTEGER)
+}
+
+fn echo(_: &mut Overlay<'_>, command: &Command) -> Answer {
+    match &command[1..] {
+        [] => Ok(Reply::Status("PONG".into())),
+        [text] => Ok(Reply::Bulk(text.clone())),
+        _ => Err(errors::arity(command.name())),
+    }
+}
+
+fn select(_: &mut Overlay<'_>, command: &Command) -> Answer {
+    match integer(&command[1])? {
+        0 => Ok(Reply::OK),
+        _ => Err(Reply::error("ERR DB index is out of range: Quorate has only database 0")),
+    }
+}
+
+fn time(overlay: &mut Overlay<'_>, _: &Command) -> Answer {
+    let now = overlay.now();
+    Ok([now / 1000, now % 1000 * 1000].iter().map(|part| Reply::bulk(part.to_string())).collect())
+}

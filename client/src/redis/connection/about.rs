@@ -1,0 +1,168 @@
+//! The commands about the connection, the face and its scripts. Libraries send most of them when they connect.
+
+use quorate_protocol::shard::{SLOTS, slot_of};
+
+use super::session::{Failure, Session};
+use crate::Client;
+use crate::redis::commands::{self, Action, Answer, Command, Keys, Spec, TABLE, is, one_of};
+use crate::redis::errors::{self, NO_AUTH, NO_SCRIPTS, quoted};
+use crate::redis::face::Peer;
+use crate::redis::pattern::Pattern;
+use crate::redis::resp::{Bytes, Reply};
+
+/// The first release of Redis that has all commands of the face. Libraries choose their commands by this number.
+pub(super) const REDIS_VERSION: &str = "7.2.0";
+
+/// The longest name of a connection.
+const NAME_BYTES_MAX: usize = 1024;
+
+/// The settings of Redis that tools ask for, and that have a true value here.
+const CONFIGURATION: [(&str, &str); 7] = [
+    ("appendonly", "yes"),
+    ("databases", "1"),
+    ("maxmemory-policy", "noeviction"),
+    ("notify-keyspace-events", ""),
+    ("proto-max-bulk-len", "1048576"),
+    ("save", ""),
+    ("timeout", "0"),
+];
+
+/// Returns which of its subcommands a command names.
+fn subcommand(command: &Command, names: &[&'static str]) -> Result<&'static str, Reply> {
+    one_of(&command[1], names).ok_or_else(|| {
+        let known = names.join(", ").to_uppercase();
+        Reply::error(format!("ERR unknown subcommand '{}'. {} has only {known}.", quoted(&command[1]), command.name().to_uppercase()))
+    })
+}
+
+fn arity(command: &Command, subcommand: &str) -> Reply {
+    errors::arity(&format!("{}|{subcommand}", command.name()))
+}
+
+/// Answers a command whose action is [`Action::Local`].
+pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
+    let names: &[_] = match command.name() {
+        "unwatch" => return Ok(Reply::OK),
+        "info" => return Ok(info(session, &command[1..])),
+        "command" if command.len() == 1 => return Ok(TABLE.iter().map(describe).collect()),
+        "command" => &["count", "docs", "getkeys", "info", "list"],
+        "client" => &["getname", "id", "setinfo", "setname"],
+        "script" => &["exists", "flush", "load"],
+        "config" => &["get"],
+        _ => &["flush"],
+    };
+    let name = subcommand(command, names)?;
+    let scripts = match &session.user {
+        Some(user) if session.face.settings.runs_scripts => Ok(&user.scripts),
+        Some(_) => Err(NO_SCRIPTS),
+        None => Err(NO_AUTH),
+    };
+    match (command.name(), name, &command[2..]) {
+        ("client", "getname", []) => Ok(session.name.clone().into()),
+        ("client", "id", []) => Ok(Reply::Integer(session.id as i64)),
+        ("client", "setname", [new]) => {
+            session.name = client_name(new)?;
+            Ok(Reply::OK)
+        }
+        ("client", "setinfo", [what, _]) => match one_of(what, &["lib-name", "lib-ver"]) {
+            Some(_) => Ok(Reply::OK),
+            None => Err(Reply::error(format!("ERR Unrecognized option '{}'", quoted(what)))),
+        },
+        ("script", "load", [source]) => Ok(Reply::bulk(scripts?.load(source)?)),
+        ("script", "exists", digests @ [_, ..]) => {
+            scripts.map(|scripts| digests.iter().map(|digest| Reply::from(scripts.exists(digest))).collect())
+        }
+        (_, "flush", modes) if modes.len() > 1 || modes.iter().any(|mode| one_of(mode, &["sync", "async"]).is_none()) => {
+            Err(Reply::error(format!("ERR {} FLUSH only support SYNC|ASYNC option", command.name().to_uppercase())))
+        }
+        ("script", "flush", _) => scripts.map(|scripts| scripts.flush()).map(|()| Reply::OK),
+        ("function", "flush", _) => Ok(Reply::OK), // There are no functions.
+        ("config", "get", patterns @ [_, ..]) => {
+            let is_named = |name: &str, text: &Bytes| Pattern::new(&text.to_ascii_lowercase()).is_ok_and(|its| its.matches(name.as_bytes()));
+            let named = CONFIGURATION.iter().filter(|(name, _)| patterns.iter().any(|text| is_named(name, text)));
+            Ok(Reply::Map(named.map(|(name, value)| (Reply::bulk(*name), Reply::bulk(*value))).collect()))
+        }
+        ("command", "count", []) => Ok(TABLE.len().into()),
+        ("command", "docs", _) => Ok(Reply::Map(Vec::new())),
+        ("command", "list", []) => Ok(TABLE.iter().map(|spec| Reply::bulk(spec.name)).collect()),
+        ("command", "info", []) => Ok(TABLE.iter().map(describe).collect()),
+        ("command", "info", names) if names.len() <= 1024 => Ok(names.iter().map(|name| commands::find(name).map_or(Reply::Null, describe)).collect()),
+        ("command", "getkeys", words @ [_, ..]) => match Command::new(words.to_vec()) {
+            Ok(asked) if asked.spec.keys == Keys::None => Err(Reply::error("ERR The command has no key arguments")),
+            Ok(asked) => Ok(asked.keys().cloned().map(Reply::Bulk).collect()),
+            Err(_) => Err(Reply::error("ERR Invalid arguments specified for command")),
+        },
+        _ => Err(arity(command, name)),
+    }
+}
+
+pub(super) fn client_name(name: &Bytes) -> Result<Option<Bytes>, Reply> {
+    match name.len() <= NAME_BYTES_MAX && name.iter().all(u8::is_ascii_graphic) {
+        true => Ok(Some(name.clone()).filter(|name| !name.is_empty())),
+        false => Err(Reply::error("ERR Client names cannot contain spaces, newlines or special characters.")),
+    }
+}
+
+/// Clients of a Redis Cluster find the keys of a command with this.
+fn describe(spec: &Spec) -> Reply {
+    let flags: &[_] = match spec.action {
+        Action::Reads(_) if spec.keys != Keys::None => &["readonly"],
+        Action::Changes(_) | Action::Overwrites(_) => &["write"],
+        Action::Script => &["movablekeys"],
+        _ => &[],
+    };
+    let keys = match spec.keys {
+        Keys::None | Keys::Counted => [0, 0, 0],
+        Keys::One => [1, 1, 1],
+        Keys::Two => [1, 2, 1],
+        Keys::All => [1, -1, 1],
+        Keys::Pairs => [1, -1, 2],
+    };
+    let flags = Reply::Set(flags.iter().map(|flag| Reply::Status((*flag).into())).collect());
+    let start = [Reply::bulk(spec.name), Reply::Integer(spec.arity.into()), flags];
+    start.into_iter().chain(keys.map(Reply::Integer)).chain(vec![Reply::Set(Vec::new()); 4]).collect()
+}
+
+fn info(session: &Session<'_>, wanted: &[Bytes]) -> Reply {
+    let (face, counts) = (session.face, &session.face.counts);
+    let server = format!(
+        "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\nprocess_id:{}\ntcp_port:{}\nuptime_in_seconds:{}\n",
+        env!("CARGO_PKG_VERSION"),
+        std::process::id(),
+        session.peer.local.port(),
+        face.started.elapsed().as_secs(),
+    );
+    let (connections, commands) = (counts.connections_total.get(), counts.commands.get());
+    let sections = [
+        ("Server", server),
+        ("Clients", format!("connected_clients:{}\n", counts.connections.get())),
+        ("Memory", "maxmemory_policy:noeviction\n".into()),
+        ("Persistence", "loading:0\n".into()),
+        ("Stats", format!("total_connections_received:{connections}\ntotal_commands_processed:{commands}\n")),
+        ("Replication", "role:master\n".into()),
+        ("Cluster", "cluster_enabled:0\n".into()),
+    ];
+    let is_wanted = |name| wanted.is_empty() || wanted.iter().any(|word| is(word, name) || one_of(word, &["all", "default", "everything"]).is_some());
+    let shown = sections.iter().filter(|(name, _)| is_wanted(name)).map(|(name, lines)| format!("# {name}\n{lines}"));
+    Reply::Text(shown.collect::<Vec<_>>().join("\n").replace('\n', "\r\n"))
+}
+
+/// Names the face itself for all slots. So a client of a Redis Cluster keeps its commands within one slot, and is never
+/// sent to an address that it may not reach.
+pub(super) async fn cluster(client: &Client, peer: Peer, command: &Command) -> Result<Reply, Failure> {
+    client.shards().map().await?.ok_or(Reply::error("ERR This instance has cluster support disabled"))?;
+    let name = subcommand(command, &["keyslot", "shards", "slots"])?;
+    let (host, port) = (Reply::bulk(peer.local.ip().to_canonical().to_string()), Reply::Integer(peer.local.port().into()));
+    let (id, slots) = (Reply::bulk("0".repeat(40)), [0, SLOTS - 1].map(|slot| Reply::Integer(slot.into())));
+    let map = |pairs: Vec<(&'static str, Reply)>| Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect());
+    match (name, &command[2..]) {
+        ("keyslot", [key]) => Ok(Reply::Integer(slot_of(key).unwrap_or(0).into())),
+        ("slots", []) => Ok(Reply::Array(vec![slots.into_iter().chain([Reply::Array(vec![host, port, id])]).collect()])),
+        ("shards", []) => {
+            let mut node = vec![("id", id), ("port", port), ("ip", host.clone()), ("endpoint", host)];
+            node.extend([("role", Reply::bulk("master")), ("replication-offset", 0.into()), ("health", Reply::bulk("online"))]);
+            Ok(Reply::Array(vec![map(vec![("slots", Reply::Array(slots.into())), ("nodes", Reply::Array(vec![map(node)]))])]))
+        }
+        _ => Err(arity(command, name).into()),
+    }
+}

@@ -1,0 +1,104 @@
+//! `AUTH` and `HELLO`, and what a client may do without them.
+
+use quorate_protocol::user::name_in_token;
+
+use super::about::{REDIS_VERSION, client_name};
+use super::session::{Failure, Session};
+use crate::redis::commands::{Command, is};
+use crate::redis::errors::{NO_AUTH, SYNTAX, WRONG_PASSWORD, is_stranger, quoted};
+use crate::redis::resp::{self, Reply, Version};
+
+const FROM_ELSEWHERE: &str =
+    "a client on another machine must log in over TLS, unless `quorate redis` runs with --trust-network";
+
+impl Session<'_> {
+    pub(super) fn check_login(&mut self, command: &Command) -> Result<(), Reply> {
+        if self.user.is_some() || matches!(command.name(), "auth" | "hello" | "quit" | "reset") {
+            return Ok(());
+        }
+        self.go_without_login()
+    }
+
+    /// Lets the client act as the face itself, if it may.
+    fn go_without_login(&mut self) -> Result<(), Reply> {
+        if !self.face.trusts(&self.peer) {
+            return Err(Reply::error(format!("NOAUTH Authentication required: {FROM_ELSEWHERE}")));
+        }
+        self.face.users.check_again();
+        self.user = Some(self.face.users.without_login().ok_or(NO_AUTH)?);
+        Ok(())
+    }
+
+    pub(super) async fn authenticate(&mut self, command: &Command) -> Result<Reply, Failure> {
+        match &command[1..] {
+            [password] => self.log_in(b"default", password).await,
+            [name, password] => self.log_in(name, password).await,
+            _ => Err(SYNTAX.into()),
+        }
+        .map(|()| Reply::OK)
+    }
+
+    async fn log_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), Failure> {
+        let (face, is_trusted) = (self.face, self.face.trusts(&self.peer));
+        let refused = |reply| {
+            face.counts.failed_logins.update(|count| count + 1);
+            Failure::Said(reply)
+        };
+        if !is_trusted && !self.peer.is_encrypted {
+            return Err(refused(Reply::error(format!("ERR {FROM_ELSEWHERE}"))));
+        }
+        let token = token(name, password).ok_or_else(|| refused(WRONG_PASSWORD))?;
+        if !is_trusted && !face.users.exist().await? {
+            return Err(refused(Reply::error("ERR the cluster has no users: add one with 'quorate users add'")));
+        }
+        match face.users.log_in(&token).await {
+            Err(error) if is_stranger(&error) => return Err(refused(WRONG_PASSWORD)),
+            user => self.user = Some(user?),
+        }
+        Ok(())
+    }
+
+    pub(super) async fn hello(&mut self, command: &Command) -> Result<Reply, Failure> {
+        let version = match command.get(1).map(|word| resp::integer(word)) {
+            None => self.version,
+            Some(Some(2)) => Version::Two,
+            Some(Some(3)) => Version::Three,
+            Some(Some(_)) => Err(Reply::error("NOPROTO unsupported protocol version"))?,
+            Some(None) => Err(Reply::error("ERR Protocol version is not an integer or out of range"))?,
+        };
+        let (mut options, mut login, mut name) = (command.get(2..).unwrap_or_default(), None, self.name.clone());
+        loop {
+            match options {
+                [] => break,
+                [option, user, password, rest @ ..] if is(option, "auth") => (login, options) = (Some((user, password)), rest),
+                [option, new, rest @ ..] if is(option, "setname") => (name, options) = (client_name(new)?, rest),
+                [option, ..] => Err(Reply::error(format!("ERR Syntax error in HELLO option '{}'", quoted(option))))?,
+            }
+        }
+        match login {
+            Some((user, password)) => self.log_in(user, password).await?,
+            None if self.user.is_none() => self.go_without_login()?,
+            None => {}
+        }
+        (self.version, self.name) = (version, name);
+        let facts = [
+            ("server", Reply::bulk("redis")),
+            ("version", Reply::bulk(REDIS_VERSION)),
+            ("proto", Reply::Integer(version as i64)),
+            ("id", Reply::Integer(self.id as i64)),
+            ("mode", Reply::bulk("standalone")),
+            ("role", Reply::bulk("master")),
+            ("modules", Reply::Array(Vec::new())),
+        ];
+        Ok(Reply::Map(facts.map(|(name, value)| (Reply::bulk(name), value)).into()))
+    }
+}
+
+/// The token that a login stands for. The password is a whole token, `NAME.SECRET`, or only the secret.
+fn token(name: &[u8], password: &[u8]) -> Option<String> {
+    let (name, password) = (str::from_utf8(name).ok()?, str::from_utf8(password).ok()?);
+    match name_in_token(password) {
+        Some(own) => [own, "default"].contains(&name).then(|| password.into()),
+        None => Some(format!("{name}.{password}")).filter(|token| name_in_token(token) == Some(name)),
+    }
+}

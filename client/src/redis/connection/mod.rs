@@ -1,0 +1,155 @@
+//! One connection: it takes the commands that have come, has them answered in order, and then takes the next.
+//!
+//! Calls of a client can overtake each other, so a connection has only one group under way.
+
+mod about;
+mod key_space;
+mod login;
+mod session;
+mod wait;
+mod wire;
+
+use std::io;
+use std::mem;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_lite::{AsyncRead, AsyncWrite, future};
+use quorate_protocol::limits::VALUE_BYTES_MAX;
+
+pub(super) use self::key_space::Cursors;
+use self::session::{Accepted, Session};
+use self::wire::Wire;
+use super::commands::Command;
+use super::engine::{self, Job, UNITS_MAX};
+use super::face::{Face, Peer};
+use super::resp::{ProtocolError, Reply};
+use crate::{Error, ErrorKind};
+
+/// How long a client may take to log in, if it must.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Why no further command joins the job.
+enum Pause {
+    JobIsFull,
+    NeedsInput,
+    /// This command runs alone, after the job.
+    Alone(Command),
+    Broken(ProtocolError),
+}
+
+struct Connection<'a, S> {
+    wire: Wire<'a, S>,
+    session: Session<'a>,
+    job: Job,
+    /// The cluster has not answered. All commands that had come by then fail at once: if each waited in turn, the
+    /// library would give up, and send the pipeline again. Nor may they overtake a write whose outcome is unknown.
+    failure: Option<Error>,
+}
+
+pub(super) async fn serve(face: &Rc<Face>, stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer) {
+    let (wire, session) = (Wire::new(face, stream), Session::new(face, peer));
+    let mut connection = Connection { wire, session, job: Job::default(), failure: None };
+    // Nobody can be told that a socket has failed.
+    if connection.converse().await.is_ok() {
+        _ = connection.wire.close().await;
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
+    async fn converse(&mut self) -> io::Result<()> {
+        loop {
+            let pause = self.gather();
+            self.wire.bytes_beside = self.session.bytes_held();
+            self.wire.deadline = match self.session.user {
+                Some(_) => None,
+                None => self.wire.deadline.or_else(|| Some(Instant::now() + LOGIN_TIME_MAX)),
+            };
+            while !self.job.units.is_empty() {
+                self.wire.send_down_to(self.session.room()).await?;
+                self.advance().await;
+            }
+            match pause {
+                Pause::JobIsFull => {}
+                Pause::NeedsInput => {
+                    self.failure = None;
+                    if !self.wire.receive().await? {
+                        return Ok(());
+                    }
+                }
+                Pause::Alone(command) => {
+                    self.wire.send_down_to(self.session.room()).await?;
+                    let Some(reply) = self.alone(&command).await else { return Ok(()) };
+                    self.wire.reply(&reply, self.session.version);
+                    if command.name() == "quit" {
+                        return Ok(());
+                    }
+                }
+                Pause::Broken(error) => {
+                    self.session.face.counts.protocol_errors.update(|count| count + 1);
+                    self.wire.reply(&Reply::error(format!("ERR {error}")), self.session.version);
+                    return Ok(());
+                }
+            }
+            future::yield_now().await; // A client that always has more must not keep the thread.
+        }
+    }
+
+    /// Moves the commands that have come into the job.
+    fn gather(&mut self) -> Pause {
+        let mut bytes = 0;
+        while self.job.units.len() < UNITS_MAX && bytes < VALUE_BYTES_MAX {
+            let request = match self.wire.next(self.session.command_bytes_max()) {
+                Ok(Some(request)) => request,
+                Ok(None) => return Pause::NeedsInput,
+                Err(error) => return Pause::Broken(error),
+            };
+            match self.session.accept(request, &mut bytes) {
+                Accepted::Unit(unit) => self.job.units.push_back(unit),
+                Accepted::Alone(command) => return Pause::Alone(command),
+            }
+        }
+        Pause::JobIsFull
+    }
+
+    /// Answers the first units of the job.
+    async fn advance(&mut self) {
+        let face = self.session.face;
+        match (&self.session.user, &self.failure) {
+            (Some(user), None) => self.job = engine::run(face, user, mem::take(&mut self.job)).await,
+            // Without a user, all units have their answers already.
+            (_, failure) => self.job.fail(face, self.job.units.len(), failure.as_ref().unwrap_or(&Error::Deadline)),
+        }
+        self.job.written.drain(..).for_each(|(key, receipt)| self.session.copies.note(key, receipt));
+        mem::take(&mut self.job.replies).iter().for_each(|reply| self.wire.reply(reply, self.session.version));
+        if let Some(error) = self.job.failure.take() {
+            self.note(error).await;
+        }
+    }
+
+    async fn note(&mut self, error: Error) {
+        if self.failure.is_none() && error.kind() != ErrorKind::Refused {
+            self.failure = Some(if error.kind() == ErrorKind::Retryable { error } else { Error::Deadline });
+            self.wire.receive_now(self.session.command_bytes_max()).await;
+        }
+    }
+
+    /// Answers a command that is part of no group; none if the connection shall end without an answer.
+    async fn alone(&mut self, command: &Command) -> Option<Reply> {
+        let room = self.session.command_bytes_max();
+        let answer = self.session.alone(command, self.failure.clone());
+        let answer = match command.name().starts_with("wait") {
+            // This may wait for ever.
+            true => future::or(async { Some(answer.await) }, async { self.wire.gone(room).await; None }).await?,
+            false => answer.await,
+        };
+        match answer {
+            Ok(reply) | Err(session::Failure::Said(reply)) => Some(reply),
+            Err(session::Failure::Call(error)) => {
+                let reply = self.session.face.failed(&error);
+                self.note(error).await;
+                Some(reply)
+            }
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! [`Session`]: what a connection remembers between its commands, and what that makes of each command.
+
+use std::mem;
+use std::rc::Rc;
+
+use super::wait::Copies;
+use super::{about, key_space};
+use crate::Error;
+use crate::redis::commands::{Action, Command, is};
+use crate::redis::engine::{self, Unit, Watched};
+use crate::redis::errors::{COMMAND_TOO_LARGE, NO_AUTH};
+use crate::redis::face::{Face, Peer};
+use crate::redis::resp::{Bytes, Reply, Request, Version};
+use crate::redis::users::User;
+
+/// The largest command, and the largest transaction with its watched keys.
+const COMMAND_BYTES_MAX: usize = 16 << 20;
+
+/// What a client may hold before it has logged in.
+const STRANGER_BYTES_MAX: usize = 16 << 10;
+
+pub(super) enum Accepted {
+    Unit(Unit),
+    Alone(Command),
+}
+
+/// Why a command that runs alone has failed.
+pub(super) enum Failure {
+    Said(Reply),
+    Call(Error),
+}
+
+impl From<Reply> for Failure {
+    fn from(reply: Reply) -> Self {
+        Self::Said(reply)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Call(error)
+    }
+}
+
+/// What `EXEC` will do.
+#[derive(Default)]
+struct Transaction {
+    watched: Watched,
+    /// A `WATCH` has failed. The library may have sent the transaction already, which must not run unguarded.
+    is_unguarded: bool,
+    /// None before `MULTI`.
+    queued: Option<Vec<Command>>,
+    /// A command was refused instead of being queued.
+    is_spoiled: bool,
+    bytes: usize,
+}
+
+pub(super) struct Session<'a> {
+    pub(super) face: &'a Rc<Face>,
+    pub(super) peer: Peer,
+    pub(super) id: u64,
+    /// None while the client has to log in.
+    pub(super) user: Option<Rc<User>>,
+    pub(super) version: Version,
+    pub(super) name: Option<Bytes>,
+    pub(super) copies: Copies,
+    transaction: Transaction,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(face: &'a Rc<Face>, peer: Peer) -> Self {
+        let user = face.users.without_login().filter(|_| face.trusts(&peer));
+        let (version, name, copies, transaction) = Default::default();
+        Self { face, peer, id: face.counts.connections_total.get(), user, version, name, copies, transaction }
+    }
+
+    /// How many bytes the connection may hold now.
+    pub(super) fn room(&self) -> usize {
+        if self.user.is_some() { self.face.room() } else { STRANGER_BYTES_MAX }
+    }
+
+    pub(super) fn command_bytes_max(&self) -> usize {
+        self.room().min(COMMAND_BYTES_MAX)
+    }
+
+    pub(super) fn bytes_held(&self) -> usize {
+        self.transaction.bytes
+    }
+
+    /// Decides what becomes of a request, and adds its size to `bytes`.
+    pub(super) fn accept(&mut self, request: Request, bytes: &mut usize) -> Accepted {
+        self.face.counts.commands.update(|count| count + 1);
+        let is_exec = matches!(&request, Request::Command(words) if is(&words[0], "exec"));
+        let command = match request {
+            Request::Command(words) => Command::new(words),
+            Request::TooLarge => Err(if self.user.is_some() { COMMAND_TOO_LARGE } else { NO_AUTH }),
+        };
+        let accepted = command.and_then(|command| {
+            *bytes += command.weight();
+            self.check_login(&command)?;
+            self.place(command)
+        });
+        accepted.unwrap_or_else(|mut refusal| {
+            self.transaction.is_spoiled = self.transaction.queued.is_some();
+            if is_exec && let Reply::Error(why) = &refusal {
+                self.transaction = Transaction::default();
+                refusal = Reply::error(format!("EXECABORT Transaction discarded because of: {}", why.trim_start_matches("ERR ")));
+            }
+            Accepted::Unit(Unit::Said(refusal))
+        })
+    }
+
+    /// Returns an error if the command is refused, which spoils a transaction.
+    fn place(&mut self, command: Command) -> Result<Accepted, Reply> {
+        let said = |reply| Ok(Accepted::Unit(Unit::Said(reply)));
+        let (bytes_max, transaction) = (self.command_bytes_max(), &mut self.transaction);
+        match (command.name(), command.spec.action, &mut transaction.queued) {
+            ("multi", _, Some(_)) => said(Reply::error("ERR MULTI calls can not be nested")),
+            ("watch", _, Some(_)) => said(Reply::error("ERR WATCH inside MULTI is not allowed")),
+            ("exec", _, None) => said(Reply::error("ERR EXEC without MULTI")),
+            ("discard", _, None) => said(Reply::error("ERR DISCARD without MULTI")),
+            ("multi", _, queued) => {
+                *queued = Some(Vec::new());
+                said(Reply::OK)
+            }
+            ("exec", ..) => Ok(Accepted::Unit(self.execute())),
+            ("discard", ..) | ("unwatch", _, None) => {
+                *transaction = Transaction::default();
+                said(Reply::OK)
+            }
+            (_, Action::Control, _) | (_, Action::Local | Action::Alone, None) => Ok(Accepted::Alone(command)),
+            (_, _, None) => Ok(Accepted::Unit(Unit::Command(command))),
+            (_, Action::Alone, Some(_)) => Err(Reply::error("ERR Command not allowed inside a transaction")),
+            _ if transaction.bytes + command.weight() > bytes_max => Err(COMMAND_TOO_LARGE),
+            (_, _, Some(queued)) => {
+                transaction.bytes += command.weight();
+                queued.push(command);
+                said(Reply::Status("QUEUED".into()))
+            }
+        }
+    }
+
+    fn execute(&mut self) -> Unit {
+        let Transaction { watched, is_unguarded, queued, is_spoiled, .. } = mem::take(&mut self.transaction);
+        if is_spoiled {
+            return Unit::Said(Reply::error("EXECABORT Transaction discarded because of previous errors."));
+        }
+        if is_unguarded {
+            return Unit::Said(Reply::NullArray);
+        }
+        // These commands touch no key. They are answered now, as the others may have to run several times.
+        let mut room = self.command_bytes_max();
+        let units = queued.into_iter().flatten().map(|command| match command.spec.action {
+            Action::Local if room == 0 => Unit::Said(COMMAND_TOO_LARGE),
+            Action::Local => {
+                let (Ok(reply) | Err(reply)) = about::answer(self, &command);
+                room = room.saturating_sub(reply.weight());
+                Unit::Said(reply)
+            }
+            _ => Unit::Command(command),
+        });
+        Unit::Transaction((watched, units.collect()).into())
+    }
+
+    /// Answers a command that is part of no group. `failure` is what its calls to the cluster end with, if that is known.
+    pub(super) async fn alone(&mut self, command: &Command, failure: Option<Error>) -> Result<Reply, Failure> {
+        let user = self.user.clone().ok_or(NO_AUTH.into()).and_then(|user| failure.map_or(Ok(user), |error| Err(Failure::Call(error))));
+        match command.name() {
+            "quit" => Ok(Reply::OK),
+            "reset" => {
+                *self = Self { id: self.id, ..Self::new(self.face, self.peer) };
+                Ok(Reply::Status("RESET".into()))
+            }
+            "auth" => self.authenticate(command).await,
+            "hello" => self.hello(command).await,
+            "watch" => self.watch(user, command).await.inspect_err(|_| self.transaction.is_unguarded = true),
+            "wait" | "waitaof" => self.copies.wait(&user?.client, command).await,
+            "cluster" => about::cluster(&user?.client, self.peer, command).await,
+            "scan" | "keys" | "dbsize" | "flushdb" | "flushall" => key_space::answer(self.face, &user?.client, command).await,
+            _ => Ok(about::answer(self, command)?),
+        }
+    }
+
+    async fn watch(&mut self, user: Result<Rc<User>, Failure>, command: &Command) -> Result<Reply, Failure> {
+        command.check_keys()?;
+        let revisions = engine::revisions(&user?.client, &command[1..]).await?;
+        if self.transaction.bytes + command.weight() > self.command_bytes_max() {
+            return Err(COMMAND_TOO_LARGE.into());
+        }
+        for (key, revision) in command.keys().zip(revisions) {
+            self.transaction.watched.entry(key.clone()).or_insert(revision);
+        }
+        self.transaction.bytes += command.weight();
+        Ok(Reply::OK)
+    }
+}

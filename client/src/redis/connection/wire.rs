@@ -1,0 +1,174 @@
+//! [`Wire`]: the socket of a connection, and the bytes that wait on both sides of it.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use event_listener::EventListener;
+use futures_lite::{AsyncRead, AsyncWrite, AsyncWriteExt, FutureExt, future};
+
+use crate::cluster::deadline::within;
+use crate::redis::face::Face;
+use crate::redis::resp::{Parser, ProtocolError, Reply, Request, Version};
+
+/// How long a client may stop in the middle of a command, or leave its replies unread.
+const STALL_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// How long it may take to end a connection, after the last reply.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// An empty buffer keeps this much memory.
+const KEPT_BYTES: usize = 8 << 10;
+
+/// Bytes that are added at the end, and taken from the front.
+#[derive(Default)]
+struct Buffer {
+    bytes: Vec<u8>,
+    taken: usize,
+}
+
+impl Buffer {
+    fn rest(&self) -> &[u8] {
+        &self.bytes[self.taken..]
+    }
+
+    fn take(&mut self, count: usize) {
+        self.taken += count;
+        if self.taken > self.bytes.len() / 2 {
+            self.bytes.drain(..std::mem::take(&mut self.taken));
+            self.bytes.shrink_to(KEPT_BYTES.max(2 * self.bytes.len()));
+        }
+    }
+}
+
+pub(super) struct Wire<'a, S> {
+    face: &'a Face,
+    stream: S,
+    parser: Parser,
+    input: Buffer,
+    output: Buffer,
+    /// TLS may keep bytes that it has taken.
+    needs_flush: bool,
+    stopping: EventListener,
+    /// What the session holds, and what the whole connection has last added to the count of the face.
+    pub(super) bytes_beside: usize,
+    bytes_counted: usize,
+    /// When the connection ends, if the client has not logged in by then.
+    pub(super) deadline: Option<Instant>,
+}
+
+impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
+    pub(super) fn new(face: &'a Face, stream: S) -> Self {
+        let (parser, input, output, needs_flush, bytes_beside, bytes_counted, deadline) = Default::default();
+        let stopping = face.stopping.listen();
+        Self { face, stream, parser, input, output, needs_flush, stopping, bytes_beside, bytes_counted, deadline }
+    }
+
+    /// Takes the next request that has come completely.
+    pub(super) fn next(&mut self, bytes_max: usize) -> Result<Option<Request>, ProtocolError> {
+        let mut rest = self.input.rest();
+        let request = self.parser.next(&mut rest, bytes_max);
+        self.input.take(self.input.rest().len() - rest.len());
+        request
+    }
+
+    pub(super) fn reply(&mut self, reply: &Reply, version: Version) {
+        reply.encode(version, &mut self.output.bytes);
+    }
+
+    /// Waits for more input, and sends replies meanwhile. Returns false if none will come, or the face stops.
+    pub(super) async fn receive(&mut self) -> io::Result<bool> {
+        self.wait(|wire, cx| match wire.face.is_stopping.get() || wire.stopping.poll(cx).is_ready() {
+            true => Poll::Ready(Ok(false)),
+            false => wire.poll_receive(cx),
+        })
+        .await
+    }
+
+    /// Takes the input that has come already, up to a size.
+    pub(super) async fn receive_now(&mut self, bytes_max: usize) {
+        while self.input.rest().len() < bytes_max
+            && let Some(Ok(true)) = future::poll_once(poll_fn(|cx| self.poll_receive(cx))).await
+        {}
+    }
+
+    /// Waits until the client has gone. What it sends meanwhile is kept, up to a size.
+    pub(super) async fn gone(&mut self, bytes_max: usize) {
+        while self.input.rest().len() < bytes_max {
+            if !matches!(self.receive().await, Ok(true)) {
+                return;
+            }
+        }
+        future::pending().await
+    }
+
+    /// Sends replies, and waits until no more than this many bytes are left of them.
+    pub(super) async fn send_down_to(&mut self, bytes_max: usize) -> io::Result<()> {
+        self.wait(|wire, _| if wire.output.rest().len() <= bytes_max { Poll::Ready(Ok(())) } else { Poll::Pending }).await
+    }
+
+    pub(super) async fn close(&mut self) -> io::Result<()> {
+        self.send_down_to(0).await?;
+        within(Timer::after(CLOSE_TIME_MAX), self.stream.close()).await.unwrap_or(Ok(()))
+    }
+
+    /// Sends replies until `done` is ready, or the client has stalled.
+    async fn wait<T>(&mut self, mut done: impl FnMut(&mut Self, &mut Context<'_>) -> Poll<io::Result<T>>) -> io::Result<T> {
+        let mut timer = None;
+        poll_fn(|cx| {
+            let before = self.output.rest().len();
+            _ = self.poll_send(cx)?;
+            self.count(self.bytes_beside + self.parser.bytes_held() + self.input.bytes.len() + self.output.bytes.len());
+            if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            if let Poll::Ready(result) = done(self, cx) {
+                return Poll::Ready(result);
+            }
+            if timer.is_none() || self.output.rest().len() < before {
+                let owes = self.parser.is_within_command() || self.input.rest().len() + self.output.rest().len() > 0;
+                timer = self.deadline.or_else(|| owes.then(|| Instant::now() + STALL_TIME_MAX)).map(Timer::at);
+            }
+            timer.as_mut().map_or(Poll::Pending, |timer| timer.poll(cx).map(|_| Err(io::ErrorKind::TimedOut.into())))
+        })
+        .await
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.output.rest().is_empty() {
+            self.needs_flush = true;
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, self.output.rest()))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                sent => self.output.take(sent),
+            }
+        }
+        if self.needs_flush {
+            ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+            self.needs_flush = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let mut scratch = self.face.scratch.borrow_mut();
+        let received = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut scratch))?;
+        self.input.bytes.extend_from_slice(&scratch[..received]);
+        Poll::Ready(Ok(received > 0))
+    }
+}
+
+impl<S> Wire<'_, S> {
+    fn count(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes_counted, bytes);
+        self.face.counts.bytes_held.update(|held| held + bytes as u64 - before as u64);
+    }
+}
+
+impl<S> Drop for Wire<'_, S> {
+    fn drop(&mut self) {
+        self.count(0);
+    }
+}

@@ -1,0 +1,100 @@
+//! [`Lanes`]: lets the jobs that change the same keys take turns, in groups.
+//!
+//! Of 64 clients that read a key and then write it, only one would succeed at a time. In a lane they wait for the group
+//! that is under way, and form the next one together. Lanes only save work: what is safe rests on the conditions of
+//! each write, as other faces and native clients do not know them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use futures_lite::future::yield_now;
+use smol::channel::{Sender, bounded};
+
+use super::{Job, Unit, group};
+use crate::redis::face::Face;
+use crate::redis::resp::Bytes;
+use crate::redis::users::User;
+use crate::shards::join_all;
+
+/// The lanes of one user.
+#[derive(Default)]
+pub(in crate::redis) struct Lanes {
+    of_keys: RefCell<HashMap<Bytes, Rc<Lane>>>,
+    opened: Cell<u64>,
+}
+
+#[derive(Default)]
+struct Lane {
+    /// Counts in the order of opening.
+    number: u64,
+    /// Each job with the way back to its connection.
+    waiting: RefCell<Vec<(Job, Sender<Job>)>>,
+    keys: RefCell<Vec<Bytes>>,
+}
+
+impl Lanes {
+    pub(super) fn have_key_of(&self, job: &Job) -> bool {
+        !self.of_keys.borrow().is_empty() && self.oldest(job).is_some()
+    }
+
+    /// The oldest lane that has a key of the job. Jobs move only to older lanes, so none is passed around for ever.
+    fn oldest(&self, job: &Job) -> Option<Rc<Lane>> {
+        let of_keys = self.of_keys.borrow();
+        job.offered().flat_map(Unit::keys).filter_map(|key| of_keys.get(key)).min_by_key(|lane| lane.number).cloned()
+    }
+
+    fn enter(&self, lane: &Rc<Lane>, job: Job, back: Sender<Job>) {
+        let mut of_keys = self.of_keys.borrow_mut();
+        for key in job.offered().flat_map(Unit::keys) {
+            if !of_keys.insert(key.clone(), lane.clone()).is_some_and(|before| Rc::ptr_eq(&before, lane)) {
+                lane.keys.borrow_mut().push(key.clone());
+            }
+        }
+        lane.waiting.borrow_mut().push((job, back));
+    }
+
+    fn release(&self, lane: &Rc<Lane>) {
+        let mut of_keys = self.of_keys.borrow_mut();
+        for key in lane.keys.take() {
+            if of_keys.get(&key).is_some_and(|holder| Rc::ptr_eq(holder, lane)) {
+                of_keys.remove(&key);
+            }
+        }
+    }
+}
+
+/// Runs a job in the lane of its keys, which is opened if there is none.
+pub(super) async fn run(face: &Rc<Face>, user: &Rc<User>, job: Job) -> Job {
+    let (lanes, (back, answered)) = (&user.lanes, bounded(1));
+    let lane = lanes.oldest(&job).unwrap_or_else(|| {
+        let lane = Rc::new(Lane { number: lanes.opened.replace(lanes.opened.get() + 1), ..Lane::default() });
+        face.executor.spawn(drive(face.clone(), user.clone(), lane.clone())).detach();
+        lane
+    });
+    lanes.enter(&lane, job, back);
+    answered.recv().await.expect("a lane answers all of its jobs")
+}
+
+/// Runs one group after the other, until no job waits.
+async fn drive(face: Rc<Face>, user: Rc<User>, lane: Rc<Lane>) {
+    while !lane.waiting.borrow().is_empty() {
+        let (mut jobs, backs): (Vec<_>, Vec<_>) = lane.waiting.take().into_iter().unzip();
+        if group::run(&face, &user, &mut jobs).await == group::Ended::InConflict {
+            // These cannot lose against another face, so they must not share the fate of those that can.
+            let blind = jobs.iter_mut().filter(|job| !job.is_answered() && job.is_blind());
+            join_all(blind.map(|job| group::run_alone(&face, &user, job)).collect()).await;
+        }
+        user.lanes.release(&lane);
+        let later = lane.waiting.take();
+        for (job, back) in jobs.into_iter().zip(backs).chain(later) {
+            if job.is_answered() {
+                _ = back.try_send(job);
+            } else {
+                let older = user.lanes.oldest(&job).filter(|other| other.number < lane.number);
+                user.lanes.enter(older.as_ref().unwrap_or(&lane), job, back);
+            }
+        }
+        yield_now().await;
+    }
+}

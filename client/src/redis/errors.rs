@@ -1,0 +1,63 @@
+//! The errors that many commands have, and what a failed call to the cluster is called.
+//!
+//! Libraries act on the first word of an error. After `TRYAGAIN`, `NOREPLICAS`, `LOADING`, `READONLY`, `CLUSTERDOWN`
+//! or `MASTERDOWN`, some send a whole pipeline again, with the writes that have succeeded. So the face never says these.
+
+use std::borrow::Cow;
+
+use super::resp::Reply;
+use crate::{Error, ErrorKind, Obstacle, Refusal};
+
+const fn said(text: &'static str) -> Reply {
+    Reply::Error(Cow::Borrowed(text))
+}
+
+pub(super) const SYNTAX: Reply = said("ERR syntax error");
+pub(super) const NOT_AN_INTEGER: Reply = said("ERR value is not an integer or out of range");
+pub(super) const OVERFLOW: Reply = said("ERR increment or decrement would overflow");
+pub(super) const WRONG_TYPE: Reply = said("WRONGTYPE Operation against a key holding the wrong kind of value");
+pub(super) const NO_AUTH: Reply = said("NOAUTH Authentication required.");
+pub(super) const WRONG_PASSWORD: Reply = said("WRONGPASS invalid username-password pair or user is disabled.");
+pub(super) const NO_SCRIPTS: Reply = said("ERR scripts are switched off: start `quorate redis` without --no-scripts");
+pub(super) const CROSS_SLOT: Reply = said(
+    "CROSSSLOT Keys in request don't hash to the same slot: in a sharded cluster, give them the same tag in braces, as \
+     in {user:7}:name and {user:7}:email",
+);
+pub(super) const COMMAND_TOO_LARGE: Reply = said(
+    "ERR the command is too large: a value may have 1 MiB, and a command or transaction 16 MiB, or less while other \
+     connections hold much memory",
+);
+pub(super) const REPLY_TOO_LARGE: Reply = said(
+    "ERR the reply is too large, so nothing was written: it may have 64 MiB, or less while other connections hold much \
+     memory",
+);
+
+pub(super) fn arity(name: &str) -> Reply {
+    Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
+}
+
+/// The start of what a client has sent, to be quoted in an error.
+pub(super) fn quoted(word: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&word[..word.len().min(128)])
+}
+
+/// The answer to a command whose call to the cluster has failed.
+pub(super) fn of_call(error: &Error) -> Reply {
+    let text = error.to_string();
+    let word = match error.kind() {
+        ErrorKind::OutcomeUnknown => "UNKNOWN",
+        ErrorKind::Retryable => "UNAVAILABLE",
+        _ if error.is_across_slots() => return CROSS_SLOT,
+        _ if *error == Error::Refused(Refusal::Blocked(Obstacle::MemoryFull)) => "OOM",
+        _ if is_stranger(error) => "NOAUTH",
+        _ if text.contains("an administrator can allow it") => "NOPERM",
+        _ => "ERR",
+    };
+    Reply::error(format!("{word} {text}"))
+}
+
+/// Whether the cluster has refused a call because the client belongs to no user. Only its words say that.
+pub(super) fn is_stranger(error: &Error) -> bool {
+    let starts = ["this cluster takes only clients", "the client has the certificate of", "the token of user"];
+    matches!(error, Error::Refused(Refusal::BadRequest(why)) if starts.iter().any(|start| why.starts_with(start)))
+}

@@ -1,0 +1,263 @@
+//! [`Overlay`]: the keys as the commands of one group see and change them, and the write that commits this.
+//!
+//! A key that the [`Snapshot`] lacks seems absent, and is noted as missed. The run is then thrown away, and repeated
+//! after a read with that key. So no command has to wait, or to know in advance what it will look at.
+
+use indexmap::IndexMap;
+use quorate_protocol::extension::{Expiry, Timestamp};
+use quorate_protocol::limits::VALUE_BYTES_MAX;
+
+use super::errors::WRONG_TYPE;
+use super::hash;
+use super::resp::{Bytes, Reply};
+use crate::api::steps::{Action, Step};
+use crate::{Condition, Index, ValueKind};
+
+/// Up to this size, the fields of a hash stay in order when one is removed. Redis keeps the order of small ones, too.
+const ORDERED_FIELDS_MAX: usize = 512;
+
+/// What one read has found.
+#[derive(Default)]
+pub(super) struct Snapshot {
+    /// The leader's time; none if nothing was read.
+    pub(super) now: Option<Timestamp>,
+    pub(super) keys: IndexMap<Bytes, Option<Stored>>,
+}
+
+pub(super) struct Stored {
+    pub(super) revision: Index,
+    pub(super) kind: ValueKind,
+    pub(super) value: Bytes,
+    pub(super) expiry: Expiry,
+}
+
+pub(super) struct Item {
+    pub(super) value: Value,
+    pub(super) expiry: Expiry,
+}
+
+pub(super) type Fields = IndexMap<Bytes, Bytes>;
+
+pub(super) enum Value {
+    String(Bytes),
+    /// Never without fields. `bytes` is its size in the store.
+    Hash { fields: Fields, bytes: usize },
+    /// What a native client has written with a kind of its own.
+    Foreign(ValueKind, Bytes),
+}
+
+impl Value {
+    fn new(kind: ValueKind, stored: &Bytes) -> Self {
+        if kind == ValueKind::HASH && let Some(fields) = hash::decode(stored) {
+            let fields = fields.into_iter().map(|(name, value)| (stored.slice_ref(name), stored.slice_ref(value)));
+            return Self::Hash { fields: fields.collect(), bytes: stored.len() };
+        }
+        if kind == ValueKind::STRING { Self::String(stored.clone()) } else { Self::Foreign(kind, stored.clone()) }
+    }
+
+    pub(super) fn kind(&self) -> ValueKind {
+        match self {
+            Self::String(_) => ValueKind::STRING,
+            Self::Hash { .. } => ValueKind::HASH,
+            Self::Foreign(kind, _) => *kind,
+        }
+    }
+}
+
+/// What `TYPE` calls a kind.
+pub(super) fn type_name(kind: ValueKind) -> &'static str {
+    match kind {
+        ValueKind::STRING => "string",
+        ValueKind::HASH => "hash",
+        _ => "unknown",
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+enum Change {
+    #[default]
+    None,
+    Deadline,
+    Value,
+}
+
+#[derive(Default)]
+struct Slot {
+    /// What must still hold at the commit; none if the key was overwritten before any command looked at it.
+    condition: Option<Condition<'static>>,
+    item: Option<Item>,
+    change: Change,
+    /// What the slot adds to [`Overlay::bytes_written`].
+    bytes: usize,
+}
+
+pub(super) struct Overlay<'a> {
+    snapshot: &'a Snapshot,
+    slots: IndexMap<Bytes, Slot>,
+    /// The keys that must be read before this run counts; none if the snapshot had all, and the time if it was needed.
+    pub(super) missed: Option<Vec<Bytes>>,
+    /// The size of the keys and values that have changed.
+    pub(super) bytes_written: usize,
+}
+
+impl<'a> Overlay<'a> {
+    pub(super) fn new(snapshot: &'a Snapshot) -> Self {
+        Self { snapshot, slots: IndexMap::new(), missed: None, bytes_written: 0 }
+    }
+
+    /// The leader's time, which stands still during a group. The clock of the face never decides anything.
+    pub(super) fn now(&mut self) -> Timestamp {
+        self.snapshot.now.unwrap_or_else(|| {
+            self.missed.get_or_insert_default();
+            0
+        })
+    }
+
+    fn look(&mut self, key: &Bytes) -> &mut Slot {
+        let at = self.slots.get_index_of(key).unwrap_or_else(|| {
+            let stored = self.snapshot.keys.get(key).unwrap_or_else(|| {
+                self.missed.get_or_insert_default().push(key.clone());
+                &None
+            });
+            let item = stored.as_ref().map(|its| Item { value: Value::new(its.kind, &its.value), expiry: its.expiry });
+            let condition = Some(condition(stored.as_ref().map(|its| its.revision)));
+            self.slots.insert_full(key.clone(), Slot { condition, item, ..Slot::default() }).0
+        });
+        // A read finds no key that is due, but a command may have written one.
+        if let Slot { item: Some(Item { expiry: Expiry::At(deadline), .. }), change: Change::Value, .. } = self.slots[at]
+            && deadline < self.now()
+        {
+            self.slots[at].item = None;
+        }
+        &mut self.slots[at]
+    }
+
+    /// Changes a key that was looked at, or is being overwritten.
+    fn change<T>(&mut self, key: &Bytes, change: Change, act: impl FnOnce(&mut Option<Item>) -> T) -> T {
+        let slot = self.slots.entry(key.clone()).or_default();
+        let result = act(&mut slot.item);
+        slot.change = slot.change.max(change);
+        self.bytes_written -= slot.bytes;
+        slot.bytes = key.len() + match slot.item.as_ref().filter(|_| slot.change == Change::Value).map(|item| &item.value) {
+            Some(Value::String(value) | Value::Foreign(_, value)) => value.len(),
+            Some(Value::Hash { bytes, .. }) => *bytes,
+            None => 0,
+        };
+        self.bytes_written += slot.bytes;
+        result
+    }
+
+    pub(super) fn get(&mut self, key: &Bytes) -> Option<&Item> {
+        self.look(key).item.as_ref()
+    }
+
+    /// Whether a key is still as `WATCH` has found it.
+    pub(super) fn is_unchanged(&mut self, key: &Bytes, revision: Option<Index>) -> bool {
+        let slot = self.look(key);
+        slot.change == Change::None && slot.condition == Some(condition(revision))
+    }
+
+    pub(super) fn put(&mut self, key: &Bytes, mut new: Item) {
+        if new.expiry == Expiry::Keep {
+            new.expiry = self.get(key).map_or(Expiry::Never, |old| old.expiry);
+        }
+        self.change(key, Change::Value, |item| *item = Some(new));
+    }
+
+    pub(super) fn remove(&mut self, key: &Bytes) -> Option<Item> {
+        self.get(key)?;
+        self.change(key, Change::Value, Option::take)
+    }
+
+    pub(super) fn retime(&mut self, key: &Bytes, expiry: Expiry) {
+        if self.get(key).is_some_and(|item| (item.expiry, expiry) != (Expiry::Never, Expiry::Never)) {
+            self.change(key, Change::Deadline, |item| item.iter_mut().for_each(|item| item.expiry = expiry));
+        }
+    }
+
+    pub(super) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Reply> {
+        let string = |item: &Item| if let Value::String(value) = &item.value { Ok(value.clone()) } else { Err(WRONG_TYPE) };
+        self.get(key).map(string).transpose()
+    }
+
+    pub(super) fn hash(&mut self, key: &Bytes) -> Result<Option<&Fields>, Reply> {
+        match self.get(key) {
+            Some(Item { value: Value::Hash { fields, .. }, .. }) => Ok(Some(fields)),
+            Some(_) => Err(WRONG_TYPE),
+            None => Ok(None),
+        }
+    }
+
+    /// Sets fields of a hash: all, or none if it would become too large. Returns how many are new.
+    pub(super) fn put_fields(&mut self, key: &Bytes, new: Fields) -> Result<usize, Reply> {
+        let bytes_of = |(name, value): (&Bytes, &Bytes)| hash::field_bytes(name, value);
+        let (old, before) = match self.get(key) {
+            Some(Item { value: Value::Hash { fields, bytes }, .. }) => (Some(fields), *bytes),
+            Some(_) => return Err(WRONG_TYPE),
+            None => (None, hash::encode([].into_iter()).len()),
+        };
+        let replaced: Vec<_> = new.keys().filter_map(|name| old?.get_key_value(name)).map(bytes_of).collect();
+        let (added, after) =
+            (new.len() - replaced.len(), before + new.iter().map(bytes_of).sum::<usize>() - replaced.iter().sum::<usize>());
+        if after > VALUE_BYTES_MAX {
+            return Err(Reply::error("ERR a hash may have 1 MiB with all its fields: spread them over several keys"));
+        }
+        self.change(key, Change::Value, |item| match item {
+            Some(Item { value: Value::Hash { fields, bytes }, .. }) => {
+ fields.extend(new);
+ *bytes = after;
+}
+            _ => *item = Some(Item { value: Value::Hash { fields: new, bytes: after }, expiry: Expiry::Never }),
+        });
+        Ok(added)
+    }
+
+    /// Removes fields of a hash, and the key with the last of them. Returns how many there were.
+    pub(super) fn remove_fields(&mut self, key: &Bytes, names: &[Bytes]) -> Result<usize, Reply> {
+        if !self.hash(key)?.is_some_and(|fields| names.iter().any(|name| fields.contains_key(name))) {
+            return Ok(0);
+        }
+        Ok(self.change(key, Change::Value, |item| {
+            let Some(Item { value: Value::Hash { fields, bytes }, .. }) = item else { return 0 };
+            let before = fields.len();
+            for name in names {
+                let removed = if before <= ORDERED_FIELDS_MAX { fields.shift_remove(name) } else { fields.swap_remove(name) };
+                *bytes -= removed.map_or(0, |value| hash::field_bytes(name, &value));
+            }
+            let left = fields.len();
+            item.take_if(|_| left == 0);
+            before - left
+        }))
+    }
+
+    /// The write that commits the changes if all that was looked at is still the same; none if nothing has changed.
+    pub(super) fn steps(&self) -> Option<Vec<Step<'_>>> {
+        let steps = self.slots.iter().map(|(key, slot)| {
+            let action = match (slot.change, &slot.item) {
+                (Change::None, _) => Action::Check,
+                (_, None) => Action::Delete,
+                (Change::Deadline, Some(item)) => Action::Retime(item.expiry),
+                (Change::Value, Some(Item { value, expiry })) => {
+                    let stored = match value {
+                        Value::String(bytes) | Value::Foreign(_, bytes) => bytes.into(),
+                        Value::Hash { fields, .. } => {
+                            hash::encode(fields.iter().map(|(name, value)| (&name[..], &value[..]))).into()
+                        }
+                    };
+                    Action::Put { value: stored, kind: value.kind(), expiry: *expiry }
+                }
+            };
+            Step { key: key.into(), condition: slot.condition.clone(), action }
+        });
+        (self.bytes_written > 0).then(|| steps.collect())
+    }
+
+    /// The first key that has changed.
+    pub(super) fn key_written(&self) -> Option<&Bytes> {
+        self.slots.iter().find(|(_, slot)| slot.change != Change::None).map(|(key, _)| key)
+    }
+}
+
+fn condition(revision: Option<Index>) -> Condition<'static> {
+    revision.map_or(Condition::Absent, Condition::Revision)
+}

@@ -1,0 +1,152 @@
+//! The patterns of `KEYS` and `MATCH`, and the other options of scans.
+
+use std::ops::RangeInclusive;
+
+use super::commands::{integer, one_of};
+use super::errors::SYNTAX;
+use super::resp::{Bytes, Reply};
+
+/// To match a name takes as many steps as the product of both lengths, at worst.
+const PATTERN_BYTES_MAX: usize = 1024;
+
+/// A pattern with `*`, `?`, `[a-z]`, `[^a]` and `\`.
+pub(super) struct Pattern(Vec<Part>);
+
+#[derive(PartialEq, Eq)]
+enum Part {
+    Byte(u8),
+    /// One byte that is in one of the ranges, or in none of them.
+    Class { ranges: Vec<RangeInclusive<u8>>, is_negated: bool },
+    Anything,
+}
+
+impl Pattern {
+    pub(super) fn new(mut text: &[u8]) -> Result<Self, Reply> {
+        if text.len() > PATTERN_BYTES_MAX {
+            return Err(Reply::error(format!("ERR a pattern may have {PATTERN_BYTES_MAX} bytes")));
+        }
+        let mut parts = Vec::new();
+        loop {
+            let part;
+            (part, text) = match text {
+                [] => return Ok(Self(parts)),
+                [b'*', rest @ ..] => (Part::Anything, rest),
+                [b'?', rest @ ..] => (Part::Class { ranges: Vec::new(), is_negated: true }, rest),
+                [b'[', b'^', rest @ ..] => class(rest, true),
+                [b'[', rest @ ..] => class(rest, false),
+                [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (Part::Byte(*byte), rest),
+            };
+            parts.push(part);
+        }
+    }
+
+    /// What all names that match begin with.
+    pub(super) fn prefix(&self) -> Vec<u8> {
+        self.0.iter().map_while(|part| if let Part::Byte(byte) = part { Some(*byte) } else { None }).collect()
+    }
+
+    pub(super) fn matches(&self, name: &[u8]) -> bool {
+        // After a mismatch, only the last `*` has to take one more byte.
+        let (mut part, mut at, mut retry) = (0, 0, None);
+        while let Some(byte) = name.get(at) {
+            match (self.0.get(part), retry) {
+                (Some(Part::Anything), _) => (part, retry) = (part + 1, Some((part, at + 1))),
+                (Some(one), _) if one.takes(byte) => (part, at) = (part + 1, at + 1),
+                (_, Some(retry)) => (part, at) = retry,
+                (_, None) => return false,
+            }
+        }
+        self.0[part..].iter().all(|part| *part == Part::Anything)
+    }
+}
+
+impl Part {
+    fn takes(&self, byte: &u8) -> bool {
+        match self {
+            Self::Byte(own) => own == byte,
+            Self::Class { ranges, is_negated } => ranges.iter().any(|range| range.contains(byte)) != *is_negated,
+            Self::Anything => true,
+        }
+    }
+}
+
+/// Reads a class after its `[`, and returns the rest of the pattern.
+fn class(mut text: &[u8], is_negated: bool) -> (Part, &[u8]) {
+    let mut ranges = Vec::new();
+    loop {
+        let (from, to, rest) = match text {
+            [b'\\', byte, rest @ ..] => (byte, byte, rest),
+            [b']', rest @ ..] | rest @ [] => return (Part::Class { ranges, is_negated }, rest),
+            [from, b'-', to, rest @ ..] => (from, to, rest),
+            [byte, rest @ ..] => (byte, byte, rest),
+        };
+        ranges.push(*from.min(to)..=*from.max(to));
+        text = rest;
+    }
+}
+
+/// The options of `SCAN` and `HSCAN`.
+pub(super) struct ScanOptions<'a> {
+    pub(super) pattern: Pattern,
+    pub(super) count: usize,
+    pub(super) of_type: Option<&'a Bytes>,
+    pub(super) has_values: bool,
+}
+
+impl<'a> ScanOptions<'a> {
+    pub(super) fn new(words: &'a [Bytes], is_of_hash: bool) -> Result<Self, Reply> {
+        let mut options = Self { pattern: Pattern::new(b"*")?, count: 10, of_type: None, has_values: true };
+        let mut words = words.iter();
+        while let Some(word) = words.next() {
+            let mut value = || words.next().ok_or(SYNTAX);
+            match one_of(word, &["match", "count", "type", "novalues"]) {
+                Some("match") => options.pattern = Pattern::new(value()?)?,
+                Some("count") => {
+                    options.count = integer(value()?)?.try_into().ok().filter(|count| *count > 0).ok_or(SYNTAX)?;
+                }
+                Some("type") if !is_of_hash => options.of_type = Some(value()?),
+                Some("novalues") if is_of_hash => options.has_values = false,
+                Some("novalues") => return Err(Reply::error("ERR NOVALUES option can only be used in HSCAN")),
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}
+
+pub(super) fn cursor_of(word: &[u8]) -> Result<u64, Reply> {
+    str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or(Reply::error("ERR invalid cursor"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pattern(text: &str) -> Pattern {
+        Pattern::new(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_pattern_matches_as_in_redis() {
+        for (text, prefix, matching, others) in [
+            ("*", "", &["", "a"][..], &[][..]),
+            ("h?llo", "h", &["hello"], &["hllo", "heello"]),
+            ("a*b*c", "a", &["abc", "abcbc", "axxbxxc"], &["abcx", "ac"]),
+            ("[^a-c]x", "", &["dx"], &["bx", "x"]),
+            ("[c-a\\]]", "", &["b", "]"], &["\\", "-"]),
+            ("\\[x\\]\\*", "[x]*", &["[x]*"], &["x", "[x]a"]),
+            ("a[bc", "a", &["ab"], &["a", "abc"]),
+            ("a\\", "a\\", &["a\\"], &["a"]),
+        ] {
+            assert_eq!(pattern(text).prefix(), prefix.as_bytes());
+            assert!(matching.iter().all(|name| pattern(text).matches(name.as_bytes())), "{text}");
+            assert!(!others.iter().any(|name| pattern(text).matches(name.as_bytes())), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_of_many_stars_ends_and_a_longer_one_is_refused() {
+        assert!(!pattern(&("a*".repeat(500) + "b")).matches(&[b'a'; 4096]));
+        assert!(Pattern::new(&[b'a'; PATTERN_BYTES_MAX + 1]).is_err());
+    }
+}

@@ -1,0 +1,149 @@
+//! [`Users`]: one client of the cluster for each token. The cluster enforces the rights, and groups never mix users.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use smol::LocalExecutor;
+use smol::lock::{Semaphore, SemaphoreGuard};
+
+use super::engine::Lanes;
+use super::errors::is_stranger;
+use super::scripts::Scripts;
+use crate::cluster::deadline::within;
+use crate::shards::join_all;
+use crate::{Builder, Client, Error, ErrorKind};
+
+/// The most tokens in use. A cluster has no more, unless it has no users and takes any token.
+const TOKENS_MAX: usize = quorate_protocol::user::USERS_MAX * quorate_protocol::user::TOKENS_MAX;
+
+/// The most new tokens that are tried at once. Each takes connections to the nodes.
+const TRIES_MAX: usize = 4;
+
+/// The shortest time between two questions whether the cluster takes clients without a token again.
+const CHECK_PAUSE: Duration = Duration::from_secs(1);
+
+/// A token that no user has.
+const NOBODY: &str = "redis-face-probe.0000000000000000000000000000000000000000000";
+
+pub(crate) type MakeBuilder = Box<dyn Fn(Option<&str>) -> Builder>;
+
+pub(super) struct User {
+    pub(super) client: Client,
+    pub(super) scripts: Scripts,
+    pub(super) lanes: Lanes,
+    has_met_shards: Cell<bool>,
+    /// When the cluster has last said that there is no such user; none if it has taken a call since.
+    refused: Cell<Option<Instant>>,
+}
+
+impl User {
+    fn new(executor: &LocalExecutor<'static>, builder: Builder) -> Result<Rc<Self>, Error> {
+        let (client, driver) = builder.build()?;
+        executor.spawn(driver).detach();
+        let (scripts, lanes, has_met_shards, refused) = Default::default();
+        Ok(Rc::new(Self { client, scripts, lanes, has_met_shards, refused }))
+    }
+
+    pub(super) fn is_sharded(&self) -> bool {
+        self.has_met_shards.get() || !self.client.handle.routing.router.is_plain()
+    }
+
+    /// Notes that the cluster is sharded, and returns whether that is news.
+    pub(super) fn learn_of_shards(&self) -> bool {
+        !self.has_met_shards.replace(true)
+    }
+
+    /// Notes how a call has failed.
+    pub(super) fn note(&self, error: &Error) {
+        if is_stranger(error) {
+            self.refused.set(Some(Instant::now()));
+        }
+    }
+
+    /// Asks the cluster whether it knows the user.
+    pub(super) async fn check(&self) -> Result<(), Error> {
+        self.client.status(false).await.map(|_| self.refused.set(None)).inspect_err(|error| self.note(error))
+    }
+}
+
+pub(super) struct Users {
+    /// For the connections that do not log in.
+    pub(super) own: Rc<User>,
+    of_tokens: RefCell<HashMap<String, Rc<User>>>,
+    tries: Semaphore,
+    /// Whether the cluster is known to have users.
+    exist: Cell<bool>,
+    builder: MakeBuilder,
+    executor: Rc<LocalExecutor<'static>>,
+}
+
+impl Users {
+    pub(super) fn new(executor: Rc<LocalExecutor<'static>>, builder: MakeBuilder, own_token: Option<&str>) -> Result<Self, Error> {
+        let (own, tries) = (User::new(&executor, builder(own_token))?, Semaphore::new(TRIES_MAX));
+        Ok(Self { own, of_tokens: RefCell::default(), tries, exist: Cell::new(false), builder, executor })
+    }
+
+    /// The user of a connection that has not logged in; none if the cluster refuses it.
+    pub(super) fn without_login(&self) -> Option<Rc<User>> {
+        self.own.refused.get().is_none().then(|| self.own.clone())
+    }
+
+    /// Finds out in the background whether the cluster has been opened. Each refusal is a line in the log of a node, so
+    /// this is done only for a client that really comes without a token.
+    pub(super) fn check_again(&self) {
+        if self.own.refused.get().is_some_and(|time| time.elapsed() > CHECK_PAUSE) {
+            self.own.refused.set(Some(Instant::now()));
+            let own = self.own.clone();
+            self.executor.spawn(async move { own.check().await }).detach();
+        }
+    }
+
+    /// Returns the user of a token, if the cluster takes it.
+    pub(super) async fn log_in(&self, token: &str) -> Result<Rc<User>, Error> {
+        let known = || self.of_tokens.borrow().get(token).cloned();
+        if let Some(user) = known() {
+            // The token may have been ended. If no node answers, its commands will find that out.
+            let Some(error) = user.check().await.err().filter(|error| error.kind() == ErrorKind::Refused) else {
+                return Ok(user);
+            };
+            self.of_tokens.borrow_mut().remove(token);
+            return Err(error);
+        }
+        let _try = self.wait_to_try().await?;
+        if let Some(user) = known() {
+            return Ok(user);
+        }
+        let user = User::new(&self.executor, (self.builder)(Some(token)))?;
+        user.check().await?;
+        let mut of_tokens = self.of_tokens.borrow_mut();
+        if of_tokens.len() >= TOKENS_MAX {
+            of_tokens.retain(|_, user| Rc::strong_count(user) > 1);
+        }
+        Ok(of_tokens.entry(token.into()).or_insert(user).clone())
+    }
+
+    /// Whether the cluster has users. Without them it takes any token, so a login proves nothing.
+    pub(super) async fn exist(&self) -> Result<bool, Error> {
+        if !self.exist.get() {
+            let _try = self.wait_to_try().await?;
+            match User::new(&self.executor, (self.builder)(Some(NOBODY)))?.check().await {
+                Ok(()) => {}
+                Err(error) if is_stranger(&error) => self.exist.set(true),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(self.exist.get())
+    }
+
+    async fn wait_to_try(&self) -> Result<SemaphoreGuard<'_>, Error> {
+        within(Timer::after(self.own.client.deadline), self.tries.acquire()).await.ok_or(Error::Deadline)
+    }
+
+    pub(super) async fn close(&self) {
+        let all: Vec<_> = self.of_tokens.take().into_values().chain([self.own.clone()]).collect();
+        join_all(all.iter().map(|user| user.client.close()).collect()).await;
+    }
+}
