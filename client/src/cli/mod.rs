@@ -239,7 +239,9 @@ async fn run_with(
         Command::Members(arguments) => members::run(client, arguments, format, out).await,
         Command::Quorum { quorum } => members::set_quorum(client, *quorum, format, out).await,
         Command::Shards { command: Some(command) } => shards::run(client, command, format, out).await,
-        Command::Redis(_) => Err(Failure::new(Exit::WrongUse, "this program was built without `--features redis`")),
+        Command::Redis(_) => {
+            Err(Failure::new(Exit::WrongUse, "this program was built without `--features redis`"))
+        }
         Command::Status { .. }
         | Command::Reference(_)
         | Command::Lock(_)

@@ -15,10 +15,13 @@ const fn said(text: &'static str) -> Reply {
 pub(super) const SYNTAX: Reply = said("ERR syntax error");
 pub(super) const NOT_AN_INTEGER: Reply = said("ERR value is not an integer or out of range");
 pub(super) const OVERFLOW: Reply = said("ERR increment or decrement would overflow");
-pub(super) const WRONG_TYPE: Reply = said("WRONGTYPE Operation against a key holding the wrong kind of value");
+pub(super) const WRONG_TYPE: Reply =
+    said("WRONGTYPE Operation against a key holding the wrong kind of value");
 pub(super) const NO_AUTH: Reply = said("NOAUTH Authentication required.");
-pub(super) const WRONG_PASSWORD: Reply = said("WRONGPASS invalid username-password pair or user is disabled.");
-pub(super) const NO_SCRIPTS: Reply = said("ERR scripts are switched off: start `quorate redis` without --no-scripts");
+pub(super) const WRONG_PASSWORD: Reply =
+    said("WRONGPASS invalid username-password pair or user is disabled.");
+pub(super) const NO_SCRIPTS: Reply =
+    said("ERR scripts are switched off: start `quorate redis` without --no-scripts");
 pub(super) const CROSS_SLOT: Reply = said(
     "CROSSSLOT Keys in request don't hash to the same slot: in a sharded cluster, give them the same tag in braces, as \
      in {user:7}:name and {user:7}:email",
@@ -58,6 +61,7 @@ pub(super) fn of_call(error: &Error) -> Reply {
 
 /// Whether the cluster has refused a call because the client belongs to no user. Only its words say that.
 pub(super) fn is_stranger(error: &Error) -> bool {
-    let starts = ["this cluster takes only clients", "the client has the certificate of", "the token of user"];
+    let starts =
+        ["this cluster takes only clients", "the client has the certificate of", "the token of user"];
     matches!(error, Error::Refused(Refusal::BadRequest(why)) if starts.iter().any(|start| why.starts_with(start)))
 }

@@ -97,7 +97,11 @@ impl Face {
 
     /// Asks the cluster whether it takes the connections that do not log in. Fails if it cannot be asked.
     pub(crate) async fn check_cluster(&self) -> Result<(), Error> {
-        self.users.own.check().await.or_else(|error| if errors::is_stranger(&error) { Ok(()) } else { Err(error) })
+        self.users
+            .own
+            .check()
+            .await
+            .or_else(|error| if errors::is_stranger(&error) { Ok(()) } else { Err(error) })
     }
 
     /// Serves one connection until it ends.
@@ -129,7 +133,8 @@ impl Face {
 
     /// How many bytes one connection may hold now.
     pub(super) fn room(&self) -> usize {
-        (BYTES_HELD_MAX.saturating_sub(self.counts.bytes_held.get() as usize) / 4).clamp(ROOM_BYTES_MIN, ROOM_BYTES_MAX)
+        (BYTES_HELD_MAX.saturating_sub(self.counts.bytes_held.get() as usize) / 4)
+            .clamp(ROOM_BYTES_MIN, ROOM_BYTES_MAX)
     }
 
     /// Counts a command whose call has failed, and returns its answer.

@@ -43,7 +43,10 @@ mod tests {
         let fields: Vec<(&[u8], &[u8])> = vec![(b"b", &[7; 128]), (b"", b"x")];
         let stored = encode(fields.iter().copied());
         assert_eq!(stored, [&[1, 1, b'b', 0x80, 1][..], &[7; 128], &[0, 1, b'x']].concat());
-        assert_eq!(stored.len(), 1 + fields.iter().map(|(name, value)| field_bytes(name, value)).sum::<usize>());
+        assert_eq!(
+            stored.len(),
+            1 + fields.iter().map(|(name, value)| field_bytes(name, value)).sum::<usize>()
+        );
         assert_eq!(decode(&stored), Some(fields));
         for other in [&stored[..stored.len() - 1], &[2], &[]] {
             assert_eq!(decode(other), None);

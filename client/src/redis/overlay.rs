@@ -41,18 +41,28 @@ pub(super) type Fields = IndexMap<Bytes, Bytes>;
 pub(super) enum Value {
     String(Bytes),
     /// Never without fields. `bytes` is its size in the store.
-    Hash { fields: Fields, bytes: usize },
+    Hash {
+        fields: Fields,
+        bytes: usize,
+    },
     /// What a native client has written with a kind of its own.
     Foreign(ValueKind, Bytes),
 }
 
 impl Value {
     fn new(kind: ValueKind, stored: &Bytes) -> Self {
-        if kind == ValueKind::HASH && let Some(fields) = hash::decode(stored) {
-            let fields = fields.into_iter().map(|(name, value)| (stored.slice_ref(name), stored.slice_ref(value)));
+        if kind == ValueKind::HASH
+            && let Some(fields) = hash::decode(stored)
+        {
+            let fields =
+                fields.into_iter().map(|(name, value)| (stored.slice_ref(name), stored.slice_ref(value)));
             return Self::Hash { fields: fields.collect(), bytes: stored.len() };
         }
-        if kind == ValueKind::STRING { Self::String(stored.clone()) } else { Self::Foreign(kind, stored.clone()) }
+        if kind == ValueKind::STRING {
+            Self::String(stored.clone())
+        } else {
+            Self::Foreign(kind, stored.clone())
+        }
     }
 
     pub(super) fn kind(&self) -> ValueKind {
@@ -119,12 +129,15 @@ impl<'a> Overlay<'a> {
                 self.missed.get_or_insert_default().push(key.clone());
                 &None
             });
-            let item = stored.as_ref().map(|its| Item { value: Value::new(its.kind, &its.value), expiry: its.expiry });
+            let item = stored
+                .as_ref()
+                .map(|its| Item { value: Value::new(its.kind, &its.value), expiry: its.expiry });
             let condition = Some(condition(stored.as_ref().map(|its| its.revision)));
             self.slots.insert_full(key.clone(), Slot { condition, item, ..Slot::default() }).0
         });
         // A read finds no key that is due, but a command may have written one.
-        if let Slot { item: Some(Item { expiry: Expiry::At(deadline), .. }), change: Change::Value, .. } = self.slots[at]
+        if let Slot { item: Some(Item { expiry: Expiry::At(deadline), .. }), change: Change::Value, .. } =
+            self.slots[at]
             && deadline < self.now()
         {
             self.slots[at].item = None;
@@ -138,11 +151,12 @@ impl<'a> Overlay<'a> {
         let result = act(&mut slot.item);
         slot.change = slot.change.max(change);
         self.bytes_written -= slot.bytes;
-        slot.bytes = key.len() + match slot.item.as_ref().filter(|_| slot.change == Change::Value).map(|item| &item.value) {
-            Some(Value::String(value) | Value::Foreign(_, value)) => value.len(),
-            Some(Value::Hash { bytes, .. }) => *bytes,
-            None => 0,
-        };
+        slot.bytes = key.len()
+            + match slot.item.as_ref().filter(|_| slot.change == Change::Value).map(|item| &item.value) {
+                Some(Value::String(value) | Value::Foreign(_, value)) => value.len(),
+                Some(Value::Hash { bytes, .. }) => *bytes,
+                None => 0,
+            };
         self.bytes_written += slot.bytes;
         result
     }
@@ -176,7 +190,9 @@ impl<'a> Overlay<'a> {
     }
 
     pub(super) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Reply> {
-        let string = |item: &Item| if let Value::String(value) = &item.value { Ok(value.clone()) } else { Err(WRONG_TYPE) };
+        let string = |item: &Item| {
+            if let Value::String(value) = &item.value { Ok(value.clone()) } else { Err(WRONG_TYPE) }
+        };
         self.get(key).map(string).transpose()
     }
 
@@ -197,17 +213,23 @@ impl<'a> Overlay<'a> {
             None => (None, hash::encode([].into_iter()).len()),
         };
         let replaced: Vec<_> = new.keys().filter_map(|name| old?.get_key_value(name)).map(bytes_of).collect();
-        let (added, after) =
-            (new.len() - replaced.len(), before + new.iter().map(bytes_of).sum::<usize>() - replaced.iter().sum::<usize>());
+        let (added, after) = (
+            new.len() - replaced.len(),
+            before + new.iter().map(bytes_of).sum::<usize>() - replaced.iter().sum::<usize>(),
+        );
         if after > VALUE_BYTES_MAX {
-            return Err(Reply::error("ERR a hash may have 1 MiB with all its fields: spread them over several keys"));
+            return Err(Reply::error(
+                "ERR a hash may have 1 MiB with all its fields: spread them over several keys",
+            ));
         }
         self.change(key, Change::Value, |item| match item {
             Some(Item { value: Value::Hash { fields, bytes }, .. }) => {
- fields.extend(new);
- *bytes = after;
-}
-            _ => *item = Some(Item { value: Value::Hash { fields: new, bytes: after }, expiry: Expiry::Never }),
+                fields.extend(new);
+                *bytes = after;
+            }
+            _ => {
+                *item = Some(Item { value: Value::Hash { fields: new, bytes: after }, expiry: Expiry::Never })
+            }
         });
         Ok(added)
     }
@@ -221,7 +243,11 @@ impl<'a> Overlay<'a> {
             let Some(Item { value: Value::Hash { fields, bytes }, .. }) = item else { return 0 };
             let before = fields.len();
             for name in names {
-                let removed = if before <= ORDERED_FIELDS_MAX { fields.shift_remove(name) } else { fields.swap_remove(name) };
+                let removed = if before <= ORDERED_FIELDS_MAX {
+                    fields.shift_remove(name)
+                } else {
+                    fields.swap_remove(name)
+                };
                 *bytes -= removed.map_or(0, |value| hash::field_bytes(name, &value));
             }
             let left = fields.len();

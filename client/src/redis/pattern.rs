@@ -16,7 +16,10 @@ pub(super) struct Pattern(Vec<Part>);
 enum Part {
     Byte(u8),
     /// One byte that is in one of the ranges, or in none of them.
-    Class { ranges: Vec<RangeInclusive<u8>>, is_negated: bool },
+    Class {
+        ranges: Vec<RangeInclusive<u8>>,
+        is_negated: bool,
+    },
     Anything,
 }
 
@@ -64,7 +67,9 @@ impl Part {
     fn takes(&self, byte: &u8) -> bool {
         match self {
             Self::Byte(own) => own == byte,
-            Self::Class { ranges, is_negated } => ranges.iter().any(|range| range.contains(byte)) != *is_negated,
+            Self::Class { ranges, is_negated } => {
+                ranges.iter().any(|range| range.contains(byte)) != *is_negated
+            }
             Self::Anything => true,
         }
     }
@@ -102,11 +107,14 @@ impl<'a> ScanOptions<'a> {
             match one_of(word, &["match", "count", "type", "novalues"]) {
                 Some("match") => options.pattern = Pattern::new(value()?)?,
                 Some("count") => {
-                    options.count = integer(value()?)?.try_into().ok().filter(|count| *count > 0).ok_or(SYNTAX)?;
+                    options.count =
+                        integer(value()?)?.try_into().ok().filter(|count| *count > 0).ok_or(SYNTAX)?;
                 }
                 Some("type") if !is_of_hash => options.of_type = Some(value()?),
                 Some("novalues") if is_of_hash => options.has_values = false,
-                Some("novalues") => return Err(Reply::error("ERR NOVALUES option can only be used in HSCAN")),
+                Some("novalues") => {
+                    return Err(Reply::error("ERR NOVALUES option can only be used in HSCAN"));
+                }
                 _ => return Err(SYNTAX),
             }
         }

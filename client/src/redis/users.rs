@@ -81,7 +81,11 @@ pub(super) struct Users {
 }
 
 impl Users {
-    pub(super) fn new(executor: Rc<LocalExecutor<'static>>, builder: MakeBuilder, own_token: Option<&str>) -> Result<Self, Error> {
+    pub(super) fn new(
+        executor: Rc<LocalExecutor<'static>>,
+        builder: MakeBuilder,
+        own_token: Option<&str>,
+    ) -> Result<Self, Error> {
         let (own, tries) = (User::new(&executor, builder(own_token))?, Semaphore::new(TRIES_MAX));
         Ok(Self { own, of_tokens: RefCell::default(), tries, exist: Cell::new(false), builder, executor })
     }
@@ -106,7 +110,8 @@ impl Users {
         let known = || self.of_tokens.borrow().get(token).cloned();
         if let Some(user) = known() {
             // The token may have been ended. If no node answers, its commands will find that out.
-            let Some(error) = user.check().await.err().filter(|error| error.kind() == ErrorKind::Refused) else {
+            let Some(error) = user.check().await.err().filter(|error| error.kind() == ErrorKind::Refused)
+            else {
                 return Ok(user);
             };
             self.of_tokens.borrow_mut().remove(token);

@@ -37,6 +37,7 @@ mod places;
 mod programs;
 mod proxy;
 mod ranges;
+mod redis;
 mod released;
 mod restored_shards;
 mod servers;

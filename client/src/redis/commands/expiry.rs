@@ -20,9 +20,12 @@ fn invalid(command: &Command) -> Reply {
 /// `at` at the end it counts from 1970. A time that has passed becomes the earliest that the store takes, and one that
 /// is too far away the latest.
 fn any_expiry(unit: &str, time: i64, command: &Command) -> Result<Expiry, Reply> {
-    let ms = time.checked_mul(if unit.starts_with('p') { 1 } else { 1000 }).ok_or_else(|| invalid(command))?;
+    let ms =
+        time.checked_mul(if unit.starts_with('p') { 1 } else { 1000 }).ok_or_else(|| invalid(command))?;
     // Redis refuses a deadline that it cannot count. For that, any clock will do.
-    let overflows = || SystemTime::now().duration_since(UNIX_EPOCH).is_ok_and(|now| ms > i64::MAX - now.as_millis() as i64);
+    let overflows = || {
+        SystemTime::now().duration_since(UNIX_EPOCH).is_ok_and(|now| ms > i64::MAX - now.as_millis() as i64)
+    };
     match u64::try_from(ms) {
         Ok(0) | Err(_) => Ok(Expiry::At(1)),
         Ok(ms) if unit.ends_with("at") => Ok(Expiry::At(ms.min(DEADLINE_MAX))),
@@ -54,7 +57,9 @@ pub(super) fn retime(overlay: &mut Overlay<'_>, key: &Bytes, expiry: Expiry) {
 
 pub(super) fn expire(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
     let unsupported = |word| Reply::error(format!("ERR Unsupported option {}", quoted(word)));
-    let options = command[3..].iter().map(|word| one_of(word, &["nx", "xx", "gt", "lt"]).ok_or_else(|| unsupported(word)));
+    let options = command[3..]
+        .iter()
+        .map(|word| one_of(word, &["nx", "xx", "gt", "lt"]).ok_or_else(|| unsupported(word)));
     let options = options.collect::<Result<Vec<_>, _>>()?;
     if options.contains(&"nx") && options.iter().any(|option| *option != "nx") {
         return Err(Reply::error("ERR NX and XX, GT or LT options at the same time are not compatible"));
@@ -79,7 +84,9 @@ pub(super) fn expire(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 }
 
 pub(super) fn time_left(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
-    let Some(expiry) = overlay.get(&command[1]).map(|item| item.expiry) else { return Ok(Reply::Integer(-2)) };
+    let Some(expiry) = overlay.get(&command[1]).map(|item| item.expiry) else {
+        return Ok(Reply::Integer(-2));
+    };
     let now = overlay.now();
     let Some(deadline) = expiry.deadline(now, None) else { return Ok(Reply::Integer(-1)) };
     let ms = if command.name().ends_with("ttl") { deadline.saturating_sub(now) } else { deadline } as i64;

@@ -25,7 +25,9 @@ pub(super) fn set(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 }
 
 pub(super) fn set_if_absent(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
-    named(overlay, command)?.map_or_else(|| put(overlay, command, command[3].clone()), |_| Ok(0)).map(Reply::from)
+    named(overlay, command)?
+        .map_or_else(|| put(overlay, command, command[3].clone()), |_| Ok(0))
+        .map(Reply::from)
 }
 
 pub(super) fn delete(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
@@ -43,7 +45,10 @@ pub(super) fn field(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 
 pub(super) fn fields(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
     let fields = overlay.hash(&command[1])?;
-    Ok(command[2..].iter().map(|name| Reply::from(fields.and_then(|fields| fields.get(name).cloned()))).collect())
+    Ok(command[2..]
+        .iter()
+        .map(|name| Reply::from(fields.and_then(|fields| fields.get(name).cloned())))
+        .collect())
 }
 
 pub(super) fn whole(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
@@ -61,7 +66,8 @@ pub(super) fn whole(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 pub(super) fn add(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
     let amount = integer(&command[3])?;
     let old = named(overlay, command)?.map_or(Ok(0), |value| integer(&value));
-    let sum = old.or(Err(Reply::error("ERR hash value is not an integer")))?.checked_add(amount).ok_or(OVERFLOW)?;
+    let sum =
+        old.or(Err(Reply::error("ERR hash value is not an integer")))?.checked_add(amount).ok_or(OVERFLOW)?;
     put(overlay, command, sum.to_string().into()).map(|_| Reply::Integer(sum))
 }
 

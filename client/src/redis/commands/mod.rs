@@ -169,7 +169,9 @@ impl Command {
     /// Whether the command will probably look at its keys.
     pub(super) fn reads(&self) -> bool {
         match self.spec.action {
-            Action::Overwrites(_) => self.name() == "set" && self[3..].iter().any(|word| strings::looks(word)),
+            Action::Overwrites(_) => {
+                self.name() == "set" && self[3..].iter().any(|word| strings::looks(word))
+            }
             _ => true,
         }
     }

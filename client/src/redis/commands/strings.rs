@@ -160,7 +160,11 @@ pub(super) fn get_range(overlay: &mut Overlay<'_>, command: &Command) -> Answer 
     let value = overlay.string(&command[1])?.unwrap_or_default();
     let place = |at: i64| if at < 0 { (value.len() as i64 + at).max(0) } else { at } as usize;
     let range = place(first)..(place(last) + 1).min(value.len());
-    Ok(Reply::Bulk(if range.is_empty() || last < first && first < 0 { Bytes::new() } else { value.slice(range) }))
+    Ok(Reply::Bulk(if range.is_empty() || last < first && first < 0 {
+        Bytes::new()
+    } else {
+        value.slice(range)
+    }))
 }
 
 pub(super) fn append(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
@@ -171,7 +175,11 @@ pub(super) fn append(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 pub(super) fn set_range(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
     let at = usize::try_from(integer(&command[2])?).or(Err(Reply::error("ERR offset is out of range")))?;
     let value = overlay.string(&command[1])?.unwrap_or_default();
-    if command[3].is_empty() { Ok(value.len().into()) } else { splice(overlay, &command[1], &value, at, &command[3]) }
+    if command[3].is_empty() {
+        Ok(value.len().into())
+    } else {
+        splice(overlay, &command[1], &value, at, &command[3])
+    }
 }
 
 /// Writes `part` into a value, which grows with zeros if it is too short.

@@ -31,7 +31,11 @@ const CONFIGURATION: [(&str, &str); 7] = [
 fn subcommand(command: &Command, names: &[&'static str]) -> Result<&'static str, Reply> {
     one_of(&command[1], names).ok_or_else(|| {
         let known = names.join(", ").to_uppercase();
-        Reply::error(format!("ERR unknown subcommand '{}'. {} has only {known}.", quoted(&command[1]), command.name().to_uppercase()))
+        Reply::error(format!(
+            "ERR unknown subcommand '{}'. {} has only {known}.",
+            quoted(&command[1]),
+            command.name().to_uppercase()
+        ))
     })
 }
 
@@ -72,23 +76,35 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
         ("script", "exists", digests @ [_, ..]) => {
             scripts.map(|scripts| digests.iter().map(|digest| Reply::from(scripts.exists(digest))).collect())
         }
-        (_, "flush", modes) if modes.len() > 1 || modes.iter().any(|mode| one_of(mode, &["sync", "async"]).is_none()) => {
-            Err(Reply::error(format!("ERR {} FLUSH only support SYNC|ASYNC option", command.name().to_uppercase())))
+        (_, "flush", modes)
+            if modes.len() > 1 || modes.iter().any(|mode| one_of(mode, &["sync", "async"]).is_none()) =>
+        {
+            Err(Reply::error(format!(
+                "ERR {} FLUSH only support SYNC|ASYNC option",
+                command.name().to_uppercase()
+            )))
         }
         ("script", "flush", _) => scripts.map(|scripts| scripts.flush()).map(|()| Reply::OK),
         ("function", "flush", _) => Ok(Reply::OK), // There are no functions.
         ("config", "get", patterns @ [_, ..]) => {
-            let is_named = |name: &str, text: &Bytes| Pattern::new(&text.to_ascii_lowercase()).is_ok_and(|its| its.matches(name.as_bytes()));
-            let named = CONFIGURATION.iter().filter(|(name, _)| patterns.iter().any(|text| is_named(name, text)));
+            let is_named = |name: &str, text: &Bytes| {
+                Pattern::new(&text.to_ascii_lowercase()).is_ok_and(|its| its.matches(name.as_bytes()))
+            };
+            let named =
+                CONFIGURATION.iter().filter(|(name, _)| patterns.iter().any(|text| is_named(name, text)));
             Ok(Reply::Map(named.map(|(name, value)| (Reply::bulk(*name), Reply::bulk(*value))).collect()))
         }
         ("command", "count", []) => Ok(TABLE.len().into()),
         ("command", "docs", _) => Ok(Reply::Map(Vec::new())),
         ("command", "list", []) => Ok(TABLE.iter().map(|spec| Reply::bulk(spec.name)).collect()),
         ("command", "info", []) => Ok(TABLE.iter().map(describe).collect()),
-        ("command", "info", names) if names.len() <= 1024 => Ok(names.iter().map(|name| commands::find(name).map_or(Reply::Null, describe)).collect()),
+        ("command", "info", names) if names.len() <= 1024 => {
+            Ok(names.iter().map(|name| commands::find(name).map_or(Reply::Null, describe)).collect())
+        }
         ("command", "getkeys", words @ [_, ..]) => match Command::new(words.to_vec()) {
-            Ok(asked) if asked.spec.keys == Keys::None => Err(Reply::error("ERR The command has no key arguments")),
+            Ok(asked) if asked.spec.keys == Keys::None => {
+                Err(Reply::error("ERR The command has no key arguments"))
+            }
             Ok(asked) => Ok(asked.keys().cloned().map(Reply::Bulk).collect()),
             Err(_) => Err(Reply::error("ERR Invalid arguments specified for command")),
         },
@@ -142,8 +158,14 @@ fn info(session: &Session<'_>, wanted: &[Bytes]) -> Reply {
         ("Replication", "role:master\n".into()),
         ("Cluster", "cluster_enabled:0\n".into()),
     ];
-    let is_wanted = |name| wanted.is_empty() || wanted.iter().any(|word| is(word, name) || one_of(word, &["all", "default", "everything"]).is_some());
-    let shown = sections.iter().filter(|(name, _)| is_wanted(name)).map(|(name, lines)| format!("# {name}\n{lines}"));
+    let is_wanted = |name| {
+        wanted.is_empty()
+            || wanted
+                .iter()
+                .any(|word| is(word, name) || one_of(word, &["all", "default", "everything"]).is_some())
+    };
+    let shown =
+        sections.iter().filter(|(name, _)| is_wanted(name)).map(|(name, lines)| format!("# {name}\n{lines}"));
     Reply::Text(shown.collect::<Vec<_>>().join("\n").replace('\n', "\r\n"))
 }
 
@@ -152,16 +174,28 @@ fn info(session: &Session<'_>, wanted: &[Bytes]) -> Reply {
 pub(super) async fn cluster(client: &Client, peer: Peer, command: &Command) -> Result<Reply, Failure> {
     client.shards().map().await?.ok_or(Reply::error("ERR This instance has cluster support disabled"))?;
     let name = subcommand(command, &["keyslot", "shards", "slots"])?;
-    let (host, port) = (Reply::bulk(peer.local.ip().to_canonical().to_string()), Reply::Integer(peer.local.port().into()));
+    let (host, port) =
+        (Reply::bulk(peer.local.ip().to_canonical().to_string()), Reply::Integer(peer.local.port().into()));
     let (id, slots) = (Reply::bulk("0".repeat(40)), [0, SLOTS - 1].map(|slot| Reply::Integer(slot.into())));
-    let map = |pairs: Vec<(&'static str, Reply)>| Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect());
+    let map = |pairs: Vec<(&'static str, Reply)>| {
+        Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
+    };
     match (name, &command[2..]) {
         ("keyslot", [key]) => Ok(Reply::Integer(slot_of(key).unwrap_or(0).into())),
-        ("slots", []) => Ok(Reply::Array(vec![slots.into_iter().chain([Reply::Array(vec![host, port, id])]).collect()])),
+        ("slots", []) => {
+            Ok(Reply::Array(vec![slots.into_iter().chain([Reply::Array(vec![host, port, id])]).collect()]))
+        }
         ("shards", []) => {
             let mut node = vec![("id", id), ("port", port), ("ip", host.clone()), ("endpoint", host)];
-            node.extend([("role", Reply::bulk("master")), ("replication-offset", 0.into()), ("health", Reply::bulk("online"))]);
-            Ok(Reply::Array(vec![map(vec![("slots", Reply::Array(slots.into())), ("nodes", Reply::Array(vec![map(node)]))])]))
+            node.extend([
+                ("role", Reply::bulk("master")),
+                ("replication-offset", 0.into()),
+                ("health", Reply::bulk("online")),
+            ]);
+            Ok(Reply::Array(vec![map(vec![
+                ("slots", Reply::Array(slots.into())),
+                ("nodes", Reply::Array(vec![map(node)])),
+            ])]))
         }
         _ => Err(arity(command, name).into()),
     }

@@ -32,7 +32,8 @@ impl Cursors {
     fn add(&self, place: Place) -> u64 {
         let mut places = self.0.borrow_mut();
         // Another face, or this one after a restart, does not know the number. JavaScript counts exactly up to 2^53.
-        let cursor = places.last_key_value().map_or_else(|| fastrand::u64(1 << 40..1 << 52), |(last, _)| last + 1);
+        let cursor =
+            places.last_key_value().map_or_else(|| fastrand::u64(1 << 40..1 << 52), |(last, _)| last + 1);
         places.insert(cursor, place);
         if places.len() > CURSORS_MAX {
             places.pop_first();
@@ -43,7 +44,8 @@ impl Cursors {
     fn find(&self, cursor: u64) -> Result<Vec<u8>, Reply> {
         let mut places = self.0.borrow_mut();
         let unknown = "ERR invalid cursor: it is too old, or from another face, so begin again with 0";
-        let (after, before) = places.get(&cursor).map(|its| (its.after.clone(), its.before)).ok_or(Reply::error(unknown))?;
+        let (after, before) =
+            places.get(&cursor).map(|its| (its.after.clone(), its.before)).ok_or(Reply::error(unknown))?;
         places.remove(&before);
         Ok(after)
     }
@@ -81,14 +83,20 @@ async fn scan(face: &Face, client: &Client, command: &Command) -> Result<Reply, 
     }
     let page = entries(client, range, count).next_page().await.transpose()?;
     let (found, more) = page.map_or((Vec::new(), false), |page| (page.entries, page.more));
-    let next = found.last().filter(|_| more).map_or(0, |last| face.cursors.add(Place { after: last.key.clone(), before }));
-    let is_wanted = |entry: &Entry| matches(&pattern, entry) && of_type.is_none_or(|name| is(name, type_name(entry.kind)));
+    let next = found
+        .last()
+        .filter(|_| more)
+        .map_or(0, |last| face.cursors.add(Place { after: last.key.clone(), before }));
+    let is_wanted = |entry: &Entry| {
+        matches(&pattern, entry) && of_type.is_none_or(|name| is(name, type_name(entry.kind)))
+    };
     let keys = found.into_iter().filter(is_wanted).map(|entry| Reply::bulk(entry.key)).collect();
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), keys]))
 }
 
 async fn keys(face: &Face, client: &Client, pattern: &Pattern) -> Result<Reply, Failure> {
-    let (mut all, mut keys, mut bytes) = (entries(client, starting_with(pattern.prefix()), SCAN_ITEMS_MAX), Vec::new(), 0);
+    let (mut all, mut keys, mut bytes) =
+        (entries(client, starting_with(pattern.prefix()), SCAN_ITEMS_MAX), Vec::new(), 0);
     while let Some(page) = all.next_page().await {
         let found = page?.entries.into_iter().filter(|entry| matches(pattern, entry));
         keys.extend(found.map(|entry| Reply::bulk(entry.key)).inspect(|key| bytes += key.weight()));

@@ -49,7 +49,9 @@ impl Session<'_> {
         }
         let token = token(name, password).ok_or_else(|| refused(WRONG_PASSWORD))?;
         if !is_trusted && !face.users.exist().await? {
-            return Err(refused(Reply::error("ERR the cluster has no users: add one with 'quorate users add'")));
+            return Err(refused(Reply::error(
+                "ERR the cluster has no users: add one with 'quorate users add'",
+            )));
         }
         match face.users.log_in(&token).await {
             Err(error) if is_stranger(&error) => return Err(refused(WRONG_PASSWORD)),
@@ -66,13 +68,20 @@ impl Session<'_> {
             Some(Some(_)) => Err(Reply::error("NOPROTO unsupported protocol version"))?,
             Some(None) => Err(Reply::error("ERR Protocol version is not an integer or out of range"))?,
         };
-        let (mut options, mut login, mut name) = (command.get(2..).unwrap_or_default(), None, self.name.clone());
+        let (mut options, mut login, mut name) =
+            (command.get(2..).unwrap_or_default(), None, self.name.clone());
         loop {
             match options {
                 [] => break,
-                [option, user, password, rest @ ..] if is(option, "auth") => (login, options) = (Some((user, password)), rest),
-                [option, new, rest @ ..] if is(option, "setname") => (name, options) = (client_name(new)?, rest),
-                [option, ..] => Err(Reply::error(format!("ERR Syntax error in HELLO option '{}'", quoted(option))))?,
+                [option, user, password, rest @ ..] if is(option, "auth") => {
+                    (login, options) = (Some((user, password)), rest)
+                }
+                [option, new, rest @ ..] if is(option, "setname") => {
+                    (name, options) = (client_name(new)?, rest)
+                }
+                [option, ..] => {
+                    Err(Reply::error(format!("ERR Syntax error in HELLO option '{}'", quoted(option))))?
+                }
             }
         }
         match login {

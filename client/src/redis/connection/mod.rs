@@ -118,10 +118,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         match (&self.session.user, &self.failure) {
             (Some(user), None) => self.job = engine::run(face, user, mem::take(&mut self.job)).await,
             // Without a user, all units have their answers already.
-            (_, failure) => self.job.fail(face, self.job.units.len(), failure.as_ref().unwrap_or(&Error::Deadline)),
+            (_, failure) => {
+                self.job.fail(face, self.job.units.len(), failure.as_ref().unwrap_or(&Error::Deadline))
+            }
         }
         self.job.written.drain(..).for_each(|(key, receipt)| self.session.copies.note(key, receipt));
-        mem::take(&mut self.job.replies).iter().for_each(|reply| self.wire.reply(reply, self.session.version));
+        mem::take(&mut self.job.replies)
+            .iter()
+            .for_each(|reply| self.wire.reply(reply, self.session.version));
         if let Some(error) = self.job.failure.take() {
             self.note(error).await;
         }
@@ -140,7 +144,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         let answer = self.session.alone(command, self.failure.clone());
         let answer = match command.name().starts_with("wait") {
             // This may wait for ever.
-            true => future::or(async { Some(answer.await) }, async { self.wire.gone(room).await; None }).await?,
+            true => {
+                future::or(async { Some(answer.await) }, async {
+                    self.wire.gone(room).await;
+                    None
+                })
+                .await?
+            }
             false => answer.await,
         };
         match answer {

@@ -104,7 +104,10 @@ impl<'a> Session<'a> {
             self.transaction.is_spoiled = self.transaction.queued.is_some();
             if is_exec && let Reply::Error(why) = &refusal {
                 self.transaction = Transaction::default();
-                refusal = Reply::error(format!("EXECABORT Transaction discarded because of: {}", why.trim_start_matches("ERR ")));
+                refusal = Reply::error(format!(
+                    "EXECABORT Transaction discarded because of: {}",
+                    why.trim_start_matches("ERR ")
+                ));
             }
             Accepted::Unit(Unit::Said(refusal))
         })
@@ -128,7 +131,9 @@ impl<'a> Session<'a> {
                 *transaction = Transaction::default();
                 said(Reply::OK)
             }
-            (_, Action::Control, _) | (_, Action::Local | Action::Alone, None) => Ok(Accepted::Alone(command)),
+            (_, Action::Control, _) | (_, Action::Local | Action::Alone, None) => {
+                Ok(Accepted::Alone(command))
+            }
             (_, _, None) => Ok(Accepted::Unit(Unit::Command(command))),
             (_, Action::Alone, Some(_)) => Err(Reply::error("ERR Command not allowed inside a transaction")),
             _ if transaction.bytes + command.weight() > bytes_max => Err(COMMAND_TOO_LARGE),
@@ -163,8 +168,16 @@ impl<'a> Session<'a> {
     }
 
     /// Answers a command that is part of no group. `failure` is what its calls to the cluster end with, if that is known.
-    pub(super) async fn alone(&mut self, command: &Command, failure: Option<Error>) -> Result<Reply, Failure> {
-        let user = self.user.clone().ok_or(NO_AUTH.into()).and_then(|user| failure.map_or(Ok(user), |error| Err(Failure::Call(error))));
+    pub(super) async fn alone(
+        &mut self,
+        command: &Command,
+        failure: Option<Error>,
+    ) -> Result<Reply, Failure> {
+        let user = self
+            .user
+            .clone()
+            .ok_or(NO_AUTH.into())
+            .and_then(|user| failure.map_or(Ok(user), |error| Err(Failure::Call(error))));
         match command.name() {
             "quit" => Ok(Reply::OK),
             "reset" => {
@@ -176,7 +189,9 @@ impl<'a> Session<'a> {
             "watch" => self.watch(user, command).await.inspect_err(|_| self.transaction.is_unguarded = true),
             "wait" | "waitaof" => self.copies.wait(&user?.client, command).await,
             "cluster" => about::cluster(&user?.client, self.peer, command).await,
-            "scan" | "keys" | "dbsize" | "flushdb" | "flushall" => key_space::answer(self.face, &user?.client, command).await,
+            "scan" | "keys" | "dbsize" | "flushdb" | "flushall" => {
+                key_space::answer(self.face, &user?.client, command).await
+            }
             _ => Ok(about::answer(self, command)?),
         }
     }

@@ -22,7 +22,10 @@ pub(super) struct Copies(BTreeMap<ShardId, (Bytes, Receipt)>);
 
 impl Copies {
     pub(super) fn note(&mut self, key: Bytes, receipt: Receipt) {
-        let last = self.0.entry(shard_of(Token { term: receipt.term, index: receipt.index })).or_insert((Bytes::new(), receipt));
+        let last = self
+            .0
+            .entry(shard_of(Token { term: receipt.term, index: receipt.index }))
+            .or_insert((Bytes::new(), receipt));
         if receipt.index >= last.1.index {
             *last = (key, receipt);
         }
@@ -47,21 +50,33 @@ impl Copies {
             *receipt = spread(client, key, *receipt, followers.clamp(0, 254) as u8 + 1, until).await?;
         }
         let receipts = self.0.values().map(|(_, receipt)| (receipt.holders.len(), receipt.durability));
-        let (copies, durability) = match receipts.min_by_key(|(copies, durability)| (*durability == Durability::Fsync, *copies)) {
-            Some(fewest) => fewest,
-            None => client.status(false).await.map(|its| (its.view().quorums.replicas().into(), its.view().durability))?,
-        };
+        let (copies, durability) =
+            match receipts.min_by_key(|(copies, durability)| (*durability == Durability::Fsync, *copies)) {
+                Some(fewest) => fewest,
+                None => client
+                    .status(false)
+                    .await
+                    .map(|its| (its.view().quorums.replicas().into(), its.view().durability))?,
+            };
         match (is_on_disks, durability) {
             (false, _) => Ok((copies - 1).into()),
             (true, Durability::Fsync) => Ok(Reply::Array(vec![Reply::Integer(1), (copies - 1).into()])),
-            (true, Durability::Os) => Err(Reply::error("ERR WAITAOF needs nodes that run with --durability fsync").into()),
+            (true, Durability::Os) => {
+                Err(Reply::error("ERR WAITAOF needs nodes that run with --durability fsync").into())
+            }
         }
     }
 }
 
 /// Waits until a write has this many copies, or all that there can be, or the time is over. A later write that changes
 /// nothing asks for them.
-async fn spread(client: &Client, key: &Bytes, mut best: Receipt, copies: u8, until: Option<Instant>) -> Result<Receipt, Error> {
+async fn spread(
+    client: &Client,
+    key: &Bytes,
+    mut best: Receipt,
+    copies: u8,
+    until: Option<Instant>,
+) -> Result<Receipt, Error> {
     let mut acks = Acks::Copies(copies);
     while best.holders.len() < copies.into() {
         let left = until.map_or(client.deadline, |until| until.saturating_duration_since(Instant::now()));
@@ -77,9 +92,17 @@ async fn spread(client: &Client, key: &Bytes, mut best: Receipt, copies: u8, unt
             }
             Err(error) if error.kind() == ErrorKind::Refused => return Err(error),
             Err(_) => {}
-            Ok(reply) => best = reply.receipt().map(|(its, _)| *its).filter(|its| its.holders.len() > best.holders.len()).unwrap_or(best),
+            Ok(reply) => {
+                best = reply
+                    .receipt()
+                    .map(|(its, _)| *its)
+                    .filter(|its| its.holders.len() > best.holders.len())
+                    .unwrap_or(best)
+            }
         }
-        if best.holders.len() >= copies.into() || acks == Acks::All && best.holders.len() >= replicas(client).await {
+        if best.holders.len() >= copies.into()
+            || acks == Acks::All && best.holders.len() >= replicas(client).await
+        {
             break;
         }
         Timer::after(PAUSE.min(left)).await;

@@ -64,7 +64,18 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     pub(super) fn new(face: &'a Face, stream: S) -> Self {
         let (parser, input, output, needs_flush, bytes_beside, bytes_counted, deadline) = Default::default();
         let stopping = face.stopping.listen();
-        Self { face, stream, parser, input, output, needs_flush, stopping, bytes_beside, bytes_counted, deadline }
+        Self {
+            face,
+            stream,
+            parser,
+            input,
+            output,
+            needs_flush,
+            stopping,
+            bytes_beside,
+            bytes_counted,
+            deadline,
+        }
     }
 
     /// Takes the next request that has come completely.
@@ -107,7 +118,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
 
     /// Sends replies, and waits until no more than this many bytes are left of them.
     pub(super) async fn send_down_to(&mut self, bytes_max: usize) -> io::Result<()> {
-        self.wait(|wire, _| if wire.output.rest().len() <= bytes_max { Poll::Ready(Ok(())) } else { Poll::Pending }).await
+        self.wait(
+            |wire, _| if wire.output.rest().len() <= bytes_max { Poll::Ready(Ok(())) } else { Poll::Pending },
+        )
+        .await
     }
 
     pub(super) async fn close(&mut self) -> io::Result<()> {
@@ -116,12 +130,20 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     }
 
     /// Sends replies until `done` is ready, or the client has stalled.
-    async fn wait<T>(&mut self, mut done: impl FnMut(&mut Self, &mut Context<'_>) -> Poll<io::Result<T>>) -> io::Result<T> {
+    async fn wait<T>(
+        &mut self,
+        mut done: impl FnMut(&mut Self, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> io::Result<T> {
         let mut timer = None;
         poll_fn(|cx| {
             let before = self.output.rest().len();
             _ = self.poll_send(cx)?;
-            self.count(self.bytes_beside + self.parser.bytes_held() + self.input.bytes.len() + self.output.bytes.len());
+            self.count(
+                self.bytes_beside
+                    + self.parser.bytes_held()
+                    + self.input.bytes.len()
+                    + self.output.bytes.len(),
+            );
             if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
@@ -129,10 +151,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
                 return Poll::Ready(result);
             }
             if timer.is_none() || self.output.rest().len() < before {
-                let owes = self.parser.is_within_command() || self.input.rest().len() + self.output.rest().len() > 0;
-                timer = self.deadline.or_else(|| owes.then(|| Instant::now() + STALL_TIME_MAX)).map(Timer::at);
+                let owes =
+                    self.parser.is_within_command() || self.input.rest().len() + self.output.rest().len() > 0;
+                timer =
+                    self.deadline.or_else(|| owes.then(|| Instant::now() + STALL_TIME_MAX)).map(Timer::at);
             }
-            timer.as_mut().map_or(Poll::Pending, |timer| timer.poll(cx).map(|_| Err(io::ErrorKind::TimedOut.into())))
+            timer
+                .as_mut()
+                .map_or(Poll::Pending, |timer| timer.poll(cx).map(|_| Err(io::ErrorKind::TimedOut.into())))
         })
         .await
     }

@@ -47,7 +47,9 @@ impl Direct<'_> {
             Self::Add(key, amount) => {
                 let action = Action::Add { amount, expiry: Expiry::Never };
                 let outcome = client.write_steps(vec![step(key, action)], Acks::Quorum).await?;
-                let Outcome::Added(receipt, result) = outcome else { return Err(Error::bad_answer_to_write(None).into()) };
+                let Outcome::Added(receipt, result) = outcome else {
+                    return Err(Error::bad_answer_to_write(None).into());
+                };
                 answers.written.push((key.clone(), receipt));
                 match result {
                     WriteResult::Counted(sum) => Reply::Integer(sum),
@@ -80,11 +82,13 @@ fn existed(key: &Bytes, outcome: Result<Outcome, Error>, answers: &mut Answers) 
 
 /// Removes keys in one write if that is possible, and else in several.
 async fn delete(user: &User, client: &Client, keys: &[Bytes], answers: &mut Answers) -> Result<Reply, Error> {
-    let fits = keys.len() <= BATCH_MUTATIONS_MAX && keys.iter().map(Bytes::len).sum::<usize>() <= VALUE_BYTES_MAX;
+    let fits =
+        keys.len() <= BATCH_MUTATIONS_MAX && keys.iter().map(Bytes::len).sum::<usize>() <= VALUE_BYTES_MAX;
     let mut removed = 0;
     for part in keys.chunks(if fits { keys.len() } else { PART_KEYS }) {
         let mut slots = BTreeMap::<_, Vec<_>>::new();
-        part.iter().for_each(|key| slots.entry(slot_of(key).filter(|_| user.is_sharded())).or_default().push(key));
+        part.iter()
+            .for_each(|key| slots.entry(slot_of(key).filter(|_| user.is_sharded())).or_default().push(key));
         let writes = slots.values().map(|keys| {
             client.write_steps(keys.iter().map(|key| step(key, Action::Delete)).collect(), Acks::Quorum)
         });
@@ -92,7 +96,9 @@ async fn delete(user: &User, client: &Client, keys: &[Bytes], answers: &mut Answ
         for (keys, outcome) in slots.values().zip(join_all(writes.collect()).await) {
             match existed(keys[0], outcome, answers) {
                 Ok(count) => removed += count,
-                Err(error) if failure.is_none() || matches!(error, Error::OutcomeUnknown(_)) => failure = Some(error),
+                Err(error) if failure.is_none() || matches!(error, Error::OutcomeUnknown(_)) => {
+                    failure = Some(error)
+                }
                 Err(_) => {}
             }
         }
@@ -100,7 +106,9 @@ async fn delete(user: &User, client: &Client, keys: &[Bytes], answers: &mut Answ
             None => {}
             Some(error @ Error::OutcomeUnknown(_)) => return Err(error),
             Some(error) if removed == 0 => return Err(error),
-            Some(error) => return Ok(Reply::error(format!("UNKNOWN only some of the keys were removed: {error}"))),
+            Some(error) => {
+                return Ok(Reply::error(format!("UNKNOWN only some of the keys were removed: {error}")));
+            }
         }
     }
     Ok(removed.into())

@@ -56,7 +56,7 @@ pub(super) async fn run(face: &Face, user: &User, jobs: &mut [Job]) -> Ended {
     for job in jobs.iter_mut().filter(|job| job.deadline <= now) {
         job.fail(face, 1, &Error::Deadline);
     }
-    let mut jobs: Vec<_> = jobs.iter_mut().filter(|job| !job.is_answered()).collect();
+    let jobs: Vec<_> = jobs.iter_mut().filter(|job| !job.is_answered()).collect();
     let Some(earliest) = jobs.iter().map(|job| job.deadline).min() else { return Ended::Answered };
     let units: Vec<_> = jobs.iter().flat_map(|job| job.offered()).take(UNITS_MAX).collect();
     let mut count = units.len();
@@ -70,7 +70,9 @@ pub(super) async fn run(face: &Face, user: &User, jobs: &mut [Job]) -> Ended {
                 face.counts.conflicts.update(|count| count + 1);
                 return Ended::InConflict;
             }
-            Err(Setback::OverLimit(0, reply)) => break Ok(Answers { replies: vec![reply], ..Answers::default() }),
+            Err(Setback::OverLimit(0, reply)) => {
+                break Ok(Answers { replies: vec![reply], ..Answers::default() });
+            }
             Err(Setback::OverLimit(place, _)) => count = place,
             Err(Setback::Failed(error)) if error.is_across_slots() && user.learn_of_shards() => {}
             // The group is too large, or a unit lacks a right or memory. The others must not fail with it.
@@ -107,12 +109,16 @@ async fn attempt(face: &Face, user: &User, units: &[&Unit], deadline: Instant) -
         return write.run(user, &client_until(user, deadline)).await;
     }
     // `MGET` and `EXISTS` need not be atomic if they cannot be.
-    let may_split = matches!(units, [Unit::Command(command)] if command.spec.keys == Keys::All && !command.may_write());
+    let may_split =
+        matches!(units, [Unit::Command(command)] if command.spec.keys == Keys::All && !command.may_write());
     let mut keys: IndexSet<Bytes> = units.iter().flat_map(|unit| unit.keys_to_read()).cloned().collect();
     let (mut needs_read, mut units) = (!keys.is_empty(), units);
     loop {
         let snapshot = match needs_read {
-            true => snapshot::read(user, &client_until(user, deadline), &keys, may_split.then(|| face.room())).await?,
+            true => {
+                snapshot::read(user, &client_until(user, deadline), &keys, may_split.then(|| face.room()))
+                    .await?
+            }
             false => Some(Snapshot::default()),
         };
         let snapshot = snapshot.ok_or(Setback::OverLimit(0, REPLY_TOO_LARGE))?;
@@ -170,5 +176,6 @@ fn run_on<'a>(
 /// The client for a call of a group. A call that begins late gets a little more time: a write that was sent just before
 /// its deadline would end as unknown, for all units of the group.
 fn client_until(user: &User, deadline: Instant) -> Client {
-    user.client.with_deadline(deadline.saturating_duration_since(Instant::now()).max(user.client.deadline / 4))
+    user.client
+        .with_deadline(deadline.saturating_duration_since(Instant::now()).max(user.client.deadline / 4))
 }

@@ -41,7 +41,11 @@ impl Lanes {
     /// The oldest lane that has a key of the job. Jobs move only to older lanes, so none is passed around for ever.
     fn oldest(&self, job: &Job) -> Option<Rc<Lane>> {
         let of_keys = self.of_keys.borrow();
-        job.offered().flat_map(Unit::keys).filter_map(|key| of_keys.get(key)).min_by_key(|lane| lane.number).cloned()
+        job.offered()
+            .flat_map(Unit::keys)
+            .filter_map(|key| of_keys.get(key))
+            .min_by_key(|lane| lane.number)
+            .cloned()
     }
 
     fn enter(&self, lane: &Rc<Lane>, job: Job, back: Sender<Job>) {

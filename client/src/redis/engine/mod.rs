@@ -63,7 +63,11 @@ impl Job {
         self.replies.extend(replies.take(offered));
         self.units.drain(..self.replies.len());
         if self.is_answered() {
-            self.share = 2 * if self.replies.len() < offered { self.replies.len() } else { self.share.min(UNITS_MAX / 2) };
+            self.share = 2 * if self.replies.len() < offered {
+                self.replies.len()
+            } else {
+                self.share.min(UNITS_MAX / 2)
+            };
         }
     }
 
@@ -72,7 +76,9 @@ impl Job {
         for unit in self.units.drain(..count) {
             self.replies.push(match unit {
                 Unit::Said(reply) => reply,
-                unit if error.kind() == ErrorKind::OutcomeUnknown && !unit.may_write() => face.failed(&Error::Deadline),
+                unit if error.kind() == ErrorKind::OutcomeUnknown && !unit.may_write() => {
+                    face.failed(&Error::Deadline)
+                }
                 _ => face.failed(error),
             });
         }

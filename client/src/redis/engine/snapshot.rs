@@ -24,7 +24,9 @@ pub(super) async fn read(
     let now = loop {
         piece = piece.min(wanted.len() - found.len());
         match client.records(&wanted[found.len()..][..piece], true).await {
-            Err(error) if error.kind() == ErrorKind::Refused && pieces_bytes_max.is_some() && piece > 1 => piece /= 2,
+            Err(error) if error.kind() == ErrorKind::Refused && pieces_bytes_max.is_some() && piece > 1 => {
+                piece /= 2
+            }
             Err(error) => return Err(error),
             Ok(records) => {
                 bytes += records.found.iter().flatten().map(|entry| entry.value.len()).sum::<usize>();
@@ -39,7 +41,10 @@ pub(super) async fn read(
         }
     };
     // The client may have learned only now that there are shards, and has then asked each of them.
-    if pieces_bytes_max.is_none() && user.is_sharded() && keys.iter().any(|key| slot_of(key) != slot_of(&keys[0])) {
+    if pieces_bytes_max.is_none()
+        && user.is_sharded()
+        && keys.iter().any(|key| slot_of(key) != slot_of(&keys[0]))
+    {
         return Err(across_slots().into());
     }
     let stored = |Entry { revision, kind, value, expires_at, .. }| {
@@ -51,7 +56,10 @@ pub(super) async fn read(
 }
 
 /// Reads the revision of each key, without its value.
-pub(in crate::redis) async fn revisions(client: &Client, keys: &[Bytes]) -> Result<Vec<Option<Index>>, Error> {
+pub(in crate::redis) async fn revisions(
+    client: &Client,
+    keys: &[Bytes],
+) -> Result<Vec<Option<Index>>, Error> {
     let records = client.records(&keys.iter().map(Data::from).collect::<Vec<_>>(), false).await?;
     Ok(records.found.into_iter().map(|entry| Some(entry?.revision)).collect())
 }

@@ -30,7 +30,11 @@ pub(in crate::redis) enum Unit {
 
 impl Unit {
     fn commands(&self) -> impl Iterator<Item = &Command> {
-        let units = if let Self::Transaction(transaction) = self { &transaction.1 } else { std::slice::from_ref(self) };
+        let units = if let Self::Transaction(transaction) = self {
+            &transaction.1
+        } else {
+            std::slice::from_ref(self)
+        };
         units.iter().filter_map(|unit| if let Self::Command(command) = unit { Some(command) } else { None })
     }
 
@@ -57,7 +61,8 @@ impl Unit {
 /// How many of the first units stay within one slot. The first always counts.
 pub(super) fn in_one_slot<'a>(units: impl Iterator<Item = &'a Unit>) -> usize {
     let mut first = None::<Option<Slot>>;
-    let stays = |unit: &&Unit| unit.keys().map(|key| slot_of(key)).all(|slot| *first.get_or_insert(slot) == slot);
+    let stays =
+        |unit: &&Unit| unit.keys().map(|key| slot_of(key)).all(|slot| *first.get_or_insert(slot) == slot);
     units.take_while(stays).count().max(1)
 }
 
@@ -116,10 +121,15 @@ impl Runner<'_> {
     /// Runs `EVAL` or one of its like. The outer error says that the script has not begun.
     fn script(&mut self, command: &Command) -> Result<Result<Reply, OverLimit>, Reply> {
         let scripts = self.scripts.ok_or(NO_SCRIPTS)?;
-        let count = usize::try_from(integer(&command[2])?).or(Err(Reply::error("ERR Number of keys can't be negative")))?;
+        let count = usize::try_from(integer(&command[2])?)
+            .or(Err(Reply::error("ERR Number of keys can't be negative")))?;
         let too_many = Reply::error("ERR Number of keys can't be greater than number of args");
         let (keys, arguments) = command[3..].split_at_checked(count).ok_or(too_many)?;
-        let digest = if command.name().starts_with("evalsha") { command[1].clone() } else { scripts.load(&command[1])?.into() };
+        let digest = if command.name().starts_with("evalsha") {
+            command[1].clone()
+        } else {
+            scripts.load(&command[1])?.into()
+        };
         self.scripts_run.update(|count| count + 1);
         let mut over = None;
         let ended = scripts.run(&digest, keys, arguments, &mut |words, may_write| {
@@ -149,7 +159,9 @@ fn callable(words: Vec<Bytes>, may_write: bool) -> Result<Command, Reply> {
             let fits = command.iter().all(|word| word.len() <= VALUE_BYTES_MAX);
             if fits { Ok(command) } else { Err(COMMAND_TOO_LARGE) }
         }
-        Action::Changes(_) | Action::Overwrites(_) => refused("ERR Write commands are not allowed from read-only scripts."),
+        Action::Changes(_) | Action::Overwrites(_) => {
+            refused("ERR Write commands are not allowed from read-only scripts.")
+        }
         _ => refused("ERR This Redis command is not allowed from script"),
     }
 }

@@ -143,7 +143,9 @@ fn inline(input: &mut &[u8]) -> Result<Option<Request>, ProtocolError> {
         line = line.trim_ascii_start();
     }
     // A web page can make a browser send a request to this port. The lines of its body must not run as commands.
-    if words.first().is_some_and(|name: &Bytes| [&b"post"[..], b"host:"].iter().any(|word| name.eq_ignore_ascii_case(word))) {
+    if words.first().is_some_and(|name: &Bytes| {
+        [&b"post"[..], b"host:"].iter().any(|word| name.eq_ignore_ascii_case(word))
+    }) {
         return Err(broken("this port speaks the protocol of Redis, and not HTTP"));
     }
     *input = &input[end + 1..];

@@ -1,0 +1,116 @@
+//! The Redis face, as a process in front of a cluster.
+
+mod atomic;
+mod bad_input;
+mod commands;
+mod failover;
+mod shards;
+mod users;
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+
+use quorate_server::testing::TestCluster;
+
+use crate::programs::{PATIENCE, quorate, servers};
+
+/// A running `quorate redis`, which is killed when this is dropped.
+pub(crate) struct Face {
+    pub(crate) process: Child,
+    pub(crate) address: String,
+}
+
+impl Face {
+    pub(crate) fn start(cluster: &TestCluster, arguments: &[&str]) -> Self {
+        Self::of(quorate(&servers(cluster), &[&["redis", "--listen", "127.0.0.1:0"], arguments].concat()))
+    }
+
+    /// Runs a command that starts a face, and waits until it listens.
+    pub(crate) fn of(mut command: Command) -> Self {
+        let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut line = String::new();
+        BufReader::new(process.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        let address = line.split_whitespace().find(|word| word.contains(':')).expect("it listens").into();
+        Self { process, address }
+    }
+
+    /// Connects with a real library.
+    pub(crate) fn library(&self) -> redis::Connection {
+        let connection =
+            redis::Client::open(format!("redis://{}", self.address)).unwrap().get_connection().unwrap();
+        connection.set_read_timeout(Some(PATIENCE)).unwrap();
+        connection
+    }
+
+    pub(crate) fn connect(&self) -> Raw {
+        Raw::connect(&self.address)
+    }
+}
+
+impl Drop for Face {
+    fn drop(&mut self) {
+        _ = self.process.kill();
+        _ = self.process.wait();
+    }
+}
+
+/// Starts one node that does not wait for its disk, and a face in front of it.
+pub(crate) fn small(arguments: &[&str]) -> (TestCluster, Face) {
+    let cluster = crate::shards::builder(1).start().unwrap();
+    let face = Face::start(&cluster, arguments);
+    (cluster, face)
+}
+
+/// A connection that shows the bytes of replies, with a space in the place of each line end.
+pub(crate) struct Raw(pub(crate) BufReader<TcpStream>);
+
+impl Raw {
+    pub(crate) fn connect(address: &str) -> Self {
+        let stream = TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_nodelay(true).unwrap();
+        Self(BufReader::new(stream))
+    }
+
+    pub(crate) fn send(&mut self, bytes: impl AsRef<[u8]>) {
+        self.0.get_mut().write_all(bytes.as_ref()).unwrap();
+    }
+
+    /// Sends inline commands at once, and returns their replies. ` ; ` stands between them, on both sides.
+    pub(crate) fn ask(&mut self, commands: &str) -> String {
+        self.send(commands.replace(" ; ", "\r\n") + "\r\n");
+        commands.split(" ; ").map(|_| self.reply()).collect::<Vec<_>>().join(" ; ")
+    }
+
+    /// Sends one command as a library does, and returns its reply.
+    pub(crate) fn call(&mut self, words: &[&str]) -> String {
+        self.send(redis::cmd(words[0]).arg(&words[1..]).get_packed_command());
+        self.reply()
+    }
+
+    /// Reads one reply, without the lengths of its strings. It is empty if the connection was closed.
+    pub(crate) fn reply(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        let line = line.strip_suffix("\r\n").unwrap_or(&line);
+        match (line.chars().next(), line.get(1..).and_then(|count| count.parse::<usize>().ok())) {
+            (Some(mark @ ('$' | '=')), Some(length)) => {
+                let mut bytes = vec![0; length + 2];
+                self.0.read_exact(&mut bytes).unwrap();
+                format!("{mark}{}", bytes.strip_suffix(b"\r\n").unwrap().escape_ascii())
+            }
+            (Some(mark @ ('*' | '~' | '%')), Some(count)) => {
+                let items: Vec<_> =
+                    (0..count * if mark == '%' { 2 } else { 1 }).map(|_| self.reply()).collect();
+                format!("{mark}[{}]", items.join(" "))
+            }
+            _ => line.into(),
+        }
+    }
+}
+
+/// The first word of each reply.
+pub(crate) fn kinds(replies: &str) -> Vec<&str> {
+    replies.split(" ; ").map(|reply| reply.split(' ').next().unwrap()).collect()
+}
