@@ -21,6 +21,13 @@ const PREFIX: &str = "QUORATE_";
 /// unknown, even if it does not read them itself.
 const VARIABLES_OF_OTHERS: &[&str] = &[
     // Read by `quorate`:
+    "QUORATE_REDIS_ALLOW_FLUSH",
+    "QUORATE_REDIS_CERTIFICATE",
+    "QUORATE_REDIS_HTTP",
+    "QUORATE_REDIS_KEY",
+    "QUORATE_REDIS_LISTEN",
+    "QUORATE_REDIS_NO_SCRIPTS",
+    "QUORATE_REDIS_TRUST_NETWORK",
     "QUORATE_SERVERS",
     "QUORATE_TOKEN",
     // Set by `quorate lock` for its command:

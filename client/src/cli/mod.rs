@@ -101,7 +101,7 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     let token = token::find(arguments.token_file.as_deref())?;
     #[cfg(feature = "redis")]
     if let Command::Redis(redis) = &arguments.command {
-        return redis::run(arguments, redis, token.as_deref(), out).await.map(|()| ExitCode::SUCCESS);
+        return redis::run(arguments, redis, token.as_deref()).await.map(|()| ExitCode::SUCCESS);
     }
     if let Command::Status { verbose } = arguments.command {
         if let Some(shard) = arguments.shard {
@@ -239,9 +239,14 @@ async fn run_with(
         Command::Members(arguments) => members::run(client, arguments, format, out).await,
         Command::Quorum { quorum } => members::set_quorum(client, *quorum, format, out).await,
         Command::Shards { command: Some(command) } => shards::run(client, command, format, out).await,
+        #[cfg(not(feature = "redis"))]
         Command::Redis(_) => {
-            Err(Failure::new(Exit::WrongUse, "this program was built without `--features redis`"))
+            let message = "this program was built without the Redis face: install a C++ compiler, and build it \
+                           again with `./install` or `--features redis`";
+            Err(Failure::new(Exit::WrongUse, message))
         }
+        #[cfg(feature = "redis")]
+        Command::Redis(_) => unreachable!("done above"),
         Command::Status { .. }
         | Command::Reference(_)
         | Command::Lock(_)

@@ -29,10 +29,14 @@ pub(crate) mod face;
 #[cfg(feature = "redis")]
 pub(crate) mod listener;
 #[cfg(feature = "redis")]
+pub(crate) mod metrics;
+#[cfg(feature = "redis")]
 mod overlay;
 #[cfg(feature = "redis")]
 mod pattern;
 #[cfg(feature = "redis")]
 mod scripts;
+#[cfg(feature = "redis")]
+pub(crate) mod tls;
 #[cfg(feature = "redis")]
 mod users;

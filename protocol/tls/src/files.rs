@@ -81,7 +81,7 @@ fn may_all_read(_: &Path) -> bool {
 }
 
 /// The contents of a file; none if there is no such file.
-fn read(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
+pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -12,6 +12,7 @@
 //! - `expiry`: warns of certificates that expire soon.
 //! - `session`: the bytes of one connection.
 //! - `explain`: turns errors of TLS into advice.
+//! - `host`: an ordinary certificate with a host name, for the clients of the Redis face.
 //! - `absent`: the same functions for programs that are built without TLS.
 //!
 //! # Omissions
@@ -31,6 +32,8 @@ mod expiry;
 mod explain;
 #[cfg(feature = "rustls")]
 mod files;
+#[cfg(feature = "rustls")]
+mod host;
 mod identity;
 #[cfg(feature = "rustls")]
 mod session;
@@ -43,6 +46,8 @@ pub use error::TlsError;
 pub use expiry::{EXPIRY_WARNING, expiry_in_words, time_left};
 #[cfg(feature = "rustls")]
 pub use files::{Files, OwnFiles, exposed_secret};
+#[cfg(feature = "rustls")]
+pub use host::HostCertificate;
 pub use identity::{Identity, domain, is_client_name};
 #[cfg(feature = "rustls")]
 pub use session::Session;

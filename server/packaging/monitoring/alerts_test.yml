@@ -1,5 +1,5 @@
 # Tests of the alerts: promtool test rules server/packaging/monitoring/alerts_test.yml
-rule_files: [alerts.yml]
+rule_files: [alerts.yml, redis-alerts.yml]
 evaluation_interval: 15s
 
 tests:
@@ -136,3 +136,22 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuorateMoveStalled", job="quorate-1"}', value: 1 }
           - { labels: '{alertname="QuorateShardWaitsForRepair", job="quorate-2"}', value: 1 }
+
+  - name: only the Redis faces that are down, keep failing or need a certificate raise an alarm
+    interval: 15s
+    input_series:
+      - { series: 'up{job="redis-face", instance="down"}', values: "0x40" }
+      - { series: 'up{job="redis-face", instance="well"}', values: "1x40" }
+      - { series: 'quorate_redis_unavailable_total{job="redis-face", instance="well"}', values: "0x34 1x5" }
+      - { series: 'quorate_redis_unknown_total{job="redis-face", instance="well"}', values: "0x30 1x9" }
+      - { series: 'quorate_redis_certificate_expiry_timestamp_seconds{job="redis-face", instance="well"}', values: "2000000x40" }
+      - { series: 'quorate_redis_unavailable_total{job="redis-face", instance="ill"}', values: "0x40" }
+      - { series: 'quorate_redis_unknown_total{job="redis-face", instance="ill"}', values: "0+1x40" }
+      - { series: 'quorate_redis_certificate_expiry_timestamp_seconds{job="redis-face", instance="ill"}', values: "1000000x40" }
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuorateRedisDown", instance="down"}', value: 1 }
+          - { labels: '{alertname="QuorateRedisCommandsFail", instance="ill"}', value: 1 }
+          - { labels: '{alertname="QuorateRedisCertificateExpires", instance="ill"}', value: 1 }

@@ -1,21 +1,47 @@
 //! The arguments of `quorate redis`.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
 
 use clap::Args;
 
 #[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  quorate redis --servers 10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401
+  quorate redis --listen 10.0.0.9:6379 --certificate host.pem --key host-key.pem
+
+The variable of an option without a value is `true` or `false`.")]
 pub(in crate::cli) struct RedisArguments {
-    /// The address at which Redis clients connect
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
+    /// Where Redis clients connect; port 0 is any free port
+    #[arg(long, env = "QUORATE_REDIS_LISTEN", default_value = "127.0.0.1:6379")]
+    #[arg(value_name = "HOST:PORT", value_parser = address)]
     pub(in crate::cli) listen: SocketAddr,
-    /// Allow FLUSHDB and FLUSHALL, which delete all keys of the cluster
-    #[arg(long)]
-    pub(in crate::cli) allow_flush: bool,
-    /// Refuse EVAL and SCRIPT. Most locks and rate limiters need them
-    #[arg(long)]
-    pub(in crate::cli) no_scripts: bool,
-    /// Treat clients on other machines like those on this one: they need not log in, and may do so without TLS
-    #[arg(long)]
+    /// Accept Redis clients only with TLS, and show them this certificate, in PEM. It needs the host name that they
+    /// dial. New files need no restart
+    #[arg(long, env = "QUORATE_REDIS_CERTIFICATE", value_name = "FILE", requires = "key")]
+    pub(in crate::cli) certificate: Option<PathBuf>,
+    /// The private key of --certificate, in PEM
+    #[arg(long, env = "QUORATE_REDIS_KEY", value_name = "FILE", requires = "certificate")]
+    pub(in crate::cli) key: Option<PathBuf>,
+    /// Treat clients on other machines like those on this one: they need neither TLS nor a login
+    #[arg(long, env = "QUORATE_REDIS_TRUST_NETWORK")]
     pub(in crate::cli) trust_network: bool,
+    /// Allow FLUSHDB and FLUSHALL, which delete all keys of the cluster
+    #[arg(long, env = "QUORATE_REDIS_ALLOW_FLUSH")]
+    pub(in crate::cli) allow_flush: bool,
+    /// Refuse Lua scripts. The locks and rate limiters of most libraries need them
+    #[arg(long, env = "QUORATE_REDIS_NO_SCRIPTS")]
+    pub(in crate::cli) no_scripts: bool,
+    /// Serve /metrics, /livez and /readyz at this address, without TLS or a login
+    #[arg(long, env = "QUORATE_REDIS_HTTP", value_name = "HOST:PORT", value_parser = address)]
+    pub(in crate::cli) http: Option<SocketAddr>,
+}
+
+/// The first address of a name. IPv4 comes first, as Redis clients dial 127.0.0.1 by default.
+fn address(text: &str) -> Result<SocketAddr, String> {
+    let found = text.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
+    found.ok_or_else(|| {
+        "write an address of this machine with a port, such as 127.0.0.1:6379 or [::]:6379".into()
+    })
 }

@@ -4,7 +4,9 @@ mod atomic;
 mod bad_input;
 mod commands;
 mod failover;
+mod process;
 mod shards;
+mod tls;
 mod users;
 
 use std::io::{BufRead, BufReader, Read, Write};

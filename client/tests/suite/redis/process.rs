@@ -1,0 +1,172 @@
+//! The face as a process: how it starts and stops, how many clients it takes, and what it tells Prometheus.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use socket2::{Domain, Socket, Type};
+
+use super::tls::Host;
+use super::{Face, Raw, small};
+use crate::programs::{Program, quorate, servers, wait_for};
+
+/// A face for a node that never answers, which does not wait long for it.
+fn without_node(node: &TcpListener, options: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--timeout", "50ms", "--servers", &address(node), "redis"]).args(options);
+    command.env("QUORATE_REDIS_LISTEN", "127.0.0.1:0").stderr(Stdio::piped());
+    command
+}
+
+fn socket() -> TcpListener {
+    TcpListener::bind("127.0.0.1:0").unwrap()
+}
+
+fn address(socket: &TcpListener) -> String {
+    socket.local_addr().unwrap().to_string()
+}
+
+/// Starts a face that serves HTTP, and returns it with that address.
+fn with_http(mut command: Command) -> (Face, String) {
+    let mut process = command.args(["--http", "127.0.0.1:0"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+    let mut next = || lines.next().unwrap().unwrap().rsplit(' ').next().unwrap().to_owned();
+    (Face { process, address: next() }, next())
+}
+
+/// Returns the status of the answer, and its body.
+fn request(http: &str, line: &str) -> (u16, String) {
+    let (mut connection, mut answer) = (Raw::connect(http), String::new());
+    connection.send(format!("{line} HTTP/1.1\r\nHost: face\r\n\r\n"));
+    connection.0.read_to_string(&mut answer).unwrap();
+    (answer[9..12].parse().unwrap(), answer.split_once("\r\n\r\n").unwrap().1.into())
+}
+
+fn metric(http: &str, name: &str) -> u64 {
+    let (page, start) = (request(http, "GET /metrics").1, format!("quorate_redis_{name} "));
+    page.lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
+}
+
+/// Sends a signal, and returns the exit code and what the face has said.
+fn stop(face: &mut Face, signal: Signal) -> (Option<i32>, String) {
+    kill_process(Pid::from_child(&face.process), signal).unwrap();
+    let said = face.process.stderr.take().map(|errors| io::read_to_string(errors).unwrap());
+    (face.process.wait().unwrap().code(), said.unwrap_or_default())
+}
+
+#[test]
+fn a_signal_closes_the_connections_and_ends_the_face_with_code_0() {
+    for signal in [Signal::TERM, Signal::INT] {
+        let (_cluster, mut face) = small(&[]);
+        let mut client = face.connect();
+        assert_eq!(client.ask("INCR a"), ":1");
+        assert_eq!(stop(&mut face, signal).0, Some(0));
+        assert_eq!(client.reply(), "");
+    }
+}
+
+#[test]
+fn a_port_that_is_in_use_is_named_with_its_option() {
+    let (node, taken) = (socket(), socket());
+    for option in ["--listen", "--http"] {
+        let output = without_node(&node, &[option, &address(&taken)]).ended();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{said}");
+        assert!(
+            said.contains(&address(&taken)) && said.contains(&format!("or give {option} another")),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn a_face_without_a_node_warns_and_is_alive_but_not_ready() {
+    let node = socket();
+    let (mut face, http) = with_http(without_node(&node, &[]));
+    assert!(face.connect().ask("GET a").starts_with("-UNAVAILABLE"));
+    assert_eq!(metric(&http, "unavailable_total"), 1);
+    assert_eq!([request(&http, "GET /livez").0, request(&http, "GET /readyz").0], [200, 503]);
+    let (code, said) = stop(&mut face, Signal::TERM);
+    assert!(code == Some(0) && said.contains("commands fail until a node answers"), "{said}");
+}
+
+#[test]
+fn output_that_cannot_be_written_does_no_harm() {
+    // This keeps the port from other tests, but not from a face that names it.
+    let reserved = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    reserved.set_reuse_address(true).unwrap();
+    reserved.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+    let (node, place) = (socket(), reserved.local_addr().unwrap().as_socket().unwrap().to_string());
+    let full = File::options().write(true).open("/dev/full").unwrap();
+    for output in [Stdio::from(full), io::pipe().unwrap().1.into()] {
+        let mut command = without_node(&node, &["--listen", &place]);
+        let process = command.stdout(output).stderr(io::pipe().unwrap().1).spawn().unwrap();
+        let mut face = Face { process, address: place.clone() };
+        wait_for("the face listens", || TcpStream::connect(&face.address).ok());
+        assert_eq!(face.connect().ask("PING"), "+PONG");
+        assert_eq!(stop(&mut face, Signal::TERM).0, Some(0));
+    }
+}
+
+#[test]
+fn a_client_beyond_the_limit_gets_the_error_of_redis_until_another_has_left() {
+    let node = socket();
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"ulimit -Sn 64 && ulimit -Hn 128 && exec "$@""#, "sh"]);
+    let plain = without_node(&node, &["--listen", "127.0.0.1:0"]);
+    command.arg(plain.get_program()).args(plain.get_args()).stderr(Stdio::piped());
+    let (mut face, http) = with_http(command);
+    let mut clients: Vec<_> = (0..96).map(|_| face.connect()).collect();
+    clients.iter_mut().for_each(|client| assert_eq!(client.ask("PING"), "+PONG"));
+    assert_eq!(face.connect().reply(), "-ERR max number of clients reached");
+    assert_eq!(
+        ["connections", "connections_limit", "refused_total"].map(|name| metric(&http, name)),
+        [96, 96, 1]
+    );
+    clients.pop();
+    wait_for("the face notices it", || (metric(&http, "connections") == 95).then_some(()));
+    assert_eq!(face.connect().ask("PING"), "+PONG");
+    assert!(stop(&mut face, Signal::TERM).1.contains("only 96 clients can connect"));
+}
+
+#[test]
+fn http_counts_commands_and_outlasts_idle_and_wrong_requests() {
+    let cluster = crate::shards::builder(1).start().unwrap();
+    let (face, http) = with_http(quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]));
+    let _idle: Vec<_> = (0..40).map(|_| Raw::connect(&http)).collect();
+    assert_eq!(face.connect().ask("SET a 1 ; PING"), "+OK ; +PONG");
+    assert_eq!(["accepted_total", "commands_total"].map(|name| metric(&http, name)), [1, 2]);
+    wait_for("the face is ready", || (request(&http, "GET /readyz?a") == (200, "ok\n".into())).then_some(()));
+    assert_eq!(request(&http, "HEAD /livez"), (200, String::new()));
+    assert_eq!(
+        ["GET /keys", "POST /metrics", "no such line"].map(|line| request(&http, line).0),
+        [404, 400, 400]
+    );
+    let mut endless = Raw::connect(&http);
+    endless.send([b"GET /", &[b'a'; (8 << 10) - 5][..]].concat());
+    assert_eq!(endless.reply(), "HTTP/1.1 400 Bad Request");
+}
+
+/// CI gives `metrics.txt` to Prometheus's own checker.
+#[test]
+fn the_metrics_are_those_that_are_checked_explained_and_used_by_alerts() {
+    let (node, host) = (socket(), Host::new());
+    let (_face, http) = with_http(without_node(&node, &host.options()));
+    let page = request(&http, "GET /metrics").1;
+    let without_value = |line: &str| match line.rsplit_once(' ').unwrap() {
+        (name, value) if value.parse::<u64>().is_ok() => format!("{name} 0\n"),
+        _ => format!("{line}\n"),
+    };
+    assert_eq!(page.lines().map(without_value).collect::<String>(), include_str!("metrics.txt"));
+    let names = |text: &str| -> BTreeSet<String> {
+        let words = text.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
+        words.filter(|word| word.starts_with("quorate_redis_")).map(Into::into).collect()
+    };
+    let names_in =
+        |file| names(&fs::read_to_string(format!("{}/../{file}", env!("CARGO_MANIFEST_DIR"))).unwrap());
+    assert_eq!(names_in("docs/operating/redis.md"), names(&page));
+    assert!(names_in("server/packaging/monitoring/redis-alerts.yml").is_subset(&names(&page)));
+}
