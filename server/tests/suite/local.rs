@@ -27,6 +27,7 @@ fn start(mut command: Command, directory: &Path) -> (Server, String, Client) {
         Some(local.log()).filter(|printed| printed.contains("Ctrl-C"))
     });
     let servers = printed.lines().find_map(|line| line.strip_prefix("export QUORATE_SERVERS=")).unwrap();
+    assert!(printed.contains(&format!("\n  quorate redis --servers {servers}\n")), "{printed}");
     let client = Client::builder().servers(servers.split(',')).deadline(PATIENCE).connect().unwrap();
     (local, printed, client)
 }

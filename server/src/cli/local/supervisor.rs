@@ -175,6 +175,7 @@ impl Supervisor<'_> {
         let victim = self.shards[0].leading();
         format!(
             "{tables}export QUORATE_SERVERS={servers}\n\n\
+             For Redis libraries, run this in another terminal:\n  quorate redis --servers {servers}\n\n\
              {advice}'kill -9 {victim_pid}' kills node {victim}, and 'kill -USR1 {own_pid}' starts it again.\n\
              Ctrl-C stops all nodes. Their data stays for the next start.\n",
             servers = servers.join(","),
