@@ -12,6 +12,25 @@ pub fn body_of<T: Serialize>(message: &T) -> Vec<u8> {
     frame.body.to_vec()
 }
 
+/// Gives a decoder the bytes in pieces of this size. Returns all that it finds, and the error that stops it.
+pub fn in_pieces<T, E>(
+    bytes: &[u8],
+    piece: usize,
+    mut next: impl FnMut(&mut &[u8]) -> Result<Option<T>, E>,
+) -> (Vec<T>, Option<E>) {
+    let (mut found, mut start, mut end) = (Vec::new(), 0, 0);
+    loop {
+        let mut input = &bytes[start..end];
+        let result = next(&mut input);
+        start = end - input.len();
+        match result {
+            Ok(Some(one)) => found.push(one),
+            Ok(None) if end < bytes.len() => end += piece.min(bytes.len() - end),
+            ended => return (found, ended.err()),
+        }
+    }
+}
+
 /// If `$body` decodes as a `$message`, checks that encoding and decoding this message again gives the same
 /// message.
 #[macro_export]

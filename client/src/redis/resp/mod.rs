@@ -1,8 +1,12 @@
 //! RESP, the protocol of Redis, in its versions 2 and 3. This module does no input or output.
 
+mod answers;
 mod reply;
 mod request;
+#[cfg(test)]
+mod tests;
 
+pub use answers::{Answers, Malformed, command};
 pub use bytes::Bytes;
 pub use reply::{Reply, Version};
 pub use request::{ARGUMENT_OVERHEAD_BYTES, Parser, ProtocolError, Request};
