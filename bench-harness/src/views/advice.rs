@@ -8,7 +8,7 @@ use super::scale;
 use super::summary::added;
 use crate::analysis::answer::{self, AnswerRow, Group, Line};
 use crate::analysis::scale::lines as scale_lines;
-use crate::model::plan::{Case, System};
+use crate::model::plan::{Case, PeerKind, System};
 use crate::model::report::{Percentile, Report, Run};
 use crate::model::statistics::{Estimate, PAIRS_MIN};
 use crate::model::units::{counted, listed, us, without_writes};
@@ -37,7 +37,8 @@ pub(super) fn first(report: &Report, groups: &[Group<'_>]) -> String {
         return slo::sentence(goal);
     }
     let rebalances = lines(groups).filter_map(|line| scale::rebalance(&line.row));
-    let results: Vec<_> = groups.iter().filter_map(builds).chain(rebalances).collect();
+    let results: Vec<_> =
+        groups.iter().filter_map(|group| builds(group).or(face(group))).chain(rebalances).collect();
     match &quorums(groups)[..] {
         _ if !results.is_empty() => results.join(" "),
         [] => String::new(),
@@ -112,6 +113,17 @@ fn builds(group: &Group<'_>) -> Option<String> {
     };
     let load = if group.title.is_empty() { String::new() } else { format!(" with {}", group.title) };
     Some(format!("{verdict}{load}: median {}, calls/s {}.", change(latency), change(rate)))
+}
+
+/// How the face differs from Redis.
+fn face(group: &Group<'_>) -> Option<String> {
+    let row =
+        |kind| group.lines.iter().map(|line| &line.row).find(|row| row.case.system == System::Peer(kind));
+    let redis = row(PeerKind::Redis)?.case_number;
+    let rate = row(PeerKind::Face)?.cost.filter(|cost| cost.baseline == redis)?.per_second.relative();
+    let [amount, low, high] = [rate.amount, rate.low, rate.high].map(|part| 1.0 + part);
+    let load = if group.title.is_empty() { String::new() } else { format!(" with {}", group.title) };
+    Some(format!("The face answers {amount:.2} × ({low:.2} to {high:.2}) as many calls as Redis{load}."))
 }
 
 /// Which follower each quorum waits for, in a place whose followers differ. It says so only if the measurement

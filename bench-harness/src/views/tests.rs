@@ -159,6 +159,18 @@ fn another_build_or_store_is_a_line_of_the_table_and_no_quorum_of_the_answer() {
 }
 
 #[test]
+fn the_face_is_compared_with_redis_and_not_with_quorate() {
+    let mut runs = in_turns("", [300.0, 800.0, 400.0]).runs;
+    let systems = [System::Quorate, System::Peer(PeerKind::Redis), System::Peer(PeerKind::Face)];
+    for ((run, system), per_second) in runs.iter_mut().zip(systems).zip([4_000.0, 2_000.0, 3_000.0]) {
+        (run.case.system, run.case.quorum) = (system, 2);
+        run.turns.iter_mut().for_each(|turn| turn.per_second = per_second);
+    }
+    let text = words(&of_runs(runs));
+    assert!(text.starts_with("The face answers 1.50 × (1.50 to 1.50) as many calls as Redis."), "{text}");
+}
+
+#[test]
 fn a_cluster_that_ran_already_is_not_described_by_this_machine() {
     let mut report = whole();
     assert!(page(&report).contains("µs per sync"));

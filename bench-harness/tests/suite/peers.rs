@@ -54,6 +54,7 @@ fn a_peer_that_is_not_built_in_says_how_to_build_it() {
         (PeerKind::Redis, cfg!(feature = "redis")),
         (PeerKind::Postgres, cfg!(feature = "postgres")),
         (PeerKind::Etcd, cfg!(feature = "etcd")),
+        (PeerKind::Face, cfg!(feature = "redis")),
     ] {
         let checked = kind.check(3, 2, Durability::Fsync);
         assert_eq!(is_built_in, checked != Err(Unavailable::NotBuiltIn(kind)), "{kind}");
@@ -77,7 +78,10 @@ fn names_are_read_as_they_are_written() {
         assert_eq!(serde_json::to_string(&kind).unwrap(), format!("\"{kind}\""));
     }
     let refused = "mysql".parse::<PeerKind>().unwrap_err();
-    assert_eq!(refused, "\"mysql\" is not a system that can be measured: write one of redis, postgres, etcd");
+    assert_eq!(
+        refused,
+        "\"mysql\" is not a system that can be measured: write one of redis, postgres, etcd, face"
+    );
 }
 
 #[cfg(feature = "etcd")]
@@ -148,6 +152,39 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
     let runs = saved(directory.path()).runs;
     let read = runs.iter().filter(|run| run.reads.is_some()).filter_map(|run| run.verified.as_ref());
     assert_eq!(read.map(|verified| verified.keys).collect::<Vec<_>>(), [5_000; 3]);
+}
+
+/// Only a test of the whole workspace is sure to have built `quorate`.
+#[cfg(feature = "redis")]
+#[test]
+fn the_face_is_measured_if_its_program_is_beside_the_harness() {
+    let directory = tempfile::tempdir().unwrap();
+    let measure = |harness: &Path| {
+        let arguments = "versus --target face --clients 4 --reads 0.5 --keys 100 --repeats 1 --duration 1s --warmup 0s \
+                         --deadline 60s --output out --data-dir data";
+        Command::new(harness)
+            .args(arguments.split(' '))
+            .env("PATH", "")
+            .current_dir(&directory)
+            .output()
+            .unwrap()
+    };
+    let elsewhere = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    fs::hard_link(PROGRAM, elsewhere.path().join("bench-harness")).unwrap();
+    let alone = measure(&elsewhere.path().join("bench-harness"));
+    assert_eq!(alone.status.code(), Some(2));
+    assert!(text(&alone.stderr).contains("-p quorate-client --features redis"), "{}", text(&alone.stderr));
+
+    let help = Command::new(Path::new(PROGRAM).with_file_name("quorate")).args(["redis", "--help"]).output();
+    if !help.is_ok_and(|help| help.status.success()) {
+        return eprintln!("skipped: quorate is not built with the feature redis");
+    }
+    let output = measure(Path::new(PROGRAM));
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let face = saved(directory.path()).runs.into_iter().find(|run| run.peer.is_some()).unwrap();
+    assert!(face.writes.acknowledged > 0 && face.reads.unwrap().acknowledged > 0);
+    assert_eq!(face.nodes.len(), 4, "the face is counted with the nodes");
+    assert!(face.peer.unwrap().acknowledgement.contains("the loss of any 1 of 3 servers"));
 }
 
 #[test]

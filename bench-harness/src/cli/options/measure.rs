@@ -96,7 +96,8 @@ pub struct Measure {
     #[arg(long, value_name = "NODE=LINK", help_heading = "Cluster")]
     pub link: Vec<NodeLink>,
 
-    /// Measure another system instead, which must be installed: redis, postgres or etcd
+    /// Measure another system instead, which must be installed: redis, postgres, etcd, or face for Quorate
+    /// through `quorate redis`
     #[arg(long, value_name = "SYSTEM", help_heading = "Cluster", conflicts_with_all = ["connect", "link", "leader", "heartbeat", "election_timeout", "lease", "busy_poll", "tls"])]
     pub target: Option<PeerKind>,
 

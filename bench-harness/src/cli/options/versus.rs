@@ -104,7 +104,10 @@ Other systems are built in with the features redis, postgres and etcd, or peers 
   cargo run --profile dist --features peers -- versus
 
 The feature etcd needs protoc to build. The systems must be installed: on Debian, redis-server, postgresql and \
-etcd-server.";
+etcd-server.
+
+The system face is Quorate through `quorate redis`, and is compared with Redis. It needs the feature redis, and the \
+program quorate beside the harness or on PATH.";
 
 impl Versus {
     /// Makes a plan that measures Quorate and other systems, such as etcd, with the same loads. Also returns
@@ -144,7 +147,10 @@ impl Versus {
     /// why some are left out.
     fn peers(&self) -> Result<(Vec<PeerKind>, Vec<String>), Failure> {
         if !self.target.is_empty() {
-            return Ok((self.target.clone(), Vec::new()));
+            // The face is compared with Redis, and a baseline comes first.
+            let mut peers = self.target.clone();
+            peers.sort_by_key(|peer| *peer == PeerKind::Face);
+            return Ok((peers, Vec::new()));
         }
         let ClusterOptions { replicas, quorum, durability } = self.cluster;
         let mut left_out = Vec::new();

@@ -112,7 +112,10 @@ impl Case {
         if matches!(
             (self.preparation, &self.system),
             (Some(_), System::Connected(_))
-                | (Some(Preparation::Restart), System::Peer(PeerKind::Postgres | PeerKind::Etcd))
+                | (
+                    Some(Preparation::Restart),
+                    System::Peer(PeerKind::Postgres | PeerKind::Etcd | PeerKind::Face)
+                )
         ) {
             return Err(format!("{} cannot have this \"preparation\": leave the field out", self.system));
         }

@@ -15,18 +15,21 @@ pub enum PeerKind {
     Postgres,
     /// etcd: a Raft cluster, whose quorum is always a majority.
     Etcd,
+    /// Quorate through `quorate redis`, with the client that loads Redis.
+    Face,
 }
 
 impl PeerKind {
     /// All peers.
-    pub const ALL: [Self; 3] = [Self::Redis, Self::Postgres, Self::Etcd];
+    pub const ALL: [Self; 4] = [Self::Redis, Self::Postgres, Self::Etcd, Self::Face];
 
-    /// The store's name on the command line, which is also the name of its cargo feature.
+    /// The store's name on the command line. Except for the face, it is also the name of its cargo feature.
     pub fn name(self) -> &'static str {
         match self {
             Self::Redis => "redis",
             Self::Postgres => "postgres",
             Self::Etcd => "etcd",
+            Self::Face => "face",
         }
     }
 
@@ -36,13 +39,14 @@ impl PeerKind {
             Self::Redis => "Redis",
             Self::Postgres => "PostgreSQL",
             Self::Etcd => "etcd",
+            Self::Face => "Quorate's Redis face",
         }
     }
 
     /// Highest number of concurrent clients that the store accepts with the harness's settings.
     pub fn clients_max(self) -> u32 {
         match self {
-            Self::Redis | Self::Etcd => 4_000,
+            Self::Redis | Self::Etcd | Self::Face => 4_000,
             Self::Postgres => 500,
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Arrivals, Case, Plan, System};
+use super::{Arrivals, Case, PeerKind, Plan, System};
 use crate::model::units::duration_text;
 
 /// How often a report may show any difference that is only chance, among the cases with one load.
@@ -94,13 +94,16 @@ impl Plan {
 
     /// The position of the case against which case `number` is measured: the one with the quorum before, or
     /// else the first with the same quorum, or else the first. None for the first of those that are compared.
+    /// The face stands in for Redis, and so is measured against it.
     pub fn baseline(&self, number: usize) -> Option<usize> {
         let case = self.cases.get(number)?;
         let earlier =
             || self.cases[..number].iter().enumerate().filter(|(_, its)| its.is_compared_with(case));
         let before = earlier().rfind(|(_, its)| Case { quorum: case.quorum, ..(*its).clone() } == *case);
         let alike = earlier().find(|(_, its)| (its.replicas, its.quorum) == (case.replicas, case.quorum));
-        before.or(alike).or(earlier().next()).map(|(number, _)| number)
+        let redis = Case { system: System::Peer(PeerKind::Redis), ..case.clone() };
+        let redis = earlier().find(|(_, its)| case.system == System::Peer(PeerKind::Face) && **its == redis);
+        redis.or(before).or(alike).or(earlier().next()).map(|(number, _)| number)
     }
 
     /// How often an interval of this case may miss the true difference. All comparisons under its load share
@@ -140,7 +143,7 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::super::tests::case;
-    use super::super::{NodeLink, PeerKind, Spacing};
+    use super::super::{NodeLink, Spacing};
     use super::*;
 
     fn in_turns(cases: Vec<Case>) -> Plan {

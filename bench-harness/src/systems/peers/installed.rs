@@ -25,6 +25,7 @@ impl InstalledPeer {
         let candidates = match kind {
             PeerKind::Redis | PeerKind::Etcd => on_path(kind.program()),
             PeerKind::Postgres => postgres_programs(),
+            PeerKind::Face => face_programs(),
         };
         candidates.into_iter().find_map(|program| {
             let said = said_of_version(&program)?;
@@ -58,6 +59,16 @@ impl InstalledPeer {
 fn on_path(name: &str) -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).map(|directory| directory.join(name)).filter(|path| path.is_file()).collect()
+}
+
+/// The executables `quorate` that have the command `redis`. The one beside the harness comes first, as it is
+/// likely of the same build.
+fn face_programs() -> Vec<PathBuf> {
+    let beside = std::env::current_exe().map(|harness| harness.with_file_name("quorate"));
+    let has_face = |program: &PathBuf| {
+        Command::new(program).args(["redis", "--help"]).output().is_ok_and(|its| its.status.success())
+    };
+    beside.into_iter().chain(on_path("quorate")).filter(has_face).collect()
 }
 
 /// The `postgres` executables that have `initdb` and `pg_basebackup` in the same directory. Those on PATH

@@ -6,6 +6,8 @@
 //! store, so a [`PeerDescription`] explains it. As everywhere in this project, a quorum includes the node
 //! that takes the writes.
 //!
+//! Quorate's Redis face is a peer, too, so that it gets its load from the same code as Redis.
+//!
 //! This module does not test failover, inject faults, or verify what a peer has stored.
 
 #![cfg_attr(
@@ -43,6 +45,7 @@ use quorate_client::load::KeyPrefix;
 use quorate_protocol::{Durability, Quorums};
 
 use super::generator::Generator;
+use super::quorate::cluster::Cluster;
 use super::{Pending, RunningSystem};
 use crate::model::plan::{Case, Load, PeerKind, ReadFrom};
 use crate::model::report::{Environment, PeerDescription, Run};
@@ -72,7 +75,7 @@ impl PeerKind {
 
     fn is_built_in(self) -> bool {
         match self {
-            Self::Redis => cfg!(feature = "redis"),
+            Self::Redis | Self::Face => cfg!(feature = "redis"),
             Self::Postgres => cfg!(feature = "postgres"),
             Self::Etcd => cfg!(feature = "etcd"),
         }
@@ -99,15 +102,20 @@ impl PeerKind {
             Self::Redis => "redis-server",
             Self::Postgres => "postgres",
             Self::Etcd => "etcd",
+            Self::Face => "quorate",
         }
     }
 
-    /// The Debian package that contains the server.
-    fn package(self) -> &'static str {
+    /// How to get the server.
+    fn installation(self) -> &'static str {
         match self {
-            Self::Redis => "redis-server",
-            Self::Postgres => "postgresql",
-            Self::Etcd => "etcd-server",
+            Self::Redis => "apt-get install redis-server",
+            Self::Postgres => "apt-get install postgresql",
+            Self::Etcd => "apt-get install etcd-server",
+            Self::Face => {
+                "the harness needs it with the command `redis`, beside itself or on PATH. Run `cargo build -p \
+                 quorate-client --features redis` with the profile of the harness"
+            }
         }
     }
 }
@@ -126,9 +134,12 @@ pub enum Unavailable {
 impl fmt::Display for Unavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::NotBuiltIn(PeerKind::Face) => {
+                f.write_str("face is not built in: build with --features redis")
+            }
             Self::NotBuiltIn(kind) => write!(f, "{kind} is not built in: build with --features {kind}"),
             Self::NotInstalled(kind) => {
-                write!(f, "{} is not installed: apt-get install {}", kind.program(), kind.package())
+                write!(f, "{} is not installed: {}", kind.program(), kind.installation())
             }
             Self::CannotDo(what) => f.write_str(what),
         }
@@ -170,6 +181,8 @@ pub(crate) fn survives(quorums: Quorums, durability: Durability) -> String {
 #[derive(Debug)]
 pub struct PeerCluster {
     servers: Servers,
+    /// The nodes behind Quorate's face.
+    nodes: Option<Cluster>,
     store: Store,
     description: PeerDescription,
 }
@@ -195,7 +208,7 @@ impl PeerCluster {
     pub async fn start(settings: &Settings) -> anyhow::Result<Self> {
         let Settings { kind, quorums, durability, .. } = settings;
         let installed = kind.installed(quorums.replicas(), quorums.quorum(), *durability)?;
-        let started =
+        let (started, nodes) =
             start(settings, &installed).await.with_context(|| format!("{kind} cannot be started"))?;
         let StartedPeer { servers, store, acknowledgement, settings } = started;
         let description = PeerDescription {
@@ -203,9 +216,9 @@ impl PeerCluster {
             version: installed.version().to_owned(),
             acknowledgement,
             settings,
-            servers: servers.ids().len(),
+            servers: quorums.replicas().into(),
         };
-        Ok(Self { servers, store, description })
+        Ok(Self { servers, nodes, store, description })
     }
 
     /// What the store is, and what its acknowledgements mean.
@@ -215,7 +228,13 @@ impl PeerCluster {
 
     /// The process ids of the servers.
     pub fn process_ids(&self) -> Vec<u32> {
-        self.servers.ids()
+        self.node_ids().chain(self.servers.ids()).collect()
+    }
+
+    fn node_ids(&self) -> impl Iterator<Item = u32> {
+        self.nodes
+            .iter()
+            .flat_map(|nodes| (1..=nodes.quorums().replicas()).filter_map(|it| nodes.process_id(it)))
     }
 
     /// The store as a target of the load generator. A call without an answer fails after `deadline`, with an
@@ -227,7 +246,8 @@ impl PeerCluster {
     /// Ends all servers. Fails if a server had already ended, or if a process still runs afterwards.
     pub fn shut_down(mut self) -> anyhow::Result<()> {
         self.servers.check_running()?;
-        self.servers.end()
+        self.servers.end()?;
+        self.nodes.map_or(Ok(()), Cluster::shut_down)
     }
 }
 
@@ -239,10 +259,11 @@ impl RunningSystem for PeerCluster {
     /// The servers and their descendants, numbered from 1. Children that have ended are not needed, as the
     /// kernel adds their processor time to that of their server.
     fn processes(&self) -> Vec<(u8, u32)> {
-        (1..=u8::MAX).zip(self.servers.ids_with_children()).collect()
+        (1..=u8::MAX).zip(self.node_ids().chain(self.servers.ids_with_children())).collect()
     }
 
     fn check_running(&mut self) -> anyhow::Result<()> {
+        self.nodes.iter_mut().try_for_each(Cluster::check_running)?;
         self.servers.check_running()
     }
 
@@ -267,8 +288,15 @@ impl RunningSystem for PeerCluster {
     }
 }
 
-async fn start(settings: &Settings, installed: &InstalledPeer) -> anyhow::Result<StartedPeer> {
-    match settings.kind {
+async fn start(
+    settings: &Settings,
+    installed: &InstalledPeer,
+) -> anyhow::Result<(StartedPeer, Option<Cluster>)> {
+    let started: anyhow::Result<StartedPeer> = match settings.kind {
+        #[cfg(feature = "redis")]
+        PeerKind::Face => {
+            return redis::face::start(settings, installed).await.map(|(face, nodes)| (face, Some(nodes)));
+        }
         #[cfg(feature = "redis")]
         PeerKind::Redis => redis::start(settings, installed).await,
         #[cfg(feature = "postgres")]
@@ -277,5 +305,6 @@ async fn start(settings: &Settings, installed: &InstalledPeer) -> anyhow::Result
         PeerKind::Etcd => etcd::start(settings, installed).await,
         #[cfg(not(all(feature = "redis", feature = "postgres", feature = "etcd")))]
         kind => Err(Unavailable::NotBuiltIn(kind).into()),
-    }
+    };
+    Ok((started?, None))
 }

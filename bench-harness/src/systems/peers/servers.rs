@@ -41,7 +41,7 @@ const END_TIME_MAX: Duration = Duration::from_secs(5);
 const TOOL_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Time limit from the start of the servers until clients can use them.
-const READY_TIME_MAX: Duration = Duration::from_secs(30);
+pub(super) const READY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Time limit for the answer to one check whether a starting server is ready.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);

@@ -17,11 +17,11 @@ use std::time::Duration;
 use futures_lite::future::yield_now;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use quorate_client::load::CallError;
+use quorate_client::redis::resp::{self, Answers, Reply};
 use smol::channel::{self, Receiver, Sender};
 use smol::{LocalExecutor, Task};
 
-use super::reply::{self, Reply, write_command};
-use super::{Confirmation, Primary};
+use super::{Confirmation, Primary, REPLY_BYTES_MAX};
 use crate::systems::peers::calls::{refused, timed_out, unknown};
 use crate::systems::peers::deadline::Deadlines;
 use crate::systems::peers::stream::Stream;
@@ -146,7 +146,7 @@ impl Shared {
         let mut state = self.state.borrow_mut();
         state.check_usable()?;
         let is_first = state.outgoing.is_empty();
-        write_command(&mut state.outgoing, command);
+        resp::command(command, &mut state.outgoing);
         state.outgoing_writes |= matches!(expected, Expected::Write(_));
         state.expected.push_back(expected);
         // The first command of a batch wakes the sending task for all.
@@ -182,21 +182,26 @@ impl Shared {
 
     /// Handles the next reply, and tells the caller the result. Fails if the command cannot have such a
     /// reply.
-    fn answer(&self, reply: &Reply<'_>) -> Result<(), String> {
+    fn answer(&self, reply: Reply) -> Result<(), String> {
         let mut state = self.state.borrow_mut();
         let misfit = || UNKNOWN_REPLY.to_owned();
         match (state.expected.pop_front().ok_or_else(misfit)?, reply) {
-            (Expected::Write(caller), Reply::Status) if self.confirmation == Confirmation::None => {
+            (Expected::Write(caller), Reply::Status(_)) if self.confirmation == Confirmation::None => {
                 tell(&caller, Ok(None));
             }
-            (Expected::Write(caller), Reply::Status) => state.unconfirmed.push(caller),
-            (Expected::Read(caller), Reply::Bulk(value)) => tell(&caller, Ok(value.map(<[u8]>::to_vec))),
-            (Expected::Write(caller) | Expected::Read(caller), Reply::Error(reason)) => {
-                tell(&caller, Err(refused((*reason).to_owned())));
+            (Expected::Write(caller), Reply::Status(_)) => state.unconfirmed.push(caller),
+            (Expected::Read(caller), Reply::Bulk(value)) => tell(&caller, Ok(Some(value.into()))),
+            (Expected::Read(caller), Reply::Null) => tell(&caller, Ok(None)),
+            // Quorate's face says this of a write that may have happened.
+            (Expected::Write(caller), Reply::Error(reason)) if reason.starts_with("UNKNOWN") => {
+                tell(&caller, Err(unknown(reason.into_owned())));
             }
-            (Expected::Step, Reply::Number(_) | Reply::Error(_)) => {}
+            (Expected::Write(caller) | Expected::Read(caller), Reply::Error(reason)) => {
+                tell(&caller, Err(refused(reason.into_owned())));
+            }
+            (Expected::Step, Reply::Integer(_) | Reply::Error(_)) => {}
             (Expected::Confirmation, reply) => {
-                let confirmed = self.confirmation.judge(reply).ok_or_else(misfit)?;
+                let confirmed = self.confirmation.judge(&reply).ok_or_else(misfit)?;
                 for caller in state.unconfirmed.drain(..) {
                     tell(&caller, confirmed.clone().map(|()| None).map_err(unknown));
                 }
@@ -264,7 +269,7 @@ async fn send(shared: Rc<Shared>, mut stream: Stream, woken: Receiver<()>) {
 
 async fn receive(shared: Rc<Shared>, mut stream: Stream) {
     let mut buffer = vec![0; BUFFER_BYTES];
-    let mut filled = 0;
+    let (mut filled, mut answers) = (0, Answers::default());
     let reason = loop {
         if filled == buffer.len() {
             buffer.resize(2 * filled, 0);
@@ -274,7 +279,7 @@ async fn receive(shared: Rc<Shared>, mut stream: Stream) {
             Ok(bytes) => filled += bytes,
             Err(error) => break error.to_string(),
         }
-        match answer_all(&shared, &buffer[..filled]) {
+        match answer_all(&shared, &mut answers, &buffer[..filled]) {
             Ok(used) => {
                 buffer.copy_within(used..filled, 0);
                 filled -= used;
@@ -285,12 +290,13 @@ async fn receive(shared: Rc<Shared>, mut stream: Stream) {
     shared.lose(reason);
 }
 
-/// Handles every complete reply and returns the number of bytes that these replies took.
-fn answer_all(shared: &Shared, bytes: &[u8]) -> Result<usize, String> {
-    let mut used = 0;
-    while let Some((reply, length)) = reply::read(&bytes[used..]).map_err(|_| UNKNOWN_REPLY.to_owned())? {
-        shared.answer(&reply)?;
-        used += length;
+/// Handles every complete reply and returns the number of bytes that were read.
+fn answer_all(shared: &Shared, answers: &mut Answers, bytes: &[u8]) -> Result<usize, String> {
+    let mut rest = bytes;
+    while let Some(reply) =
+        answers.next(&mut rest, REPLY_BYTES_MAX, REPLY_BYTES_MAX).map_err(|_| UNKNOWN_REPLY)?
+    {
+        shared.answer(reply)?;
     }
-    Ok(used)
+    Ok(bytes.len() - rest.len())
 }

@@ -5,13 +5,14 @@
 //! WAIT or WAITAOF whether replicas have the write.
 
 mod connection;
-mod reply;
+pub(super) mod face;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::ensure;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use quorate_client::redis::resp::{self, Answers, Reply};
 use quorate_protocol::{Durability, Quorums};
 use rustix::process::Signal;
 
@@ -22,10 +23,12 @@ use super::target::Store;
 use super::{Settings, StartedPeer, survives};
 use crate::systems::RESTART_TIME_MAX;
 pub(super) use connection::Connection;
-use reply::{Reply, write_command};
 
 /// The first version of Redis that has the command WAITAOF.
 const WAITAOF_SINCE: [u32; 2] = [7, 2];
+
+/// A longer reply counts as an error.
+const REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The server that takes the writes, and how writes are confirmed.
 #[derive(Clone, Debug)]
@@ -69,26 +72,26 @@ impl Confirmation {
     fn write(self, buffer: &mut Vec<u8>, time_max: Duration) -> usize {
         let (Self::Received { replicas } | Self::Synced { replicas }) = self else { return 0 };
         let (replicas, time_max_ms) = (replicas.to_string(), time_max.as_millis().max(1).to_string());
-        write_command(buffer, &[b"WAIT", replicas.as_bytes(), time_max_ms.as_bytes()]);
+        resp::command(&[b"WAIT", replicas.as_bytes(), time_max_ms.as_bytes()], buffer);
         if matches!(self, Self::Received { .. }) {
             return 1;
         }
         // If WAITAOF arrives before a replica has synced the write, its answer can take an extra second.
         // Sending WAIT first avoids this. With `appendfsync always`, a replica syncs a write before it
         // confirms the receipt, so the write is already synced when WAIT returns.
-        write_command(buffer, &[b"WAITAOF", b"1", replicas.as_bytes(), time_max_ms.as_bytes()]);
+        resp::command(&[b"WAITAOF", b"1", replicas.as_bytes(), time_max_ms.as_bytes()], buffer);
         2
     }
 
     /// Whether this reply to WAIT or WAITAOF confirms the writes that were sent before that command.
     /// `Some(Err(…))` says what is missing. None if the command cannot have this reply.
-    fn judge(self, reply: &Reply<'_>) -> Option<Result<(), String>> {
+    fn judge(self, reply: &Reply) -> Option<Result<(), String>> {
         let (have, need) = match (self, reply) {
-            (_, Reply::Error(reason)) => return Some(Err((*reason).to_owned())),
-            (Self::Received { replicas }, Reply::Number(have)) => (*have, replicas),
-            (Self::Synced { replicas }, Reply::Numbers(numbers)) => match numbers[..] {
-                [synced, have] if synced >= 1 => (have, replicas),
-                [_, _] => {
+            (_, Reply::Error(reason)) => return Some(Err(reason.to_string())),
+            (Self::Received { replicas }, Reply::Integer(have)) => (*have, replicas),
+            (Self::Synced { replicas }, Reply::Array(numbers)) => match numbers[..] {
+                [Reply::Integer(synced), Reply::Integer(have)] if synced >= 1 => (have, replicas),
+                [Reply::Integer(_), Reply::Integer(_)] => {
                     return Some(Err("the primary did not sync the write to its disk in time".to_owned()));
                 }
                 _ => return None,
@@ -195,7 +198,7 @@ async fn replicas_follow(primary: SocketAddr, replicas: u8) -> Result<(), String
 /// Sends one command on a new connection and returns the text of the reply.
 async fn ask(address: SocketAddr, command: &[&[u8]]) -> Result<String, String> {
     let mut request = Vec::new();
-    write_command(&mut request, command);
+    resp::command(command, &mut request);
     let answer = async {
         let mut stream = Stream::connect(address).await?;
         stream.write_all(&request).await?;
@@ -204,12 +207,10 @@ async fn ask(address: SocketAddr, command: &[&[u8]]) -> Result<String, String> {
         loop {
             let bytes = stream.read(&mut chunk).await?;
             answer.extend_from_slice(&chunk[..bytes]);
-            match reply::read(&answer) {
-                Ok(Some((Reply::Bulk(Some(text)), _))) => {
-                    break Ok(String::from_utf8_lossy(text).into_owned());
-                }
-                Ok(Some((Reply::Number(number), _))) => break Ok(number.to_string()),
-                Ok(Some((Reply::Error(reason), _))) => break Err(std::io::Error::other(reason)),
+            match Answers::default().next(&mut &answer[..], REPLY_BYTES_MAX, REPLY_BYTES_MAX) {
+                Ok(Some(Reply::Bulk(text))) => break Ok(String::from_utf8_lossy(&text).into_owned()),
+                Ok(Some(Reply::Integer(number))) => break Ok(number.to_string()),
+                Ok(Some(Reply::Error(reason))) => break Err(std::io::Error::other(reason)),
                 Ok(None) if bytes > 0 => {}
                 _ => {
                     break Err(std::io::Error::other("the primary does not answer as Redis does"));
@@ -228,17 +229,18 @@ mod tests {
     #[test]
     fn a_write_is_confirmed_when_enough_replicas_say_so() {
         let wait = Confirmation::Received { replicas: 2 };
-        assert_eq!(wait.judge(&Reply::Number(2)), Some(Ok(())));
+        assert_eq!(wait.judge(&Reply::Integer(2)), Some(Ok(())));
         let missing = "1 of 2 replicas confirmed the write in time".to_owned();
-        assert_eq!(wait.judge(&Reply::Number(1)), Some(Err(missing.clone())));
-        assert_eq!(wait.judge(&Reply::Status), None);
+        assert_eq!(wait.judge(&Reply::Integer(1)), Some(Err(missing.clone())));
+        assert_eq!(wait.judge(&Reply::OK), None);
 
+        let numbers = |numbers: &[i64]| numbers.iter().copied().map(Reply::Integer).collect::<Reply>();
         let waitaof = Confirmation::Synced { replicas: 2 };
-        assert_eq!(waitaof.judge(&Reply::Numbers(vec![1, 2])), Some(Ok(())));
-        assert_eq!(waitaof.judge(&Reply::Numbers(vec![1, 1])), Some(Err(missing)));
-        assert!(waitaof.judge(&Reply::Numbers(vec![0, 2])).is_some_and(|judged| judged.is_err()));
-        assert_eq!(waitaof.judge(&Reply::Numbers(vec![1])), None);
-        assert_eq!(waitaof.judge(&Reply::Number(2)), None);
+        assert_eq!(waitaof.judge(&numbers(&[1, 2])), Some(Ok(())));
+        assert_eq!(waitaof.judge(&numbers(&[1, 1])), Some(Err(missing)));
+        assert!(waitaof.judge(&numbers(&[0, 2])).is_some_and(|judged| judged.is_err()));
+        assert_eq!(waitaof.judge(&numbers(&[1])), None);
+        assert_eq!(waitaof.judge(&Reply::Integer(2)), None);
     }
 
     #[test]
