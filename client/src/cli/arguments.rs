@@ -1,5 +1,6 @@
 //! The command-line arguments of `quorate`.
 
+mod import;
 mod keys;
 mod redis;
 mod shards;
@@ -17,6 +18,7 @@ use quorate_command_line::reference::Reference;
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::has_token;
 
+pub(super) use self::import::RedisSource;
 pub(super) use self::keys::{Conditions, LockArguments, TimeToLive};
 use self::keys::{time_to_live, time_to_live_or_none};
 pub(super) use self::redis::RedisArguments;
@@ -235,7 +237,8 @@ pub(super) enum Command {
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Write the lines of standard input, as `export` and `scan` print them, and print how many were written
+    /// Write the lines of standard input, as `export` and `scan` print them, or the keys of a Redis, and print
+    /// how many were written
     ///
     /// Lines are key, tab, value; with `--format json` they are objects with `key` or `key_hex` and `value`
     /// or `value_hex`. They are written in batches, several at a time. If two lines have the same key, the
@@ -249,11 +252,15 @@ pub(super) enum Command {
     /// The import ends at the first line that it cannot read or write, after it has written all lines before
     /// that one. Ctrl-C, SIGTERM or SIGHUP ends it once the lines already sent are written; a second signal
     /// ends it at once. The import prints how many lines were written, and with which line to continue.
-    #[command(override_usage = "quorate import [OPTIONS] < FILE")]
+    #[command(
+        override_usage = "quorate import [OPTIONS] < FILE\n       quorate import [OPTIONS] --from-redis HOST:PORT"
+    )]
     Import {
         /// Skip lines that cannot be read, and say which on standard error
         #[arg(long)]
         skip_bad: bool,
+        #[command(flatten)]
+        redis: RedisSource,
     },
     /// Print whether the cluster is healthy: the state of each node, how far it lags behind the leader, and
     /// what prevents writes

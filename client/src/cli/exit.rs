@@ -1,8 +1,9 @@
 //! Exit codes and error messages.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use quorate_command_line::message;
 
@@ -12,6 +13,10 @@ use crate::{Error, ErrorKind, IncrementError, Refusal, SessionError, Unknown, Wh
 
 /// The program's name. Every message on standard error begins with it.
 pub(super) const PROGRAM: &str = "quorate";
+
+/// How often a line of progress changes on a terminal, and how often any other reader gets one.
+const TERMINAL_PAUSE: Duration = Duration::from_millis(100);
+const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// The end of the help text, also used for the `man` page. The lines of a list begin with a space, so that
 /// `man` does not join them.
@@ -26,7 +31,7 @@ Exit codes:
   6  committed, but on fewer copies than --acks asked for
   7  `lock` has ended its command, as the lock may be lost
   101  a fault of quorate itself: please report it
-  130  an import was stopped by a signal: it says with which line to continue
+  130  an import was stopped by a signal: it says how to continue
 
 Escapes in text; only `get` prints a value without them:
   \\t \\n \\r \\\\  tab, newline, carriage return, backslash
@@ -155,6 +160,15 @@ pub(super) fn exit_of(error: &Error) -> Exit {
 pub(super) fn say(message: impl Display) {
     say_for_now("");
     message::say(PROGRAM, message);
+}
+
+/// Shows how far a command has come, unless it has just done so.
+pub(super) fn say_progress(line: &str, shown_at: &mut Instant) {
+    let is_terminal = io::stderr().is_terminal();
+    if shown_at.elapsed() >= if is_terminal { TERMINAL_PAUSE } else { LOG_PAUSE } {
+        *shown_at = Instant::now();
+        if is_terminal { say_for_now(line) } else { say(line) }
+    }
 }
 
 /// Shows a line on the terminal until the next message replaces it. An empty one only removes the last.

@@ -33,7 +33,7 @@ pub(super) struct Pair {
 /// What a key has beside its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Attributes {
-    expires_at_ms: Option<Timestamp>,
+    pub(super) expires_at_ms: Option<Timestamp>,
     pub(super) kind: ValueKind,
 }
 

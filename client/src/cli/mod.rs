@@ -215,7 +215,10 @@ async fn run_with(
             ));
             Ok(())
         }
-        Command::Import { skip_bad } => {
+        Command::Import { skip_bad, redis } => {
+            if let Some(url) = &redis.from_redis {
+                return import::redis::run(client, url, redis, format, out).await;
+            }
             if io::stdin().is_terminal() {
                 say("reading lines from the terminal: press Ctrl-D after the last one");
             }

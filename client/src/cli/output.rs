@@ -317,14 +317,16 @@ pub(super) fn imported(
             let why = if expired > 0 { format!(" ({expired} had expired)") } else { String::new() };
             writeln!(out, "{} written, {skipped} skipped{why}", count(written, "line"))
         }
-        Format::Json => {
-            let mut json = json!({ "written": written, "skipped": skipped, "token": token.to_string() });
-            if expired > 0 {
-                json["expired"] = expired.into();
-            }
-            writeln!(out, "{json}")
-        }
+        Format::Json => writeln!(out, "{}", import_json(written, skipped, expired, token)),
     }
+}
+
+pub(super) fn import_json(written: u64, skipped: u64, expired: u64, token: SessionToken) -> Json {
+    let mut json = json!({ "written": written, "skipped": skipped, "token": token.to_string() });
+    if expired > 0 {
+        json["expired"] = expired.into();
+    }
+    json
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod command_line_addresses;
 mod command_line_cluster;
 mod command_line_credentials;
 mod command_line_import;
+mod command_line_import_redis;
 mod command_line_lock;
 mod command_line_members;
 mod command_line_rights;

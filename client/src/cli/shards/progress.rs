@@ -1,32 +1,22 @@
 //! Shows on standard error how far a move has come.
 
-use std::io::{self, IsTerminal};
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use super::super::exit::{say, say_for_now};
+use super::super::exit::{say, say_for_now, say_progress};
 use super::super::safety::{count, size};
 use super::move_words;
 use crate::model::lock;
 use crate::{MoveProgress, MoveStage};
 
-/// How often the line on a terminal changes, and how often any other reader gets a line.
-const TERMINAL_PAUSE: Duration = Duration::from_millis(100);
-const LOG_PAUSE: Duration = Duration::from_secs(10);
-
 pub(super) struct Progress {
-    is_terminal: bool,
     shown_at: Mutex<Instant>,
     moved: Mutex<Vec<MoveProgress>>,
 }
 
 impl Progress {
     pub(super) fn new() -> Self {
-        Self {
-            is_terminal: io::stderr().is_terminal(),
-            shown_at: Instant::now().into(),
-            moved: Mutex::default(),
-        }
+        Self { shown_at: Instant::now().into(), moved: Mutex::default() }
     }
 
     pub(super) fn show(&self, step: &MoveProgress) {
@@ -43,11 +33,7 @@ impl Progress {
             MoveStage::Copying => format!("moving {what}: {copied}"),
             MoveStage::Sweeping => format!("shard {} is removing keys that it does not own", step.from),
         };
-        let mut shown_at = lock(&self.shown_at);
-        if shown_at.elapsed() >= if self.is_terminal { TERMINAL_PAUSE } else { LOG_PAUSE } {
-            *shown_at = Instant::now();
-            if self.is_terminal { say_for_now(&line) } else { say(line) }
-        }
+        say_progress(&line, &mut lock(&self.shown_at));
     }
 
     /// Removes the line from the terminal.

@@ -1,4 +1,5 @@
 //! `quorate import`: reads lines with a key and a value each, and writes them to the cluster in batches.
+//! [`redis`] fills the same batches with the keys of a Redis.
 //!
 //! A batch contains the lines that can be read without waiting, and several batches are in flight at once. So
 //! a file is written as fast as the cluster accepts it, and a line typed by a user is written at once. All
@@ -18,6 +19,9 @@
 //!   batch is sent.
 //! - A signal drops the future that the import is waiting for. No function here may lose track of a batch if
 //!   that happens at one of its `await` points.
+
+pub(super) mod redis;
+mod source;
 
 use std::collections::{HashSet, VecDeque};
 use std::future::pending;
@@ -60,23 +64,15 @@ pub(super) async fn run(
     input: impl Read + Send + 'static,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let mut stop = StopSignals::new()?;
     let mut import = Import::new(client);
-    let lines = Lines::new(input);
-    let all = async { Some(import.all(lines, format, skip_bad).await) };
-    let ended = match future::or(asked(&mut stop), all).await {
-        Some(ended) => ended,
-        None => {
-            // Wait for the batches in flight. A second signal ends this wait.
-            future::or(stop.asked(), import.land_all()).await;
-            Err(import.stopped())
-        }
-    };
+    let ended =
+        import.run(async |import| import.take(&mut Lines::new(input), format, skip_bad).await).await?;
+    let ended = ended.unwrap_or_else(|| Err(import.stopped()));
     let counts =
         output::imported(out, format, import.written, import.skipped, import.expired, client.session_token());
     let printed = printed(counts, out);
     match import.failed {
-        Some((first, error)) => Err(not_written(first, error)),
+        Some((first, _, error)) => Err(not_written(first, error)),
         None => ended.and(printed),
     }
 }
@@ -98,15 +94,21 @@ fn bad_line(number: u64, first: u64, reason: &str) -> Failure {
 
 fn not_written(first: u64, error: Error) -> Failure {
     let written = written_before(first, true);
-    // Leave out the error's advice to read the key before writing it again. Importing a line twice only
-    // writes the same value twice.
-    let reason = match advises_to_read(&error) {
-        true => "the outcome of some writes is unknown, because their client session has ended".to_owned(),
-        false if may_concern_one_line(&error) => format!("the import was refused at line {first}: {error}"),
-        false => error.to_string(),
+    let reason = match may_concern_one_line(&error) {
+        true => format!("the import was refused at line {first}: {error}"),
+        false => reason(&error),
     };
     let message = format!("{reason}; {written}: continue with line {first}");
     Failure::new(exit_of(&error), message)
+}
+
+/// Leaves out the error's advice to read the key before writing it again. Importing a key twice only writes the
+/// same value twice.
+fn reason(error: &Error) -> String {
+    match advises_to_read(error) {
+        true => "the outcome of some writes is unknown, because their client session has ended".to_owned(),
+        false => error.to_string(),
+    }
 }
 
 /// Whether a single line may be the cause of an error, such as a key that the user may not write.
@@ -188,8 +190,8 @@ struct Import<'a> {
     expired: u64,
     /// Finds lines that are valid, but may mean something else to the user.
     doubts: Doubts,
-    /// The number of the first line that could not be written, and the error.
-    failed: Option<(u64, Error)>,
+    /// The number of the first line that could not be written, its key, and the error.
+    failed: Option<(u64, Vec<u8>, Error)>,
 }
 
 impl<'a> Import<'a> {
@@ -209,18 +211,21 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// Writes all lines to the cluster. If a line cannot be read, writes the lines before it, and returns an
-    /// error that names the line.
-    async fn all<R: Read + Send + 'static>(
-        &mut self,
-        mut lines: Lines<R>,
-        format: Format,
-        skip_bad: bool,
-    ) -> Result<(), Failure> {
-        let ended = self.take(&mut lines, format, skip_bad).await;
-        self.send().await;
-        self.land_all().await;
-        ended
+    /// Writes all that `take` adds, even if it fails. Returns its result, or none if a signal has stopped it.
+    async fn run<T>(&mut self, take: impl AsyncFnOnce(&mut Self) -> T) -> io::Result<Option<T>> {
+        let mut stop = StopSignals::new()?;
+        let all = async {
+            let ended = take(self).await;
+            self.send().await;
+            self.land_all().await;
+            Some(ended)
+        };
+        let ended = future::or(asked(&mut stop), all).await;
+        if ended.is_none() {
+            // Wait for the batches in flight. A second signal ends this wait.
+            future::or(stop.asked(), self.land_all()).await;
+        }
+        Ok(ended)
     }
 
     /// Reads lines and puts them into batches. Stops at the end of the input, at an invalid line, or when a
@@ -337,7 +342,7 @@ impl<'a> Import<'a> {
             Ok(()) => self.written += pairs.len() as u64,
             Err(Unwritten { written, error }) => {
                 self.written += written as u64;
-                self.failed.get_or_insert((numbers[written], error));
+                self.failed.get_or_insert((numbers[written], pairs[written].key.clone(), error));
             }
         }
     }

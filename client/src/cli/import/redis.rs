@@ -1,0 +1,302 @@
+//! `quorate import --from-redis`: copies the strings and hashes of a Redis, with their deadlines.
+//!
+//! Each page of `SCAN` takes a few pipelines: for the types, the sizes, and the values. The sizes come first, so that
+//! Redis never has to put much more than [`FETCH_BYTES`] into its replies. All commands only read.
+//!
+//! A deadline is the time to live, counted from before the request was sent. So a delay can only shorten it.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::time::{Instant, SystemTime};
+
+use quorate_protocol::limits::{DEADLINE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use quorate_protocol::user::is_reserved;
+use serde_json::json;
+
+use super::source::{Source, is_error};
+use super::{Import, may_concern_one_line};
+use crate::cli::arguments::{Format, RedisSource};
+use crate::cli::exit::{Exit, Failure, exit_of, printed, say_for_now, say_progress};
+use crate::cli::lines::{Attributes, Pair, escaped};
+use crate::cli::output;
+use crate::cli::safety::count;
+use crate::redis::hash;
+use crate::redis::resp::{Answers, Bytes, Reply};
+use crate::{Client, ValueKind};
+
+/// About how many keys a page of `SCAN` has.
+const PAGE_KEYS: &[u8] = b"500";
+
+/// A pipeline asks for no further values once they have this size.
+const FETCH_BYTES: usize = 4 << 20;
+
+/// With more fields, their names alone do not fit a value.
+const FIELDS_MAX: usize = VALUE_BYTES_MAX / 2;
+
+/// A hash that takes more memory in Redis does not fit a value, however small its fields are.
+const HASH_MEMORY_MAX: usize = 64 << 20;
+
+/// How many keys are named for each reason, and with how many bytes.
+const NAMED_MAX: usize = 3;
+const NAME_BYTES_MAX: usize = 60;
+
+/// Modules of Redis bring their own types. With this many reasons, further types are counted together.
+const REASONS_MAX: usize = 64;
+
+const TOO_LARGE: &str = "value over 1 MiB";
+const GONE: &str = "expired or deleted";
+
+pub(in crate::cli) async fn run(
+    client: &Client,
+    url: &str,
+    options: &RedisSource,
+    format: Format,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let source = Source::open(url, options, client.deadline).await?;
+    let mut copier = Copier { source, skipped: BTreeMap::new(), has_field_deadlines: true };
+    let mut import = Import::new(client);
+    let ended = import.run(async |import| copier.all(import).await).await?;
+    say_for_now("");
+    let printed = printed(copier.report(&import, format, out), out);
+    let Failure { exit, message } = match (import.failed, ended) {
+        (Some((_, key, error)), _) if may_concern_one_line(&error) => {
+            Failure::new(exit_of(&error), format!("the cluster refuses the key {}: {error}", name(&key)))
+        }
+        (Some((.., error)), _) => Failure::new(exit_of(&error), super::reason(&error)),
+        (None, None) => Failure::new(Exit::Stopped, "stopped by a signal"),
+        (None, Some(Err(failure))) => failure,
+        (None, Some(Ok(()))) => return printed,
+    };
+    Err(Failure::new(exit, format!("{message}; not all keys are copied: run the import again")))
+}
+
+struct Copier {
+    source: Source,
+    /// For each reason: how many keys were skipped, and the names of the first.
+    skipped: BTreeMap<String, (u64, Vec<String>)>,
+    /// False once the source has shown that it does not know deadlines of fields, as before Redis 7.4.
+    has_field_deadlines: bool,
+}
+
+struct Key {
+    name: Bytes,
+    is_hash: bool,
+    /// About how large its value is.
+    bytes: usize,
+}
+
+impl Copier {
+    async fn all(&mut self, import: &mut Import<'_>) -> Result<(), Failure> {
+        let (mut cursor, mut shown_at) = (Bytes::from("0"), Instant::now());
+        loop {
+            let names = self.scan(&mut cursor).await?;
+            let keys = self.types(names).await?;
+            let keys = self.sizes(keys).await?;
+            let mut bytes = 0;
+            let is_last = |key: &Key| {
+                bytes = bytes % FETCH_BYTES + key.bytes;
+                bytes >= FETCH_BYTES
+            };
+            for part in keys.split_inclusive(is_last) {
+                for pair in self.fetch(part).await? {
+                    import.add(0, pair).await;
+                }
+                if import.failed.is_some() {
+                    return Ok(());
+                }
+            }
+            if cursor == "0" {
+                return Ok(());
+            }
+            say_progress(&self.counts(import), &mut shown_at);
+        }
+    }
+
+    /// Returns the keys of the next page that the cluster can hold.
+    async fn scan(&mut self, cursor: &mut Bytes) -> Result<Vec<Bytes>, Failure> {
+        self.source.ask(&[b"SCAN", cursor, b"COUNT", PAGE_KEYS]);
+        let reply = self.source.answer(KEY_BYTES_MAX).await?;
+        let mut names = if let Reply::Array(page) = &reply
+            && let [Reply::Bulk(next), names] = &page[..]
+            && let Some(names) = strings(names)
+        {
+            *cursor = next.clone();
+            names
+        } else {
+            return Err(self.source.refusal("SCAN", &reply));
+        };
+        names.retain(|name| match name.len() {
+            0 => self.skip("empty key", name),
+            length if length > KEY_BYTES_MAX => self.skip("key over 4 KiB", name),
+            _ => !is_reserved(name) || self.skip("reserved key", name),
+        });
+        Ok(names)
+    }
+
+    /// Returns the strings and the hashes.
+    async fn types(&mut self, names: Vec<Bytes>) -> Result<Vec<Key>, Failure> {
+        names.iter().for_each(|name| self.source.ask(&[b"TYPE", name]));
+        let mut keys = Vec::new();
+        for name in names {
+            match self.source.answer(0).await? {
+                Reply::Status(kind) if kind == "string" || kind == "hash" => {
+                    keys.push(Key { name, is_hash: kind == "hash", bytes: 0 });
+                }
+                Reply::Status(kind) if kind == "none" => _ = self.skip(GONE, &name),
+                Reply::Status(_) if self.skipped.len() >= REASONS_MAX => _ = self.skip("other type", &name),
+                Reply::Status(kind) => _ = self.skip(&format!("type {}", escaped(kind.as_bytes())), &name),
+                other => self.odd("TYPE", &name, &other)?,
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Returns the keys whose values may fit, with their sizes.
+    async fn sizes(&mut self, keys: Vec<Key>) -> Result<Vec<Key>, Failure> {
+        let command = |key: &Key| if key.is_hash { "HLEN" } else { "STRLEN" };
+        keys.iter().for_each(|key| self.source.ask(&[command(key).as_bytes(), &key.name]));
+        let mut fitting = Vec::new();
+        for key in keys {
+            let length_max = if key.is_hash { FIELDS_MAX } else { VALUE_BYTES_MAX };
+            match self.source.answer(0).await? {
+                Reply::Integer(length) if length as usize <= length_max => {
+                    fitting.push(Key { bytes: length as usize, ..key });
+                }
+                Reply::Integer(_) => _ = self.skip(TOO_LARGE, &key.name),
+                other => self.odd(command(&key), &key.name, &other)?,
+            }
+        }
+        // This looks at each field, and so it comes after HLEN.
+        for key in fitting.iter().filter(|key| key.is_hash) {
+            self.source.ask(&[b"MEMORY", b"USAGE", &key.name, b"SAMPLES", b"0"]);
+        }
+        for key in fitting.iter_mut().filter(|key| key.is_hash) {
+            key.bytes = match self.source.answer(0).await? {
+                Reply::Integer(bytes) => bytes as usize,
+                // Not every server offers the command.
+                _ => VALUE_BYTES_MAX,
+            };
+        }
+        fitting.retain(|key| key.bytes <= HASH_MEMORY_MAX || self.skip(TOO_LARGE, &key.name));
+        Ok(fitting)
+    }
+
+    async fn fetch(&mut self, keys: &[Key]) -> Result<Vec<Pair>, Failure> {
+        let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        let command = |key: &Key| if key.is_hash { "HGETALL" } else { "GET" };
+        for key in keys {
+            // The key may be written in between, so the earlier of two deadlines counts.
+            ["PTTL", command(key), "PTTL"].iter().for_each(|it| self.source.ask(&[it.as_bytes(), &key.name]));
+        }
+        let (mut pairs, mut hashes) = (Vec::new(), Vec::new());
+        for key in keys {
+            let before = self.ttl_ms().await?;
+            let reply = self.source.answer(VALUE_BYTES_MAX).await?;
+            let ttls_ms = [before, self.ttl_ms().await?];
+            let words = strings(&reply).unwrap_or_default();
+            let fields = || words.as_chunks().0.iter().map(|[name, value]| (&name[..], &value[..]));
+            let (value, kind) = match &reply {
+                Reply::Bulk(value) => (value.to_vec(), ValueKind::STRING),
+                _ if !words.is_empty() => (hash::encode(fields()), ValueKind::HASH),
+                other => {
+                    self.odd(command(key), &key.name, other)?;
+                    continue;
+                }
+            };
+            // PTTL says -1 of a key without a deadline, and -2 of one that is absent.
+            let ttl_ms = ttls_ms.iter().filter_map(|ms| u64::try_from(*ms).ok()).min();
+            let expires_at_ms = ttl_ms.map(|ms| (now_ms + ms).min(DEADLINE_MAX));
+            let pair = Pair { key: key.name.to_vec(), value, attributes: Attributes { expires_at_ms, kind } };
+            if ttls_ms.contains(&-2) {
+                self.skip(GONE, &key.name);
+            } else if pair.value.len() > VALUE_BYTES_MAX {
+                self.skip(TOO_LARGE, &key.name);
+            } else if key.is_hash && self.has_field_deadlines {
+                let number = fields().len().to_string();
+                let start = [b"HPTTL", &key.name[..], b"FIELDS", number.as_bytes()];
+                self.source.ask(&start.into_iter().chain(fields().map(|field| field.0)).collect::<Vec<_>>());
+                hashes.push(pair);
+            } else {
+                pairs.push(pair);
+            }
+        }
+        for pair in hashes {
+            match self.source.answer(0).await? {
+                Reply::Array(ttls) if ttls.iter().all(|ttl| *ttl == Reply::Integer(-1)) => pairs.push(pair),
+                // A field that is absent by now may just have expired.
+                Reply::Array(_) => _ = self.skip("fields with deadlines", &pair.key),
+                reply if is_error(&reply, "ERR unknown command") => {
+                    self.has_field_deadlines = false;
+                    pairs.push(pair);
+                }
+                other => self.odd("HPTTL", &pair.key, &other)?,
+            }
+        }
+        Ok(pairs)
+    }
+
+    async fn ttl_ms(&mut self) -> Result<i64, Failure> {
+        match self.source.answer(0).await? {
+            Reply::Integer(ms @ -2..) => Ok(ms),
+            other => Err(self.source.refusal("PTTL", &other)),
+        }
+    }
+
+    /// Skips a key that has changed since the last look at it, or else fails.
+    fn odd(&mut self, command: &str, key: &[u8], reply: &Reply) -> Result<(), Failure> {
+        match reply {
+            Reply::Null => self.skip(GONE, key),
+            Reply::Array(items) if items.is_empty() => self.skip(GONE, key),
+            _ if is_error(reply, "WRONGTYPE") => self.skip("changed type", key),
+            _ if *reply == Answers::TOO_LARGE => self.skip(TOO_LARGE, key),
+            _ => return Err(self.source.refusal(&format!("{command} {}", name(key)), reply)),
+        };
+        Ok(())
+    }
+
+    /// Counts a key that is not copied. Returns false, as `retain` expects for it.
+    fn skip(&mut self, reason: &str, key: &[u8]) -> bool {
+        let (keys, names) = self.skipped.entry(reason.into()).or_default();
+        *keys += 1;
+        names.extend((names.len() < NAMED_MAX).then(|| name(key)));
+        false
+    }
+
+    fn skipped(&self) -> u64 {
+        self.skipped.values().map(|(keys, _)| keys).sum()
+    }
+
+    fn counts(&self, import: &Import<'_>) -> String {
+        format!("{} written, {} skipped", count(import.written, "key"), self.skipped())
+    }
+
+    fn report(&self, import: &Import<'_>, format: Format, out: &mut impl Write) -> io::Result<()> {
+        if format == Format::Json {
+            let expired = self.skipped.get(GONE).map_or(0, |(keys, _)| *keys);
+            let mut json =
+                output::import_json(import.written, self.skipped(), expired, import.client.session_token());
+            let reasons = self.skipped.iter();
+            json["reasons"] = reasons
+                .map(|(reason, (keys, names))| json!({ "reason": reason, "count": keys, "keys": names }))
+                .collect();
+            return writeln!(out, "{json}");
+        }
+        writeln!(out, "{}", self.counts(import))?;
+        self.skipped.iter().try_for_each(|(reason, (keys, names))| {
+            let more = if *keys > names.len() as u64 { ", …" } else { "" };
+            writeln!(out, "  {reason}: {} (\"{}\"{more})", count(*keys, "key"), names.join("\", \""))
+        })
+    }
+}
+
+/// Returns the items of a list, if all are strings.
+fn strings(reply: &Reply) -> Option<Vec<Bytes>> {
+    let Reply::Array(items) = reply else { return None };
+    items.iter().map(|item| if let Reply::Bulk(bytes) = item { Some(bytes.clone()) } else { None }).collect()
+}
+
+fn name(key: &[u8]) -> String {
+    let (start, rest) = key.split_at(key.len().min(NAME_BYTES_MAX));
+    escaped(start) + if rest.is_empty() { "" } else { "…" }
+}
