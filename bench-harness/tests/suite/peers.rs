@@ -175,8 +175,8 @@ fn the_face_is_measured_if_its_program_is_beside_the_harness() {
     assert_eq!(alone.status.code(), Some(2));
     assert!(text(&alone.stderr).contains("-p quorate-client --features redis"), "{}", text(&alone.stderr));
 
-    let help = Command::new(Path::new(PROGRAM).with_file_name("quorate")).args(["redis", "--help"]).output();
-    if !help.is_ok_and(|help| help.status.success()) {
+    let help = Command::new(Path::new(PROGRAM).with_file_name("quorate")).arg("--help").output();
+    if !help.is_ok_and(|help| text(&help.stdout).contains("Redis clients")) {
         return eprintln!("skipped: quorate is not built with the feature redis");
     }
     let output = measure(Path::new(PROGRAM));

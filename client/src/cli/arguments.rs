@@ -315,6 +315,7 @@ pub(super) enum Command {
     /// Redis libraries and redis-cli then work with strings, hashes, expiry, transactions and Lua scripts. A
     /// client on this machine has the rights of this command's token, unless it logs in. A client on another
     /// machine must log in with AUTH and the token of a user, over TLS. `--timeout` applies to each command.
+    #[command(hide = !cfg!(feature = "redis"))]
     Redis(RedisArguments),
     #[command(flatten)]
     Reference(Reference),

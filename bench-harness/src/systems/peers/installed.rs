@@ -61,12 +61,13 @@ fn on_path(name: &str) -> Vec<PathBuf> {
     std::env::split_paths(&path).map(|directory| directory.join(name)).filter(|path| path.is_file()).collect()
 }
 
-/// The executables `quorate` that have the command `redis`. The one beside the harness comes first, as it is
+/// The executables `quorate` that list the command `redis`. The one beside the harness comes first, as it is
 /// likely of the same build.
 fn face_programs() -> Vec<PathBuf> {
     let beside = std::env::current_exe().map(|harness| harness.with_file_name("quorate"));
     let has_face = |program: &PathBuf| {
-        Command::new(program).args(["redis", "--help"]).output().is_ok_and(|its| its.status.success())
+        let help = Command::new(program).arg("--help").output();
+        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("\n  redis "))
     };
     beside.into_iter().chain(on_path("quorate")).filter(has_face).collect()
 }
