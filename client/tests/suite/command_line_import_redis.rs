@@ -10,6 +10,7 @@ use std::{fs, thread};
 use crate::commands::{end_by_itself, ended, quorate_fed, start};
 use crate::programs::users::{add, quorate_as};
 use crate::programs::{PATIENCE, Program, quorate, servers};
+use crate::redis::small;
 use crate::shards::{builder, connect};
 use quorate_client::ValueKind;
 use quorate_client::blocking::Wait;
@@ -321,4 +322,15 @@ fn a_key_that_the_cluster_refuses_is_named() {
     let (code, stdout, stderr) = import(servers, &from, "", &[]);
     assert_eq!((code, stdout.as_str()), (Some(1), "1 key written, 0 skipped\n"), "{stderr}");
     assert!(stderr.starts_with("quorate: the cluster refuses the key b\\n: "), "{stderr}");
+}
+
+#[test]
+fn a_face_serves_what_was_imported_from_another() {
+    let ((_old, from), (new, to)) = (small(&[]), small(&[]));
+    let pairs: Vec<_> = (0..2000).map(|number| format!("key{number} {number}")).collect();
+    from.connect().ask(&format!("MSET {} ; HSET h b 1 a \"\\xff\" ; EXPIRE h 3600", pairs.join(" ")));
+    assert_eq!(import(&servers(&new), &from.address, "", &[]).1, "2001 keys written, 0 skipped\n");
+    let mut to = to.connect();
+    assert_eq!(to.ask("DBSIZE ; GET key1999 ; HGETALL h"), r":2001 ; $1999 ; *[$b $1 $a $\xff]");
+    assert_eq!(to.ask("PERSIST h ; PERSIST key1"), ":1 ; :0");
 }
