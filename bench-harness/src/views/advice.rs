@@ -123,7 +123,9 @@ fn face(group: &Group<'_>) -> Option<String> {
     let rate = row(PeerKind::Face)?.cost.filter(|cost| cost.baseline == redis)?.per_second.relative();
     let [amount, low, high] = [rate.amount, rate.low, rate.high].map(|part| 1.0 + part);
     let load = if group.title.is_empty() { String::new() } else { format!(" with {}", group.title) };
-    Some(format!("The face answers {amount:.2} × ({low:.2} to {high:.2}) as many calls as Redis{load}."))
+    Some(format!(
+        "The face answers {amount:.2} × ({low:.2} to {high:.2}) as many calls as its baseline Redis{load}."
+    ))
 }
 
 /// Which follower each quorum waits for, in a place whose followers differ. It says so only if the measurement

@@ -167,7 +167,10 @@ fn the_face_is_compared_with_redis_and_not_with_quorate() {
         run.turns.iter_mut().for_each(|turn| turn.per_second = per_second);
     }
     let text = words(&of_runs(runs));
-    assert!(text.starts_with("The face answers 1.50 × (1.50 to 1.50) as many calls as Redis."), "{text}");
+    assert!(
+        text.starts_with("The face answers 1.50 × (1.50 to 1.50) as many calls as its baseline Redis."),
+        "{text}"
+    );
 }
 
 #[test]
