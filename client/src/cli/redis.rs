@@ -27,6 +27,9 @@ pub(super) async fn run(
     redis: &RedisArguments,
     token: Option<&str>,
 ) -> Result<(), Failure> {
+    if arguments.shard.is_some() {
+        return Err(Failure::new(Exit::WrongUse, "the face serves all shards: leave out --shard"));
+    }
     let certificate = certificate(redis)?;
     let connections_max = listener::allow_connections();
     let socket = bind("--listen", redis.listen)?;
@@ -51,6 +54,10 @@ pub(super) async fn run(
     let serve = async {
         if let Err(error) = face.check_cluster().await {
             say(format_args!("commands fail until a node answers: {}", Failure::from(error).message));
+        } else if token.is_some() && listener.demands_login() {
+            say(
+                "the cluster refuses the token, so all clients must log in: get one with 'quorate users new-token'",
+            );
         }
         // The face serves even if nothing reads this.
         let _ = io::stdout().write_all(lines.as_bytes());

@@ -72,6 +72,11 @@ impl Listener {
         }
     }
 
+    /// Whether the cluster has refused the face's own user.
+    pub(crate) fn demands_login(&self) -> bool {
+        self.face.users.without_login().is_none()
+    }
+
     async fn serve(&self, stream: Async<TcpStream>) -> io::Result<()> {
         let socket = stream.get_ref();
         socket.set_nodelay(true)?;

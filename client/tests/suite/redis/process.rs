@@ -94,6 +94,19 @@ fn a_face_without_a_node_warns_and_is_alive_but_not_ready() {
 }
 
 #[test]
+fn a_face_says_so_if_the_cluster_refuses_its_token() {
+    let cluster = crate::shards::builder(1).start().unwrap();
+    let run = |arguments: &[&str]| quorate(&servers(&cluster), arguments);
+    let root = run(&["users", "add", "root", "--admin"]).printed();
+    for (token, is_refused) in [(root.trim(), false), (&format!("root.{}", "A".repeat(43)), true)] {
+        let mut command = run(&["redis", "--listen", "127.0.0.1:0"]);
+        command.env("QUORATE_TOKEN", token).stderr(Stdio::piped());
+        let said = stop(&mut Face::of(command), Signal::TERM).1;
+        assert_eq!(said.contains("the cluster refuses the token"), is_refused, "{said}");
+    }
+}
+
+#[test]
 fn output_that_cannot_be_written_does_no_harm() {
     // This keeps the port from other tests, but not from a face that names it.
     let reserved = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
