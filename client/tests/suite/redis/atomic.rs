@@ -1,1 +1,128 @@
-//! The face.
+//! Transactions and scripts are atomic, and commands keep their order, also with several faces and hot keys.
+
+use std::thread;
+
+use quorate_client::blocking::Wait;
+
+use super::{Face, kinds, small};
+use crate::shards::{builder, connect};
+
+/// Adds one to a key without `INCR`, and returns the sum.
+pub(super) const STEP: &str =
+    "local n = (redis.call('GET', KEYS[1]) or 0) + 1 redis.call('SET', KEYS[1], n) return n";
+
+#[test]
+fn each_way_to_count_gives_every_number_once_through_two_faces() {
+    let (cluster, first) = small(&[]);
+    let faces = [first, Face::start(&cluster, &[])];
+    let script = format!(r#"EVAL "{STEP}" 1 n"#);
+    let ways = ["INCR n", "INCR n ; INCR n", "MULTI ; INCR n ; EXEC", &script];
+    let mut numbers: Vec<u32> = thread::scope(|scope| {
+        let count = |client: usize| {
+            let (mut raw, way) = (faces[client % 2].connect(), ways[client / 2 % 4]);
+            scope.spawn(move || (0..25).map(|_| raw.ask(way)).collect::<Vec<_>>().join(" "))
+        };
+        let replies: Vec<_> = (0..16).map(count).collect();
+        let replies: Vec<_> = replies.into_iter().map(|thread| thread.join().unwrap()).collect();
+        replies
+            .iter()
+            .flat_map(|text| text.split([' ', ':', '[', ']']).filter_map(|word| word.parse().ok()))
+            .collect()
+    });
+    numbers.sort_unstable();
+    assert_eq!(numbers, (1..=500).collect::<Vec<_>>());
+}
+
+#[test]
+fn transfers_between_hot_keys_keep_the_sum_that_any_reader_sees() {
+    let (_cluster, face) = small(&[]);
+    let keys = ["a", "b", "c", "d"];
+    assert_eq!(face.connect().ask("MSET a 1000 b 1000 c 1000 d 1000"), "+OK");
+    thread::scope(|scope| {
+        for client in 0..12 {
+            let (mut raw, mut random) = (face.connect(), fastrand::Rng::with_seed(client));
+            scope.spawn(move || {
+                for _ in 0..40 {
+                    let (from, to) = (keys[random.usize(..4)], keys[random.usize(..4)]);
+                    assert!(!raw.ask(&format!("MULTI ; DECR {from} ; INCR {to} ; EXEC")).contains(" ; -"));
+                    let seen = raw.ask("MGET a b c d");
+                    let numbers = seen.split(['$', ' ', ']']).filter_map(|word| word.parse::<i64>().ok());
+                    assert_eq!(numbers.sum::<i64>(), 4000, "{seen}");
+                }
+            });
+        }
+    });
+}
+
+#[test]
+fn exec_is_aborted_by_each_change_of_a_watched_key_and_by_nothing_else() {
+    let (cluster, face) = small(&[]);
+    let (mut own, mut other) = (face.connect(), face.connect());
+    for (change, aborts) in [
+        ("SET a 1", true),
+        ("DEL a", true),
+        ("EXPIRE a 900", true),
+        ("SET absent 1", true),
+        ("SETNX a 2", false),
+        ("PERSIST a", false),
+        ("SET b 1", false),
+    ] {
+        assert_eq!(kinds(&own.ask("DEL absent done ; SET a 1 ; WATCH a absent"))[1..], ["+OK"; 2]);
+        other.ask(change);
+        let expected = if aborts { "+OK ; +QUEUED ; *-1 ; :0" } else { "+OK ; +QUEUED ; *[+OK] ; :1" };
+        assert_eq!(own.ask("MULTI ; SET done 1 ; EXEC ; EXISTS done"), expected, "{change}");
+    }
+    assert_eq!(own.ask("WATCH a"), "+OK");
+    connect(&cluster).set("a", "native").wait().unwrap();
+    assert_eq!(own.ask("WATCH a ; MULTI ; EXEC"), "+OK ; +OK ; *-1");
+}
+
+/// A library sends the transaction without waiting for the answer to `WATCH`.
+#[test]
+fn exec_is_aborted_after_a_watch_that_has_failed() {
+    let (_cluster, face) = small(&[]);
+    let replies = face.connect().ask("WATCH a '' ; MULTI ; SET a 1 ; EXEC ; MULTI ; EXISTS a ; EXEC");
+    assert_eq!(kinds(&replies), ["-ERR", "+OK", "+QUEUED", "*-1", "+OK", "+QUEUED", "*[:0]"]);
+}
+
+#[test]
+fn a_script_may_follow_keys_that_it_has_not_declared() {
+    let (_cluster, face) = small(&[]);
+    let mut raw = face.connect();
+    assert_eq!(raw.ask("MSET a b b c c d"), "+OK");
+    let follow = "local key = 'a' while redis.call('EXISTS', key) == 1 do key = redis.call('GETDEL', key) end return key";
+    assert_eq!(
+        raw.ask(&format!(r#"INCR n ; EVAL "{follow}" 0 ; INCR n ; EXISTS a b c"#)),
+        ":1 ; $d ; :2 ; :0"
+    );
+}
+
+#[test]
+fn a_unit_over_a_limit_writes_nothing_and_those_around_it_are_done() {
+    let (_cluster, face) = small(&[]);
+    let mut raw = face.connect();
+    for over in [
+        "while true do end",
+        "for i = 1, 5000 do redis.pcall('SETRANGE', 'k' .. i, 1000000, 'x') end",
+        "for i = 1, 4100 do redis.pcall('SET', 'k' .. i, 'x') end",
+    ] {
+        let replies = raw
+            .ask(&format!(r#"SET n 0 ; INCR n ; EVAL "redis.call('INCR', 'n') {over}" 0 ; INCR n ; DBSIZE"#));
+        assert_eq!(kinds(&replies), ["+OK", ":1", "-ERR", ":2", ":1"], "{replies}");
+    }
+}
+
+#[test]
+fn at_the_memory_limit_writes_are_refused_and_a_lock_can_still_be_released() {
+    let cluster = builder(1).settings(|node| node.memory_bytes_max = 2 << 20).start().unwrap();
+    let face = Face::start(&cluster, &[]);
+    let mut raw = face.connect();
+    assert_eq!(raw.ask("SET lock me"), "+OK");
+    let full =
+        (0..20).map(|at| raw.ask(&format!("SETRANGE {at} 500000 x"))).find(|reply| reply.starts_with('-'));
+    assert!(full.as_ref().is_some_and(|reply| reply.starts_with("-OOM ")), "{full:?}");
+    let release = "return redis.call('GET', KEYS[1]) == 'me' and redis.call('DEL', KEYS[1])";
+    let replies =
+        raw.ask(&format!(r#"SET a 1 ; GET lock ; EVAL "{release}" 1 lock ; INCR a ; EXISTS a lock"#));
+    assert_eq!(kinds(&replies), ["-OOM", "$me", ":1", "-OOM", ":0"]);
+}

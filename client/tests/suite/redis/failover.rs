@@ -1,1 +1,121 @@
-//! The face.
+//! Commands while leaders are killed, and while no leader is left.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{env, thread};
+
+use quorate_server::testing::TestCluster;
+
+use super::atomic::STEP;
+use super::{Face, kinds};
+use crate::programs::{cluster, servers, wait_for};
+
+/// A face that waits for the cluster no longer than this.
+fn impatient(cluster: &TestCluster, timeout: &str) -> Face {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--servers", &servers(cluster), "--timeout", timeout, "redis", "--listen", "127.0.0.1:0"]);
+    Face::of(command)
+}
+
+#[test]
+fn sixty_four_clients_lose_and_double_no_step_while_leaders_are_killed() {
+    let kills = if env::var_os("QUORATE_EXHAUSTIVE").is_some() { 60 } else { 3 };
+    let mut cluster = cluster();
+    let face = impatient(&cluster, "2s");
+    let (ends, steps) = (AtomicBool::new(false), AtomicU64::new(0));
+    let script = format!(r#"EVAL "{STEP}" 1 script"#);
+    let ways = [("counter", "INCR counter"), ("script", &script)];
+    let replies: Vec<Vec<String>> = thread::scope(|scope| {
+        let client = |number: usize| {
+            let (mut raw, ends, steps) = (face.connect(), &ends, &steps);
+            let step = move |_| raw.ask(ways[number % 2].1);
+            let done =
+                move |reply: &String| _ = steps.fetch_add(reply.starts_with(':').into(), Ordering::Relaxed);
+            scope.spawn(move || {
+                (0..).take_while(|_| !ends.load(Ordering::Relaxed)).map(step).inspect(done).collect()
+            })
+        };
+        let clients: Vec<_> = (0..128).map(client).collect();
+        let go_on = || {
+            let wanted = steps.load(Ordering::Relaxed) + 1000;
+            wait_for("the clients go on", || (steps.load(Ordering::Relaxed) > wanted).then_some(()));
+        };
+        let killing = scope.spawn(move || {
+            for _ in 0..kills {
+                go_on();
+                let killed = cluster.kill_leader().unwrap();
+                go_on();
+                cluster.restart(killed).unwrap();
+                cluster.wait_until_ready().unwrap();
+            }
+            cluster
+        });
+        let cluster = killing.join();
+        ends.store(true, Ordering::Relaxed);
+        let mut replies: Vec<_> = clients.into_iter().map(|client| client.join().unwrap()).collect();
+        let mut raw = face.connect();
+        replies.extend(ways.map(|(_, step)| {
+            vec![wait_for("a last step", || {
+                Some(raw.ask(step)).filter(|reply| !reply.starts_with("-UNAVAILABLE"))
+            })]
+        }));
+        cluster.map(|_| replies).unwrap()
+    });
+    for (way, (key, _)) in ways.iter().enumerate() {
+        let (mut numbers, mut unknown, mut unavailable) = (BTreeSet::new(), 0, 0);
+        for reply in replies.iter().skip(way).step_by(2).flatten() {
+            match kinds(reply)[0] {
+                "-UNKNOWN" => unknown += 1,
+                "-UNAVAILABLE" => unavailable += 1,
+                number => {
+                    assert!(numbers.insert(number[1..].parse::<usize>().unwrap()), "{number} came twice")
+                }
+            }
+        }
+        let (done, last) = (numbers.len(), *numbers.last().unwrap());
+        println!("{key}: {done} steps, {unknown} unknown, {unavailable} unavailable, {kills} leaders killed");
+        assert!(
+            (done..=done + unknown).contains(&last),
+            "{key} is {last} after {done} steps, and {unknown} unknown ones"
+        );
+    }
+}
+
+#[test]
+fn without_a_quorum_a_whole_pipeline_fails_in_words_that_no_library_repeats_and_the_connection_stays() {
+    let mut cluster = cluster();
+    let face = impatient(&cluster, "300ms");
+    let (mut raw, nodes): (_, Vec<_>) = (face.connect(), cluster.nodes().collect());
+    wait_for("it serves", || (raw.ask("SET n 0") == "+OK").then_some(()));
+    nodes.iter().for_each(|node| cluster.kill(*node).unwrap());
+    // If each of these waited in turn, the test would lose its patience.
+    let replies = raw.ask(&["GET n ; WATCH n ; MULTI ; INCR n ; EXEC ; INCR n ; KEYS *"; 100].join(" ; "));
+    let round = ["-UNAVAILABLE", "-UNAVAILABLE", "+OK", "+QUEUED", "*-1", "-UNAVAILABLE", "-UNAVAILABLE"];
+    assert_eq!(kinds(&replies), round.repeat(100));
+    assert_eq!(raw.ask("PING"), "+PONG");
+    nodes.iter().for_each(|node| cluster.restart(*node).unwrap());
+    assert_eq!(
+        wait_for("it serves again", || Some(raw.ask("GET n")).filter(|reply| reply.starts_with('$'))),
+        "$0"
+    );
+}
+
+#[test]
+fn a_write_that_may_have_happened_is_unknown_and_nothing_after_it_overtakes_it() {
+    let mut cluster = crate::shards::builder(1).start().unwrap();
+    let (face, node) = (impatient(&cluster, "500ms"), cluster.leader().unwrap());
+    let mut raw = face.connect();
+    // The face may not have a connection to a node that has just gone on.
+    let replies = wait_for("a write is sent", || {
+        wait_for("it serves", || (raw.ask("SET first 0") == "+OK").then_some(()));
+        cluster.pause(node).unwrap();
+        let replies = raw.ask("SET first 1 ; PING ; CLIENT ID ; SET second 1");
+        cluster.resume(node).unwrap();
+        Some(replies).filter(|replies| !replies.starts_with("-UNAVAILABLE"))
+    });
+    assert_eq!(kinds(&replies), ["-UNKNOWN", "-UNAVAILABLE", ":1", "-UNAVAILABLE"]);
+    assert_eq!(
+        wait_for("it serves", || Some(raw.ask("EXISTS second")).filter(|reply| reply.starts_with(':'))),
+        ":0"
+    );
+}
