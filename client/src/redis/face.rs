@@ -7,22 +7,15 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use event_listener::Event;
-use futures_lite::{AsyncRead, AsyncWrite};
 use smol::LocalExecutor;
 
-use super::connection::{self, Cursors};
+use super::counts::Counts;
+use super::cursors::Cursors;
+use super::engine::Common;
 use super::errors;
-use super::resp::Reply;
 use super::users::{MakeBuilder, Users};
+use crate::Error;
 use crate::cluster::deadline::within;
-use crate::{Error, ErrorKind};
-
-/// The memory for the commands and replies of all connections. The fuller it is, the less each one gets.
-const BYTES_HELD_MAX: usize = 512 << 20;
-
-/// What a connection gets at least, and at most.
-const ROOM_BYTES_MIN: usize = 64 << 10;
-const ROOM_BYTES_MAX: usize = 64 << 20;
 
 /// How long connections may take to answer what they have received, when the face stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
@@ -42,25 +35,8 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted: bool,
 }
 
-/// What has happened since the start. `connections` and `bytes_held` tell how it is now.
-#[derive(Default)]
-pub(crate) struct Counts {
-    pub(crate) connections: Cell<u64>,
-    pub(crate) connections_total: Cell<u64>,
-    pub(crate) commands: Cell<u64>,
-    pub(crate) commits: Cell<u64>,
-    pub(crate) conflicts: Cell<u64>,
-    /// Also counts the runs that were repeated.
-    pub(crate) scripts: Cell<u64>,
-    pub(crate) unavailable: Cell<u64>,
-    pub(crate) unknown: Cell<u64>,
-    pub(crate) failed_logins: Cell<u64>,
-    pub(crate) protocol_errors: Cell<u64>,
-    pub(crate) bytes_held: Cell<u64>,
-}
-
 pub(crate) struct Face {
-    pub(crate) counts: Counts,
+    pub(crate) counts: Rc<Counts>,
     pub(super) settings: Settings,
     pub(super) executor: Rc<LocalExecutor<'static>>,
     pub(super) users: Users,
@@ -70,7 +46,7 @@ pub(crate) struct Face {
     pub(super) scratch: RefCell<Vec<u8>>,
     pub(super) is_stopping: Cell<bool>,
     pub(super) stopping: Event,
-    closed: Event,
+    pub(super) closed: Event,
 }
 
 impl Face {
@@ -81,10 +57,16 @@ impl Face {
         builder: MakeBuilder,
         own_token: Option<&str>,
     ) -> Result<Rc<Self>, Error> {
+        let counts = Rc::<Counts>::default();
+        let common = Common {
+            executor: executor.clone(),
+            counts: counts.clone(),
+            runs_scripts: settings.runs_scripts,
+        };
         Ok(Rc::new(Self {
-            counts: Counts::default(),
+            counts,
             settings,
-            users: Users::new(executor.clone(), builder, own_token)?,
+            users: Users::new(common, builder, own_token)?,
             executor,
             cursors: Cursors::default(),
             started: Instant::now(),
@@ -104,15 +86,6 @@ impl Face {
             .or_else(|error| if errors::is_stranger(&error) { Ok(()) } else { Err(error) })
     }
 
-    /// Serves one connection until it ends.
-    pub(crate) async fn serve(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer) {
-        self.counts.connections.update(|count| count + 1);
-        self.counts.connections_total.update(|count| count + 1);
-        connection::serve(&self, stream, peer).await;
-        self.counts.connections.update(|count| count - 1);
-        self.closed.notify(1);
-    }
-
     /// Lets the connections answer what they have received, and ends the sessions in the cluster.
     pub(crate) async fn stop(&self) {
         self.is_stopping.set(true);
@@ -129,21 +102,5 @@ impl Face {
     /// Whether a client may act as the face itself, and show a token without TLS.
     pub(super) fn trusts(&self, peer: &Peer) -> bool {
         self.settings.trusts_network || peer.remote.ip().to_canonical().is_loopback()
-    }
-
-    /// How many bytes one connection may hold now.
-    pub(super) fn room(&self) -> usize {
-        (BYTES_HELD_MAX.saturating_sub(self.counts.bytes_held.get() as usize) / 4)
-            .clamp(ROOM_BYTES_MIN, ROOM_BYTES_MAX)
-    }
-
-    /// Counts a command whose call has failed, and returns its answer.
-    pub(super) fn failed(&self, error: &Error) -> Reply {
-        match error.kind() {
-            ErrorKind::Retryable => self.counts.unavailable.update(|count| count + 1),
-            ErrorKind::OutcomeUnknown => self.counts.unknown.update(|count| count + 1),
-            ErrorKind::Refused => {}
-        }
-        errors::of_call(error)
     }
 }

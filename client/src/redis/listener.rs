@@ -12,6 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use smol::channel::Sender;
 use socket2::{SockRef, TcpKeepalive};
 
+use super::connection;
 use super::face::{Face, Peer};
 use super::tls::Certificate;
 
@@ -83,14 +84,14 @@ impl Listener {
         SockRef::from(socket).set_tcp_keepalive(&KEEPALIVE)?;
         let (local, remote) = (socket.local_addr()?, socket.peer_addr()?);
         let peer = Peer { local, remote, is_encrypted: self.certificate.is_some() };
-        let (face, stream) = (self.face.clone(), async_net::TcpStream::from(stream));
+        let (face, stream) = (&self.face, async_net::TcpStream::from(stream));
         // The state of TLS is on the heap, so that the tasks of other connections need no room for it.
         match &self.certificate {
             Some(its) => {
                 let stream = Box::pin(its.accept(stream)).await.map(Box::new)?;
-                face.serve(stream, peer).await;
+                connection::serve(face, stream, peer).await;
             }
-            None => face.serve(stream, peer).await,
+            None => connection::serve(face, stream, peer).await,
         }
         Ok(())
     }

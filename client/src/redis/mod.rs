@@ -21,6 +21,10 @@ mod commands;
 #[cfg(feature = "redis")]
 mod connection;
 #[cfg(feature = "redis")]
+mod counts;
+#[cfg(feature = "redis")]
+mod cursors;
+#[cfg(feature = "redis")]
 mod engine;
 #[cfg(feature = "redis")]
 mod errors;
@@ -32,8 +36,6 @@ pub(crate) mod listener;
 pub(crate) mod metrics;
 #[cfg(feature = "redis")]
 mod overlay;
-#[cfg(feature = "redis")]
-mod pattern;
 #[cfg(feature = "redis")]
 mod scripts;
 #[cfg(feature = "redis")]

@@ -1,4 +1,4 @@
-//! [`Users`]: one client of the cluster for each token. The cluster enforces the rights, and groups never mix users.
+//! [`Users`]: finds the user of a login. The cluster enforces the rights.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -6,15 +6,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use smol::LocalExecutor;
 use smol::lock::{Semaphore, SemaphoreGuard};
 
-use super::engine::Lanes;
+use super::engine::{Common, User};
 use super::errors::is_stranger;
-use super::scripts::Scripts;
 use crate::cluster::deadline::within;
 use crate::shards::join_all;
-use crate::{Builder, Client, Error, ErrorKind};
+use crate::{Builder, Error, ErrorKind};
 
 /// The most tokens in use. A cluster has no more, unless it has no users and takes any token.
 const TOKENS_MAX: usize = quorate_protocol::user::USERS_MAX * quorate_protocol::user::TOKENS_MAX;
@@ -30,45 +28,6 @@ const NOBODY: &str = "redis-face-probe.00000000000000000000000000000000000000000
 
 pub(crate) type MakeBuilder = Box<dyn Fn(Option<&str>) -> Builder>;
 
-pub(super) struct User {
-    pub(super) client: Client,
-    pub(super) scripts: Scripts,
-    pub(super) lanes: Lanes,
-    has_met_shards: Cell<bool>,
-    /// When the cluster has last said that there is no such user; none if it has taken a call since.
-    refused: Cell<Option<Instant>>,
-}
-
-impl User {
-    fn new(executor: &LocalExecutor<'static>, builder: Builder) -> Result<Rc<Self>, Error> {
-        let (client, driver) = builder.build()?;
-        executor.spawn(driver).detach();
-        let (scripts, lanes, has_met_shards, refused) = Default::default();
-        Ok(Rc::new(Self { client, scripts, lanes, has_met_shards, refused }))
-    }
-
-    pub(super) fn is_sharded(&self) -> bool {
-        self.has_met_shards.get() || !self.client.handle.routing.router.is_plain()
-    }
-
-    /// Notes that the cluster is sharded, and returns whether that is news.
-    pub(super) fn learn_of_shards(&self) -> bool {
-        !self.has_met_shards.replace(true)
-    }
-
-    /// Notes how a call has failed.
-    pub(super) fn note(&self, error: &Error) {
-        if is_stranger(error) {
-            self.refused.set(Some(Instant::now()));
-        }
-    }
-
-    /// Asks the cluster whether it knows the user.
-    pub(super) async fn check(&self) -> Result<(), Error> {
-        self.client.status(false).await.map(|_| self.refused.set(None)).inspect_err(|error| self.note(error))
-    }
-}
-
 pub(super) struct Users {
     /// For the connections that do not log in.
     pub(super) own: Rc<User>,
@@ -77,17 +36,13 @@ pub(super) struct Users {
     /// Whether the cluster is known to have users.
     exist: Cell<bool>,
     builder: MakeBuilder,
-    executor: Rc<LocalExecutor<'static>>,
+    common: Common,
 }
 
 impl Users {
-    pub(super) fn new(
-        executor: Rc<LocalExecutor<'static>>,
-        builder: MakeBuilder,
-        own_token: Option<&str>,
-    ) -> Result<Self, Error> {
-        let (own, tries) = (User::new(&executor, builder(own_token))?, Semaphore::new(TRIES_MAX));
-        Ok(Self { own, of_tokens: RefCell::default(), tries, exist: Cell::new(false), builder, executor })
+    pub(super) fn new(common: Common, builder: MakeBuilder, own_token: Option<&str>) -> Result<Self, Error> {
+        let (own, tries) = (User::new(&common, builder(own_token))?, Semaphore::new(TRIES_MAX));
+        Ok(Self { own, of_tokens: RefCell::default(), tries, exist: Cell::new(false), builder, common })
     }
 
     /// The user of a connection that has not logged in; none if the cluster refuses it.
@@ -101,7 +56,7 @@ impl Users {
         if self.own.refused.get().is_some_and(|time| time.elapsed() > CHECK_PAUSE) {
             self.own.refused.set(Some(Instant::now()));
             let own = self.own.clone();
-            self.executor.spawn(async move { own.check().await }).detach();
+            self.common.executor.spawn(async move { own.check().await }).detach();
         }
     }
 
@@ -121,7 +76,7 @@ impl Users {
         if let Some(user) = known() {
             return Ok(user);
         }
-        let user = User::new(&self.executor, (self.builder)(Some(token)))?;
+        let user = User::new(&self.common, (self.builder)(Some(token)))?;
         user.check().await?;
         let mut of_tokens = self.of_tokens.borrow_mut();
         if of_tokens.len() >= TOKENS_MAX {
@@ -134,7 +89,7 @@ impl Users {
     pub(super) async fn exist(&self) -> Result<bool, Error> {
         if !self.exist.get() {
             let _try = self.wait_to_try().await?;
-            match User::new(&self.executor, (self.builder)(Some(NOBODY)))?.check().await {
+            match User::new(&self.common, (self.builder)(Some(NOBODY)))?.check().await {
                 Ok(()) => {}
                 Err(error) if is_stranger(&error) => self.exist.set(true),
                 Err(error) => return Err(error),

@@ -9,7 +9,7 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn no_circle_of_imports_spans_the_folders_of_the_server_or_the_client() {
-    for folder in ["server/src", "server/src/node", "client/src"] {
+    for folder in ["server/src", "server/src/node", "client/src", "client/src/redis"] {
         let mut left = imports(folder);
         assert!(left.values().any(|imported| !imported.is_empty()), "{folder} has no imports");
         // A module is in no circle if it imports none of those that are left, or if none of them imports it.

@@ -2,11 +2,11 @@
 
 use indexmap::IndexMap;
 
+use super::pattern::{ScanOptions, cursor_of};
 use super::strings::{decimal_sum, fraction};
 use super::{Answer, Command, integer};
 use crate::redis::errors::{self, OVERFLOW};
 use crate::redis::overlay::Overlay;
-use crate::redis::pattern::{ScanOptions, cursor_of};
 use crate::redis::resp::{Bytes, Reply};
 
 /// The value of the field that the command names first.

@@ -3,6 +3,7 @@
 mod expiry;
 mod hashes;
 mod keys;
+pub(super) mod pattern;
 mod strings;
 
 use std::ops::Deref;

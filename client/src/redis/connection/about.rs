@@ -4,10 +4,10 @@ use quorate_protocol::shard::{SLOTS, slot_of};
 
 use super::session::{Failure, Session};
 use crate::Client;
+use crate::redis::commands::pattern::Pattern;
 use crate::redis::commands::{self, Action, Answer, Command, Keys, Spec, TABLE, is, one_of};
-use crate::redis::errors::{self, NO_AUTH, NO_SCRIPTS, quoted};
+use crate::redis::errors::{self, NO_SCRIPTS, quoted};
 use crate::redis::face::Peer;
-use crate::redis::pattern::Pattern;
 use crate::redis::resp::{Bytes, Reply};
 
 /// The first release of Redis that has all commands of the face. Libraries choose their commands by this number.
@@ -56,11 +56,7 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
         _ => &["flush"],
     };
     let name = subcommand(command, names)?;
-    let scripts = match &session.user {
-        Some(user) if session.face.settings.runs_scripts => Ok(&user.scripts),
-        Some(_) => Err(NO_SCRIPTS),
-        None => Err(NO_AUTH),
-    };
+    let scripts = session.user.as_ref().and_then(|user| user.scripts.as_ref()).ok_or(NO_SCRIPTS);
     match (command.name(), name, &command[2..]) {
         ("client", "getname", []) => Ok(session.name.clone().into()),
         ("client", "id", []) => Ok(Reply::Integer(session.id as i64)),

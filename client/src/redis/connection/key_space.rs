@@ -1,55 +1,16 @@
 //! The commands on all keys. No condition covers a range, so they are not atomic, and never part of a group.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
 use quorate_protocol::user::is_reserved;
 
 use super::session::Failure;
+use crate::redis::commands::pattern::{Pattern, ScanOptions, cursor_of};
 use crate::redis::commands::{Command, is, one_of};
 use crate::redis::errors::{REPLY_TOO_LARGE, SYNTAX};
 use crate::redis::face::Face;
 use crate::redis::overlay::type_name;
-use crate::redis::pattern::{Pattern, ScanOptions, cursor_of};
 use crate::redis::resp::Reply;
 use crate::{Client, Entries, Entry, ErrorKind, KeyRange, starting_with};
-
-/// The most cursors that the face remembers. The oldest is forgotten first.
-const CURSORS_MAX: usize = 16 << 10;
-
-/// The places at which scans go on. Libraries take a cursor for a number, so it cannot be the key itself.
-#[derive(Default)]
-pub(in crate::redis) struct Cursors(RefCell<BTreeMap<u64, Place>>);
-
-struct Place {
-    after: Vec<u8>,
-    /// The cursor of the page before. It stays until this one is used, as its page may be asked for again.
-    before: u64,
-}
-
-impl Cursors {
-    fn add(&self, place: Place) -> u64 {
-        let mut places = self.0.borrow_mut();
-        // Another face, or this one after a restart, does not know the number. JavaScript counts exactly up to 2^53.
-        let cursor =
-            places.last_key_value().map_or_else(|| fastrand::u64(1 << 40..1 << 52), |(last, _)| last + 1);
-        places.insert(cursor, place);
-        if places.len() > CURSORS_MAX {
-            places.pop_first();
-        }
-        cursor
-    }
-
-    fn find(&self, cursor: u64) -> Result<Vec<u8>, Reply> {
-        let mut places = self.0.borrow_mut();
-        let unknown = "ERR invalid cursor: it is too old, or from another face, so begin again with 0";
-        let (after, before) =
-            places.get(&cursor).map(|its| (its.after.clone(), its.before)).ok_or(Reply::error(unknown))?;
-        places.remove(&before);
-        Ok(after)
-    }
-}
 
 pub(super) async fn answer(face: &Face, client: &Client, command: &Command) -> Result<Reply, Failure> {
     match command.name() {
@@ -83,10 +44,7 @@ async fn scan(face: &Face, client: &Client, command: &Command) -> Result<Reply, 
     }
     let page = entries(client, range, count).next_page().await.transpose()?;
     let (found, more) = page.map_or((Vec::new(), false), |page| (page.entries, page.more));
-    let next = found
-        .last()
-        .filter(|_| more)
-        .map_or(0, |last| face.cursors.add(Place { after: last.key.clone(), before }));
+    let next = found.last().filter(|_| more).map_or(0, |last| face.cursors.add(before, last.key.clone()));
     let is_wanted = |entry: &Entry| {
         matches(&pattern, entry) && of_type.is_none_or(|name| is(name, type_name(entry.kind)))
     };
@@ -100,7 +58,7 @@ async fn keys(face: &Face, client: &Client, pattern: &Pattern) -> Result<Reply, 
     while let Some(page) = all.next_page().await {
         let found = page?.entries.into_iter().filter(|entry| matches(pattern, entry));
         keys.extend(found.map(|entry| Reply::bulk(entry.key)).inspect(|key| bytes += key.weight()));
-        if bytes > face.room() {
+        if bytes > face.counts.room() {
             return Err(REPLY_TOO_LARGE.into());
         }
     }

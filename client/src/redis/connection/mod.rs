@@ -11,13 +11,11 @@ mod wire;
 
 use std::io;
 use std::mem;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::{AsyncRead, AsyncWrite, future};
 use quorate_protocol::limits::VALUE_BYTES_MAX;
 
-pub(super) use self::key_space::Cursors;
 use self::session::{Accepted, Session};
 use self::wire::Wire;
 use super::commands::Command;
@@ -47,13 +45,18 @@ struct Connection<'a, S> {
     failure: Option<Error>,
 }
 
-pub(super) async fn serve(face: &Rc<Face>, stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer) {
+/// Serves one connection until it ends.
+pub(super) async fn serve(face: &Face, stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer) {
+    face.counts.connections.update(|count| count + 1);
+    face.counts.connections_total.update(|count| count + 1);
     let (wire, session) = (Wire::new(face, stream), Session::new(face, peer));
     let mut connection = Connection { wire, session, job: Job::default(), failure: None };
     // Nobody can be told that a socket has failed.
     if connection.converse().await.is_ok() {
         _ = connection.wire.close().await;
     }
+    face.counts.connections.update(|count| count - 1);
+    face.closed.notify(1);
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
@@ -114,13 +117,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
 
     /// Answers the first units of the job.
     async fn advance(&mut self) {
-        let face = self.session.face;
         match (&self.session.user, &self.failure) {
-            (Some(user), None) => self.job = engine::run(face, user, mem::take(&mut self.job)).await,
+            (Some(user), None) => self.job = engine::run(user, mem::take(&mut self.job)).await,
             // Without a user, all units have their answers already.
-            (_, failure) => {
-                self.job.fail(face, self.job.units.len(), failure.as_ref().unwrap_or(&Error::Deadline))
-            }
+            (_, failure) => self.job.fail(
+                &self.session.face.counts,
+                self.job.units.len(),
+                failure.as_ref().unwrap_or(&Error::Deadline),
+            ),
         }
         self.job.written.drain(..).for_each(|(key, receipt)| self.session.copies.note(key, receipt));
         mem::take(&mut self.job.replies)
@@ -156,7 +160,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         match answer {
             Ok(reply) | Err(session::Failure::Said(reply)) => Some(reply),
             Err(session::Failure::Call(error)) => {
-                let reply = self.session.face.failed(&error);
+                let reply = self.session.face.counts.failed(&error);
                 self.note(error).await;
                 Some(reply)
             }

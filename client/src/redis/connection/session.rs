@@ -7,11 +7,10 @@ use super::wait::Copies;
 use super::{about, key_space};
 use crate::Error;
 use crate::redis::commands::{Action, Command, is};
-use crate::redis::engine::{self, Unit, Watched};
+use crate::redis::engine::{self, Unit, User, Watched};
 use crate::redis::errors::{COMMAND_TOO_LARGE, NO_AUTH};
 use crate::redis::face::{Face, Peer};
 use crate::redis::resp::{Bytes, Reply, Request, Version};
-use crate::redis::users::User;
 
 /// The largest command, and the largest transaction with its watched keys.
 const COMMAND_BYTES_MAX: usize = 16 << 20;
@@ -56,7 +55,7 @@ struct Transaction {
 }
 
 pub(super) struct Session<'a> {
-    pub(super) face: &'a Rc<Face>,
+    pub(super) face: &'a Face,
     pub(super) peer: Peer,
     pub(super) id: u64,
     /// None while the client has to log in.
@@ -68,7 +67,7 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(face: &'a Rc<Face>, peer: Peer) -> Self {
+    pub(super) fn new(face: &'a Face, peer: Peer) -> Self {
         let user = face.users.without_login().filter(|_| face.trusts(&peer));
         let (version, name, copies, transaction) = Default::default();
         Self { face, peer, id: face.counts.connections_total.get(), user, version, name, copies, transaction }
@@ -76,7 +75,7 @@ impl<'a> Session<'a> {
 
     /// How many bytes the connection may hold now.
     pub(super) fn room(&self) -> usize {
-        if self.user.is_some() { self.face.room() } else { STRANGER_BYTES_MAX }
+        if self.user.is_some() { self.face.counts.room() } else { STRANGER_BYTES_MAX }
     }
 
     pub(super) fn command_bytes_max(&self) -> usize {

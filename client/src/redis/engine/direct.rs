@@ -9,12 +9,12 @@ use quorate_protocol::shard::slot_of;
 
 use super::Unit;
 use super::group::{Answers, Setback};
+use super::user::User;
 use crate::api::steps::{Action, Step};
 use crate::model::reply::Reply as Outcome;
 use crate::redis::commands::{amount, plain_expiry};
 use crate::redis::errors::{NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE};
 use crate::redis::resp::{Bytes, Reply};
-use crate::redis::users::User;
 use crate::shards::join_all;
 use crate::{Acks, Client, Error};
 

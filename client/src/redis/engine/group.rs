@@ -6,13 +6,12 @@ use futures_lite::future::yield_now;
 use indexmap::IndexSet;
 
 use super::unit::{OverLimit, Runner, in_one_slot};
+use super::user::User;
 use super::{Job, UNITS_MAX, Unit, direct, snapshot};
 use crate::redis::commands::Keys;
 use crate::redis::errors::REPLY_TOO_LARGE;
-use crate::redis::face::Face;
 use crate::redis::overlay::{Overlay, Snapshot};
 use crate::redis::resp::{Bytes, Reply};
-use crate::redis::users::User;
 use crate::{Acks, Client, Error, ErrorKind, Receipt};
 
 /// After this time no further unit joins a run, so that other connections get their turn.
@@ -46,15 +45,15 @@ impl From<Error> for Setback {
     }
 }
 
-pub(super) async fn run_alone(face: &Face, user: &User, job: &mut Job) {
-    while run(face, user, std::slice::from_mut(job)).await == Ended::InConflict {}
+pub(super) async fn run_alone(user: &User, job: &mut Job) {
+    while run(user, std::slice::from_mut(job)).await == Ended::InConflict {}
 }
 
 /// Runs as many units of these jobs as fit into one group, in order.
-pub(super) async fn run(face: &Face, user: &User, jobs: &mut [Job]) -> Ended {
+pub(super) async fn run(user: &User, jobs: &mut [Job]) -> Ended {
     let now = Instant::now();
     for job in jobs.iter_mut().filter(|job| job.deadline <= now) {
-        job.fail(face, 1, &Error::Deadline);
+        job.fail(&user.common.counts, 1, &Error::Deadline);
     }
     let jobs: Vec<_> = jobs.iter_mut().filter(|job| !job.is_answered()).collect();
     let Some(earliest) = jobs.iter().map(|job| job.deadline).min() else { return Ended::Answered };
@@ -64,10 +63,10 @@ pub(super) async fn run(face: &Face, user: &User, jobs: &mut [Job]) -> Ended {
         if user.is_sharded() {
             count = in_one_slot(units[..count].iter().copied());
         }
-        match attempt(face, user, &units[..count], earliest).await {
+        match attempt(user, &units[..count], earliest).await {
             Ok(answers) => break Ok(answers),
             Err(Setback::Conflict) => {
-                face.counts.conflicts.update(|count| count + 1);
+                user.common.counts.conflicts.update(|count| count + 1);
                 return Ended::InConflict;
             }
             Err(Setback::OverLimit(0, reply)) => {
@@ -83,7 +82,7 @@ pub(super) async fn run(face: &Face, user: &User, jobs: &mut [Job]) -> Ended {
     };
     match ended {
         Ok(Answers { replies, written }) => {
-            face.counts.commits.update(|count| count + written.len() as u64);
+            user.common.counts.commits.update(|count| count + written.len() as u64);
             let mut replies = replies.into_iter();
             for job in jobs {
                 job.answer(&mut replies);
@@ -94,7 +93,7 @@ pub(super) async fn run(face: &Face, user: &User, jobs: &mut [Job]) -> Ended {
             user.note(&error);
             for job in jobs {
                 let own = job.offered().count().min(count);
-                job.fail(face, own, &error);
+                job.fail(&user.common.counts, own, &error);
                 count -= own;
             }
         }
@@ -102,7 +101,7 @@ pub(super) async fn run(face: &Face, user: &User, jobs: &mut [Job]) -> Ended {
     Ended::Answered
 }
 
-async fn attempt(face: &Face, user: &User, units: &[&Unit], deadline: Instant) -> Result<Answers, Setback> {
+async fn attempt(user: &User, units: &[&Unit], deadline: Instant) -> Result<Answers, Setback> {
     if let [unit] = units
         && let Some(write) = direct::of(unit)
     {
@@ -116,13 +115,18 @@ async fn attempt(face: &Face, user: &User, units: &[&Unit], deadline: Instant) -
     loop {
         let snapshot = match needs_read {
             true => {
-                snapshot::read(user, &client_until(user, deadline), &keys, may_split.then(|| face.room()))
-                    .await?
+                snapshot::read(
+                    user,
+                    &client_until(user, deadline),
+                    &keys,
+                    may_split.then(|| user.common.counts.room()),
+                )
+                .await?
             }
             false => Some(Snapshot::default()),
         };
         let snapshot = snapshot.ok_or(Setback::OverLimit(0, REPLY_TOO_LARGE))?;
-        let (mut overlay, replies, limit) = run_on(face, user, &snapshot, units);
+        let (mut overlay, replies, limit) = run_on(user, &snapshot, units);
         if let Some(missed) = overlay.missed.take() {
             if Instant::now() > deadline {
                 return Err(Error::Deadline.into());
@@ -148,16 +152,15 @@ async fn attempt(face: &Face, user: &User, units: &[&Unit], deadline: Instant) -
 
 /// Runs units until one goes over a limit, or the time of the run is over.
 fn run_on<'a>(
-    face: &'a Face,
     user: &'a User,
     snapshot: &'a Snapshot,
     units: &[&Unit],
 ) -> (Overlay<'a>, Vec<Reply>, Option<OverLimit>) {
     let mut runner = Runner {
         overlay: Overlay::new(snapshot),
-        scripts: face.settings.runs_scripts.then_some(&user.scripts),
-        scripts_run: &face.counts.scripts,
-        room: face.room(),
+        scripts: user.scripts.as_ref(),
+        scripts_run: &user.common.counts.scripts,
+        room: user.common.counts.room(),
         began: Instant::now(),
     };
     let mut replies = Vec::with_capacity(units.len());

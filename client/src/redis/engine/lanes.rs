@@ -11,15 +11,14 @@ use std::rc::Rc;
 use futures_lite::future::yield_now;
 use smol::channel::{Sender, bounded};
 
+use super::user::User;
 use super::{Job, Unit, group};
-use crate::redis::face::Face;
 use crate::redis::resp::Bytes;
-use crate::redis::users::User;
 use crate::shards::join_all;
 
 /// The lanes of one user.
 #[derive(Default)]
-pub(in crate::redis) struct Lanes {
+pub(super) struct Lanes {
     of_keys: RefCell<HashMap<Bytes, Rc<Lane>>>,
     opened: Cell<u64>,
 }
@@ -69,11 +68,11 @@ impl Lanes {
 }
 
 /// Runs a job in the lane of its keys, which is opened if there is none.
-pub(super) async fn run(face: &Rc<Face>, user: &Rc<User>, job: Job) -> Job {
+pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
     let (lanes, (back, answered)) = (&user.lanes, bounded(1));
     let lane = lanes.oldest(&job).unwrap_or_else(|| {
         let lane = Rc::new(Lane { number: lanes.opened.replace(lanes.opened.get() + 1), ..Lane::default() });
-        face.executor.spawn(drive(face.clone(), user.clone(), lane.clone())).detach();
+        user.common.executor.spawn(drive(user.clone(), lane.clone())).detach();
         lane
     });
     lanes.enter(&lane, job, back);
@@ -81,13 +80,13 @@ pub(super) async fn run(face: &Rc<Face>, user: &Rc<User>, job: Job) -> Job {
 }
 
 /// Runs one group after the other, until no job waits.
-async fn drive(face: Rc<Face>, user: Rc<User>, lane: Rc<Lane>) {
+async fn drive(user: Rc<User>, lane: Rc<Lane>) {
     while !lane.waiting.borrow().is_empty() {
         let (mut jobs, backs): (Vec<_>, Vec<_>) = lane.waiting.take().into_iter().unzip();
-        if group::run(&face, &user, &mut jobs).await == group::Ended::InConflict {
+        if group::run(&user, &mut jobs).await == group::Ended::InConflict {
             // These cannot lose against another face, so they must not share the fate of those that can.
             let blind = jobs.iter_mut().filter(|job| !job.is_answered() && job.is_blind());
-            join_all(blind.map(|job| group::run_alone(&face, &user, job)).collect()).await;
+            join_all(blind.map(|job| group::run_alone(&user, job)).collect()).await;
         }
         user.lanes.release(&lane);
         let later = lane.waiting.take();

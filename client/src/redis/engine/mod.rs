@@ -9,6 +9,7 @@ mod group;
 mod lanes;
 mod snapshot;
 mod unit;
+mod user;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -16,12 +17,11 @@ use std::time::Instant;
 
 use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
 
-pub(super) use self::lanes::Lanes;
 pub(super) use self::snapshot::revisions;
 pub(super) use self::unit::{Unit, Watched};
-use super::face::Face;
+pub(super) use self::user::{Common, User};
+use super::counts::Counts;
 use super::resp::{Bytes, Reply};
-use super::users::User;
 use crate::{Error, ErrorKind, Receipt};
 
 /// The most units of one connection that wait for their answer.
@@ -72,14 +72,14 @@ impl Job {
     }
 
     /// Answers the first `count` units with an error.
-    pub(super) fn fail(&mut self, face: &Face, count: usize, error: &Error) {
+    pub(super) fn fail(&mut self, counts: &Counts, count: usize, error: &Error) {
         for unit in self.units.drain(..count) {
             self.replies.push(match unit {
                 Unit::Said(reply) => reply,
                 unit if error.kind() == ErrorKind::OutcomeUnknown && !unit.may_write() => {
-                    face.failed(&Error::Deadline)
+                    counts.failed(&Error::Deadline)
                 }
-                _ => face.failed(error),
+                _ => counts.failed(error),
             });
         }
         if count > 0 && error.kind() != ErrorKind::Refused {
@@ -95,14 +95,14 @@ impl Job {
 }
 
 /// Answers at least the first unit of a job.
-pub(super) async fn run(face: &Rc<Face>, user: &Rc<User>, mut job: Job) -> Job {
+pub(super) async fn run(user: &Rc<User>, mut job: Job) -> Job {
     job.deadline = Instant::now() + user.client.deadline;
     if user.is_sharded() {
         job.share = unit::in_one_slot(job.offered());
     }
     if job.offered().any(Unit::may_write) && (user.lanes.have_key_of(&job) || !job.is_blind()) {
-        return lanes::run(face, user, job).await;
+        return lanes::run(user, job).await;
     }
-    group::run_alone(face, user, &mut job).await;
+    group::run_alone(user, &mut job).await;
     job
 }

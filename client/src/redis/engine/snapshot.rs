@@ -6,9 +6,9 @@ use indexmap::IndexSet;
 use quorate_protocol::extension::{Expiry, Timestamp};
 use quorate_protocol::shard::{across_slots, slot_of};
 
+use super::user::User;
 use crate::redis::overlay::{Snapshot, Stored};
 use crate::redis::resp::Bytes;
-use crate::redis::users::User;
 use crate::{Client, Data, Entry, Error, ErrorKind, Index};
 
 /// Reads keys at one index. With `pieces_bytes_max` it may instead read them in pieces, at several shards or because

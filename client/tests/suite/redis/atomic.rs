@@ -118,11 +118,14 @@ fn at_the_memory_limit_writes_are_refused_and_a_lock_can_still_be_released() {
     let face = Face::start(&cluster, &[]);
     let mut raw = face.connect();
     assert_eq!(raw.ask("SET lock me"), "+OK");
-    let full =
-        (0..20).map(|at| raw.ask(&format!("SETRANGE {at} 500000 x"))).find(|reply| reply.starts_with('-'));
-    assert!(full.as_ref().is_some_and(|reply| reply.starts_with("-OOM ")), "{full:?}");
+    for bytes in [500_000, 20_000, 1000, 0] {
+        let full = (0..1000)
+            .map(|at| raw.ask(&format!("SETRANGE {at}/{bytes} {bytes} x")))
+            .find(|reply| reply.starts_with('-'));
+        assert!(full.as_ref().is_some_and(|reply| reply.starts_with("-OOM ")), "{full:?}");
+    }
     let release = "return redis.call('GET', KEYS[1]) == 'me' and redis.call('DEL', KEYS[1])";
     let replies =
-        raw.ask(&format!(r#"SET a 1 ; GET lock ; EVAL "{release}" 1 lock ; INCR a ; EXISTS a lock"#));
-    assert_eq!(kinds(&replies), ["-OOM", "$me", ":1", "-OOM", ":0"]);
+        raw.ask(&format!(r#"SETRANGE a 999 x ; GET lock ; EVAL "{release}" 1 lock ; EXISTS a lock"#));
+    assert_eq!(kinds(&replies), ["-OOM", "$me", ":1", ":0"]);
 }

@@ -2,15 +2,15 @@
 
 use std::ops::RangeInclusive;
 
-use super::commands::{integer, one_of};
-use super::errors::SYNTAX;
-use super::resp::{Bytes, Reply};
+use super::{integer, one_of};
+use crate::redis::errors::SYNTAX;
+use crate::redis::resp::{Bytes, Reply};
 
 /// To match a name takes as many steps as the product of both lengths, at worst.
 const PATTERN_BYTES_MAX: usize = 1024;
 
 /// A pattern with `*`, `?`, `[a-z]`, `[^a]` and `\`.
-pub(super) struct Pattern(Vec<Part>);
+pub(in crate::redis) struct Pattern(Vec<Part>);
 
 #[derive(PartialEq, Eq)]
 enum Part {
@@ -24,7 +24,7 @@ enum Part {
 }
 
 impl Pattern {
-    pub(super) fn new(mut text: &[u8]) -> Result<Self, Reply> {
+    pub(in crate::redis) fn new(mut text: &[u8]) -> Result<Self, Reply> {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(Reply::error(format!("ERR a pattern may have {PATTERN_BYTES_MAX} bytes")));
         }
@@ -44,11 +44,11 @@ impl Pattern {
     }
 
     /// What all names that match begin with.
-    pub(super) fn prefix(&self) -> Vec<u8> {
+    pub(in crate::redis) fn prefix(&self) -> Vec<u8> {
         self.0.iter().map_while(|part| if let Part::Byte(byte) = part { Some(*byte) } else { None }).collect()
     }
 
-    pub(super) fn matches(&self, name: &[u8]) -> bool {
+    pub(in crate::redis) fn matches(&self, name: &[u8]) -> bool {
         // After a mismatch, only the last `*` has to take one more byte.
         let (mut part, mut at, mut retry) = (0, 0, None);
         while let Some(byte) = name.get(at) {
@@ -91,15 +91,15 @@ fn class(mut text: &[u8], is_negated: bool) -> (Part, &[u8]) {
 }
 
 /// The options of `SCAN` and `HSCAN`.
-pub(super) struct ScanOptions<'a> {
-    pub(super) pattern: Pattern,
-    pub(super) count: usize,
-    pub(super) of_type: Option<&'a Bytes>,
-    pub(super) has_values: bool,
+pub(in crate::redis) struct ScanOptions<'a> {
+    pub(in crate::redis) pattern: Pattern,
+    pub(in crate::redis) count: usize,
+    pub(in crate::redis) of_type: Option<&'a Bytes>,
+    pub(in crate::redis) has_values: bool,
 }
 
 impl<'a> ScanOptions<'a> {
-    pub(super) fn new(words: &'a [Bytes], is_of_hash: bool) -> Result<Self, Reply> {
+    pub(in crate::redis) fn new(words: &'a [Bytes], is_of_hash: bool) -> Result<Self, Reply> {
         let mut options = Self { pattern: Pattern::new(b"*")?, count: 10, of_type: None, has_values: true };
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -122,7 +122,7 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-pub(super) fn cursor_of(word: &[u8]) -> Result<u64, Reply> {
+pub(in crate::redis) fn cursor_of(word: &[u8]) -> Result<u64, Reply> {
     str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or(Reply::error("ERR invalid cursor"))
 }
 

@@ -1,0 +1,49 @@
+//! [`Counts`]: the figures of the face, and the memory that they leave to a connection.
+
+use std::cell::Cell;
+
+use super::errors;
+use super::resp::Reply;
+use crate::{Error, ErrorKind};
+
+/// The memory for the commands and replies of all connections. The fuller it is, the less each one gets.
+const BYTES_HELD_MAX: usize = 512 << 20;
+
+/// What a connection gets at least, and at most.
+const ROOM_BYTES_MIN: usize = 64 << 10;
+const ROOM_BYTES_MAX: usize = 64 << 20;
+
+/// What has happened since the start. `connections` and `bytes_held` tell how it is now.
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub(crate) connections: Cell<u64>,
+    pub(crate) connections_total: Cell<u64>,
+    pub(crate) commands: Cell<u64>,
+    pub(crate) commits: Cell<u64>,
+    pub(crate) conflicts: Cell<u64>,
+    /// Also counts the runs that were repeated.
+    pub(crate) scripts: Cell<u64>,
+    pub(crate) unavailable: Cell<u64>,
+    pub(crate) unknown: Cell<u64>,
+    pub(crate) failed_logins: Cell<u64>,
+    pub(crate) protocol_errors: Cell<u64>,
+    pub(crate) bytes_held: Cell<u64>,
+}
+
+impl Counts {
+    /// How many bytes one connection may hold now.
+    pub(super) fn room(&self) -> usize {
+        (BYTES_HELD_MAX.saturating_sub(self.bytes_held.get() as usize) / 4)
+            .clamp(ROOM_BYTES_MIN, ROOM_BYTES_MAX)
+    }
+
+    /// Counts a command whose call has failed, and returns its answer.
+    pub(super) fn failed(&self, error: &Error) -> Reply {
+        match error.kind() {
+            ErrorKind::Retryable => self.unavailable.update(|count| count + 1),
+            ErrorKind::OutcomeUnknown => self.unknown.update(|count| count + 1),
+            ErrorKind::Refused => {}
+        }
+        errors::of_call(error)
+    }
+}

@@ -1,0 +1,63 @@
+//! [`User`]: the client of one token, with its scripts and lanes. Groups never mix users.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Instant;
+
+use smol::LocalExecutor;
+
+use super::lanes::Lanes;
+use crate::redis::counts::Counts;
+use crate::redis::errors::is_stranger;
+use crate::redis::scripts::Scripts;
+use crate::{Builder, Client, Error};
+
+/// What all users have in common.
+#[derive(Clone)]
+pub(in crate::redis) struct Common {
+    pub(in crate::redis) executor: Rc<LocalExecutor<'static>>,
+    pub(in crate::redis) counts: Rc<Counts>,
+    pub(in crate::redis) runs_scripts: bool,
+}
+
+pub(in crate::redis) struct User {
+    pub(in crate::redis) client: Client,
+    /// None if scripts are switched off.
+    pub(in crate::redis) scripts: Option<Scripts>,
+    pub(super) common: Common,
+    pub(super) lanes: Lanes,
+    has_met_shards: Cell<bool>,
+    /// When the cluster has last said that there is no such user; none if it has taken a call since.
+    pub(in crate::redis) refused: Cell<Option<Instant>>,
+}
+
+impl User {
+    pub(in crate::redis) fn new(common: &Common, builder: Builder) -> Result<Rc<Self>, Error> {
+        let (client, driver) = builder.build()?;
+        common.executor.spawn(driver).detach();
+        let scripts = common.runs_scripts.then(Scripts::default);
+        let (lanes, has_met_shards, refused) = Default::default();
+        Ok(Rc::new(Self { client, scripts, common: common.clone(), lanes, has_met_shards, refused }))
+    }
+
+    pub(super) fn is_sharded(&self) -> bool {
+        self.has_met_shards.get() || !self.client.handle.routing.router.is_plain()
+    }
+
+    /// Notes that the cluster is sharded, and returns whether that is news.
+    pub(super) fn learn_of_shards(&self) -> bool {
+        !self.has_met_shards.replace(true)
+    }
+
+    /// Notes how a call has failed.
+    pub(super) fn note(&self, error: &Error) {
+        if is_stranger(error) {
+            self.refused.set(Some(Instant::now()));
+        }
+    }
+
+    /// Asks the cluster whether it knows the user.
+    pub(in crate::redis) async fn check(&self) -> Result<(), Error> {
+        self.client.status(false).await.map(|_| self.refused.set(None)).inspect_err(|error| self.note(error))
+    }
+}
