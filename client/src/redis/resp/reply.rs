@@ -71,6 +71,25 @@ impl Reply {
             }
     }
 
+    /// Prints a number as Redis does: with the fewest digits that are exact, and an exponent in place of many zeros.
+    pub(crate) fn decimal(number: f64) -> String {
+        if number.fract() == 0.0 && number.abs() <= (i64::MAX / 2) as f64 {
+            return (number as i64).to_string();
+        }
+        let scientific = format!("{number:e}");
+        let Some((mantissa, Ok(exponent))) =
+            scientific.split_once('e').map(|(left, right)| (left, right.parse::<i32>()))
+        else {
+            return scientific.to_lowercase();
+        };
+        let last_place = exponent + 1 - mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+        if (-6..8).contains(&last_place) || exponent.abs() < 4 {
+            number.to_string()
+        } else {
+            format!("{mantissa}e{exponent:+}")
+        }
+    }
+
     /// Appends the reply's bytes. A command is sent in the same form: as an array of bulk strings.
     pub fn encode(&self, version: Version, out: &mut Vec<u8>) {
         let is_new = version == Version::Three;
@@ -100,8 +119,7 @@ impl Reply {
                     .for_each(|item| item.encode(version, out));
             }
             Self::Double(number) => {
-                let text = format!("{number:?}").to_lowercase();
-                let text = text.strip_suffix(".0").unwrap_or(&text);
+                let text = Self::decimal(*number);
                 if is_new { header(',', text, out) } else { sized('$', text.as_bytes(), out) }
             }
             Self::Boolean(is) if is_new => header('#', if *is { 't' } else { 'f' }, out),

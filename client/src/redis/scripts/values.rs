@@ -30,8 +30,8 @@ impl Converter<'_> {
         for index in 1..=count {
             command.push(match words.raw_get(index)? {
                 Value::String(text) => self.bytes(&text)?,
-                Value::Integer(number) => decimal(number as f64).into(),
-                Value::Number(number) => decimal(number).into(),
+                Value::Integer(number) => Reply::decimal(number as f64).into(),
+                Value::Number(number) => Reply::decimal(number).into(),
                 _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers")),
             });
         }
@@ -59,7 +59,7 @@ impl Converter<'_> {
             Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
             Reply::Array(items) | Reply::Set(items) => self.list(items.into_iter()),
             Reply::Map(pairs) => self.list(pairs.into_iter().flat_map(|(name, value)| [name, value])),
-            Reply::Double(number) => decimal(number).into_lua(lua),
+            Reply::Double(number) => Reply::decimal(number).into_lua(lua),
             Reply::Boolean(is) => u8::from(is).into_lua(lua),
         }
     }
@@ -117,24 +117,5 @@ impl Converter<'_> {
         let bytes = text.as_bytes();
         self.budget.spend(bytes.len())?;
         Ok(Bytes::copy_from_slice(&bytes))
-    }
-}
-
-/// Prints a number as Redis does: with the fewest digits that are exact, and an exponent in place of many zeros.
-fn decimal(number: f64) -> String {
-    if number.fract() == 0.0 && number.abs() <= (i64::MAX / 2) as f64 {
-        return (number as i64).to_string();
-    }
-    let scientific = format!("{number:e}");
-    let Some((mantissa, Ok(exponent))) =
-        scientific.split_once('e').map(|(left, right)| (left, right.parse::<i32>()))
-    else {
-        return scientific.to_lowercase();
-    };
-    let last_place = exponent + 1 - mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
-    if (-6..8).contains(&last_place) || exponent.abs() < 4 {
-        number.to_string()
-    } else {
-        format!("{mantissa}e{exponent:+}")
     }
 }

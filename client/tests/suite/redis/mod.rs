@@ -5,6 +5,7 @@ mod bad_input;
 mod commands;
 mod failover;
 mod process;
+mod scripts;
 mod shards;
 mod tls;
 mod users;
