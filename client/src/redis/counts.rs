@@ -30,11 +30,34 @@ pub(crate) struct Counts {
     pub(crate) bytes_held: Cell<u64>,
 }
 
+/// A part of [`Counts::bytes_held`], until this is dropped.
+pub(super) struct Held<'a> {
+    counts: &'a Counts,
+    bytes: usize,
+}
+
+impl Held<'_> {
+    pub(super) fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.counts.bytes_held.update(|held| held + bytes as u64 - before as u64);
+    }
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
 impl Counts {
     /// How many bytes one connection may hold now.
     pub(super) fn room(&self) -> usize {
         (BYTES_HELD_MAX.saturating_sub(self.bytes_held.get() as usize) / 4)
             .clamp(ROOM_BYTES_MIN, ROOM_BYTES_MAX)
+    }
+
+    pub(super) fn hold(&self) -> Held<'_> {
+        Held { counts: self, bytes: 0 }
     }
 
     /// Counts a command whose call has failed, and returns its answer.

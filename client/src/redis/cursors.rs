@@ -1,11 +1,11 @@
-//! [`Cursors`]: where the scans of all connections go on.
+//! [`Cursors`]: where the scans of one user go on.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::resp::Reply;
 
-/// The most cursors that the face remembers. The oldest is forgotten first.
+/// The most cursors that the face remembers for a user. The oldest is forgotten first.
 const CURSORS_MAX: usize = 16 << 10;
 
 /// The places at which scans go on. Libraries take a cursor for a number, so it cannot be the key itself.

@@ -10,7 +10,6 @@ use event_listener::Event;
 use smol::LocalExecutor;
 
 use super::counts::Counts;
-use super::cursors::Cursors;
 use super::engine::Common;
 use super::errors;
 use super::users::{MakeBuilder, Users};
@@ -40,7 +39,6 @@ pub(crate) struct Face {
     pub(super) settings: Settings,
     pub(super) executor: Rc<LocalExecutor<'static>>,
     pub(super) users: Users,
-    pub(super) cursors: Cursors,
     pub(super) started: Instant,
     /// All connections read into this, so that an idle one needs no buffer.
     pub(super) scratch: RefCell<Vec<u8>>,
@@ -68,7 +66,6 @@ impl Face {
             settings,
             users: Users::new(common, builder, own_token)?,
             executor,
-            cursors: Cursors::default(),
             started: Instant::now(),
             scratch: vec![0; 64 << 10].into(),
             is_stopping: Cell::new(false),

@@ -163,7 +163,7 @@ pub(super) fn get_range(overlay: &mut Overlay<'_>, command: &Command) -> Answer 
     Ok(Reply::Bulk(if range.is_empty() || last < first && first < 0 {
         Bytes::new()
     } else {
-        value.slice(range)
+        Bytes::copy_from_slice(&value[range]) // A slice would keep the whole value, which nothing counts.
     }))
 }
 

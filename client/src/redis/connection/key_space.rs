@@ -6,15 +6,17 @@ use quorate_protocol::user::is_reserved;
 use super::session::Failure;
 use crate::redis::commands::pattern::{Pattern, ScanOptions, cursor_of};
 use crate::redis::commands::{Command, is, one_of};
+use crate::redis::engine::User;
 use crate::redis::errors::{REPLY_TOO_LARGE, SYNTAX};
 use crate::redis::face::Face;
 use crate::redis::overlay::type_name;
 use crate::redis::resp::Reply;
 use crate::{Client, Entries, Entry, ErrorKind, KeyRange, starting_with};
 
-pub(super) async fn answer(face: &Face, client: &Client, command: &Command) -> Result<Reply, Failure> {
+pub(super) async fn answer(face: &Face, user: &User, command: &Command) -> Result<Reply, Failure> {
+    let client = &user.client;
     match command.name() {
-        "scan" => scan(face, client, command).await,
+        "scan" => scan(user, command).await,
         "keys" => keys(face, client, &Pattern::new(&command[1])?).await,
         "dbsize" => {
             let (mut all, mut count) = (entries(client, (..).into(), SCAN_ITEMS_MAX), 0);
@@ -35,16 +37,16 @@ fn matches(pattern: &Pattern, entry: &Entry) -> bool {
     pattern.matches(&entry.key) && !is_reserved(&entry.key)
 }
 
-async fn scan(face: &Face, client: &Client, command: &Command) -> Result<Reply, Failure> {
+async fn scan(user: &User, command: &Command) -> Result<Reply, Failure> {
     let before = cursor_of(&command[1])?;
     let ScanOptions { pattern, count, of_type, .. } = ScanOptions::new(&command[2..], false)?;
     let mut range = starting_with(pattern.prefix());
     if before != 0 {
-        range = range.above(&face.cursors.find(before)?);
+        range = range.above(&user.cursors.find(before)?);
     }
-    let page = entries(client, range, count).next_page().await.transpose()?;
+    let page = entries(&user.client, range, count).next_page().await.transpose()?;
     let (found, more) = page.map_or((Vec::new(), false), |page| (page.entries, page.more));
-    let next = found.last().filter(|_| more).map_or(0, |last| face.cursors.add(before, last.key.clone()));
+    let next = found.last().filter(|_| more).map_or(0, |last| user.cursors.add(before, last.key.clone()));
     let is_wanted = |entry: &Entry| {
         matches(&pattern, entry) && of_type.is_none_or(|name| is(name, type_name(entry.kind)))
     };
@@ -55,9 +57,11 @@ async fn scan(face: &Face, client: &Client, command: &Command) -> Result<Reply, 
 async fn keys(face: &Face, client: &Client, pattern: &Pattern) -> Result<Reply, Failure> {
     let (mut all, mut keys, mut bytes) =
         (entries(client, starting_with(pattern.prefix()), SCAN_ITEMS_MAX), Vec::new(), 0);
+    let mut held = face.counts.hold();
     while let Some(page) = all.next_page().await {
         let found = page?.entries.into_iter().filter(|entry| matches(pattern, entry));
         keys.extend(found.map(|entry| Reply::bulk(entry.key)).inspect(|key| bytes += key.weight()));
+        held.set(bytes);
         if bytes > face.counts.room() {
             return Err(REPLY_TOO_LARGE.into());
         }

@@ -68,12 +68,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 Some(_) => None,
                 None => self.wire.deadline.or_else(|| Some(Instant::now() + LOGIN_TIME_MAX)),
             };
+            let had_failed = self.failure.is_some();
             while !self.job.units.is_empty() {
                 self.wire.send_down_to(self.session.room()).await?;
                 self.advance().await;
             }
             match pause {
                 Pause::JobIsFull => {}
+                // A new failure has taken the input that came meanwhile.
+                Pause::NeedsInput if self.failure.is_some() && !had_failed => {}
                 Pause::NeedsInput => {
                     self.failure = None;
                     if !self.wire.receive().await? {
@@ -119,11 +122,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn advance(&mut self) {
         match (&self.session.user, &self.failure) {
             (Some(user), None) => self.job = engine::run(user, mem::take(&mut self.job)).await,
-            // Without a user, all units have their answers already.
+            // Without a user, all units have their answers already, and nothing has failed.
             (_, failure) => self.job.fail(
                 &self.session.face.counts,
                 self.job.units.len(),
-                failure.as_ref().unwrap_or(&Error::Deadline),
+                failure.as_ref().unwrap_or(&Error::Closed),
             ),
         }
         self.job.written.drain(..).for_each(|(key, receipt)| self.session.copies.note(key, receipt));

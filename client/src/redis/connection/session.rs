@@ -189,7 +189,7 @@ impl<'a> Session<'a> {
             "wait" | "waitaof" => self.copies.wait(&user?.client, command).await,
             "cluster" => about::cluster(&user?.client, self.peer, command).await,
             "scan" | "keys" | "dbsize" | "flushdb" | "flushall" => {
-                key_space::answer(self.face, &user?.client, command).await
+                key_space::answer(self.face, &*user?, command).await
             }
             _ => Ok(about::answer(self, command)?),
         }

@@ -11,6 +11,7 @@ use event_listener::EventListener;
 use futures_lite::{AsyncRead, AsyncWrite, AsyncWriteExt, FutureExt, future};
 
 use crate::cluster::deadline::within;
+use crate::redis::counts::Held;
 use crate::redis::face::Face;
 use crate::redis::resp::{Parser, ProtocolError, Reply, Request, Version};
 
@@ -55,14 +56,14 @@ pub(super) struct Wire<'a, S> {
     stopping: EventListener,
     /// What the session holds, and what the whole connection has last added to the count of the face.
     pub(super) bytes_beside: usize,
-    bytes_counted: usize,
+    held: Held<'a>,
     /// When the connection ends, if the client has not logged in by then.
     pub(super) deadline: Option<Instant>,
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     pub(super) fn new(face: &'a Face, stream: S) -> Self {
-        let (parser, input, output, needs_flush, bytes_beside, bytes_counted, deadline) = Default::default();
+        let (parser, input, output, needs_flush, bytes_beside, deadline) = Default::default();
         let stopping = face.stopping.listen();
         Self {
             face,
@@ -73,7 +74,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
             needs_flush,
             stopping,
             bytes_beside,
-            bytes_counted,
+            held: face.counts.hold(),
             deadline,
         }
     }
@@ -138,7 +139,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
         poll_fn(|cx| {
             let before = self.output.rest().len();
             _ = self.poll_send(cx)?;
-            self.count(
+            self.held.set(
                 self.bytes_beside
                     + self.parser.bytes_held()
                     + self.input.bytes.len()
@@ -183,18 +184,5 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
         let received = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut scratch))?;
         self.input.bytes.extend_from_slice(&scratch[..received]);
         Poll::Ready(Ok(received > 0))
-    }
-}
-
-impl<S> Wire<'_, S> {
-    fn count(&mut self, bytes: usize) {
-        let before = std::mem::replace(&mut self.bytes_counted, bytes);
-        self.face.counts.bytes_held.update(|held| held + bytes as u64 - before as u64);
-    }
-}
-
-impl<S> Drop for Wire<'_, S> {
-    fn drop(&mut self) {
-        self.count(0);
     }
 }

@@ -60,7 +60,8 @@ pub(super) async fn run(user: &User, jobs: &mut [Job]) -> Ended {
     let units: Vec<_> = jobs.iter().flat_map(|job| job.offered()).take(UNITS_MAX).collect();
     let mut count = units.len();
     let ended = loop {
-        if user.is_sharded() {
+        let was_sharded = user.is_sharded();
+        if was_sharded {
             count = in_one_slot(units[..count].iter().copied());
         }
         match attempt(user, &units[..count], earliest).await {
@@ -73,7 +74,7 @@ pub(super) async fn run(user: &User, jobs: &mut [Job]) -> Ended {
                 break Ok(Answers { replies: vec![reply], ..Answers::default() });
             }
             Err(Setback::OverLimit(place, _)) => count = place,
-            Err(Setback::Failed(error)) if error.is_across_slots() && user.learn_of_shards() => {}
+            Err(Setback::Failed(error)) if error.is_across_slots() && !was_sharded => user.learn_of_shards(),
             // The group is too large, or a unit lacks a right or memory. The others must not fail with it.
             Err(Setback::Failed(error)) if error.kind() == ErrorKind::Refused && count > 1 => count /= 2,
             Err(Setback::Failed(error)) => break Err(error),
@@ -114,15 +115,7 @@ async fn attempt(user: &User, units: &[&Unit], deadline: Instant) -> Result<Answ
     let (mut needs_read, mut units) = (!keys.is_empty(), units);
     loop {
         let snapshot = match needs_read {
-            true => {
-                snapshot::read(
-                    user,
-                    &client_until(user, deadline),
-                    &keys,
-                    may_split.then(|| user.common.counts.room()),
-                )
-                .await?
-            }
+            true => snapshot::read(user, &client_until(user, deadline), &keys, may_split).await?,
             false => Some(Snapshot::default()),
         };
         let snapshot = snapshot.ok_or(Setback::OverLimit(0, REPLY_TOO_LARGE))?;

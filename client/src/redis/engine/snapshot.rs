@@ -11,27 +11,27 @@ use crate::redis::overlay::{Snapshot, Stored};
 use crate::redis::resp::Bytes;
 use crate::{Client, Data, Entry, Error, ErrorKind, Index};
 
-/// Reads keys at one index. With `pieces_bytes_max` it may instead read them in pieces, at several shards or because
-/// they are too much for one read, and returns none if their values have more bytes than that.
+/// Reads keys at one index. With `may_split` it may instead read them in pieces, at several shards or because
+/// they are too much for one read, and returns none if their values do not fit into the room of a connection.
 pub(super) async fn read(
     user: &User,
     client: &Client,
     keys: &IndexSet<Bytes>,
-    pieces_bytes_max: Option<usize>,
+    may_split: bool,
 ) -> Result<Option<Snapshot>, Error> {
     let wanted: Vec<Data<'_>> = keys.iter().map(Data::from).collect();
     let (mut found, mut piece, mut bytes) = (Vec::new(), wanted.len(), 0);
+    let mut held = user.common.counts.hold();
     let now = loop {
         piece = piece.min(wanted.len() - found.len());
         match client.records(&wanted[found.len()..][..piece], true).await {
-            Err(error) if error.kind() == ErrorKind::Refused && pieces_bytes_max.is_some() && piece > 1 => {
-                piece /= 2
-            }
+            Err(error) if error.kind() == ErrorKind::Refused && may_split && piece > 1 => piece /= 2,
             Err(error) => return Err(error),
             Ok(records) => {
                 bytes += records.found.iter().flatten().map(|entry| entry.value.len()).sum::<usize>();
                 found.extend(records.found);
-                if pieces_bytes_max.is_some_and(|max| bytes > max) {
+                held.set(bytes);
+                if may_split && bytes > user.common.counts.room() {
                     return Ok(None);
                 }
                 if found.len() == wanted.len() {
@@ -41,10 +41,7 @@ pub(super) async fn read(
         }
     };
     // The client may have learned only now that there are shards, and has then asked each of them.
-    if pieces_bytes_max.is_none()
-        && user.is_sharded()
-        && keys.iter().any(|key| slot_of(key) != slot_of(&keys[0]))
-    {
+    if !may_split && user.is_sharded() && keys.iter().any(|key| slot_of(key) != slot_of(&keys[0])) {
         return Err(across_slots().into());
     }
     let stored = |Entry { revision, kind, value, expires_at, .. }| {

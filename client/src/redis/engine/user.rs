@@ -1,4 +1,4 @@
-//! [`User`]: the client of one token, with its scripts and lanes. Groups never mix users.
+//! [`User`]: the client of one token, with its scripts, cursors and lanes. Groups never mix users.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -8,6 +8,7 @@ use smol::LocalExecutor;
 
 use super::lanes::Lanes;
 use crate::redis::counts::Counts;
+use crate::redis::cursors::Cursors;
 use crate::redis::errors::is_stranger;
 use crate::redis::scripts::Scripts;
 use crate::{Builder, Client, Error};
@@ -24,6 +25,7 @@ pub(in crate::redis) struct User {
     pub(in crate::redis) client: Client,
     /// None if scripts are switched off.
     pub(in crate::redis) scripts: Option<Scripts>,
+    pub(in crate::redis) cursors: Cursors,
     pub(super) common: Common,
     pub(super) lanes: Lanes,
     has_met_shards: Cell<bool>,
@@ -36,17 +38,17 @@ impl User {
         let (client, driver) = builder.build()?;
         common.executor.spawn(driver).detach();
         let scripts = common.runs_scripts.then(Scripts::default);
-        let (lanes, has_met_shards, refused) = Default::default();
-        Ok(Rc::new(Self { client, scripts, common: common.clone(), lanes, has_met_shards, refused }))
+        let (cursors, lanes, has_met_shards, refused) = Default::default();
+        Ok(Rc::new(Self { client, scripts, cursors, common: common.clone(), lanes, has_met_shards, refused }))
     }
 
     pub(super) fn is_sharded(&self) -> bool {
         self.has_met_shards.get() || !self.client.handle.routing.router.is_plain()
     }
 
-    /// Notes that the cluster is sharded, and returns whether that is news.
-    pub(super) fn learn_of_shards(&self) -> bool {
-        !self.has_met_shards.replace(true)
+    /// Notes that the cluster is sharded.
+    pub(super) fn learn_of_shards(&self) {
+        self.has_met_shards.set(true);
     }
 
     /// Notes how a call has failed.

@@ -119,3 +119,21 @@ fn a_write_that_may_have_happened_is_unknown_and_nothing_after_it_overtakes_it()
         ":0"
     );
 }
+
+#[test]
+fn a_command_that_comes_while_an_earlier_one_waits_in_vain_is_answered() {
+    let mut cluster = crate::shards::builder(1).start().unwrap();
+    let (face, node) = (impatient(&cluster, "500ms"), cluster.leader().unwrap());
+    let (mut raw, mut other) = (face.connect(), face.connect());
+    cluster.pause(node).unwrap();
+    raw.send("SET first 1\r\n");
+    // Each `INFO` counts itself, so one more shows that the face has taken the write.
+    let mut asked = 0;
+    wait_for("the face has taken the write", || {
+        asked += 1;
+        other.ask("INFO stats").contains(&format!("processed:{}\\r", asked + 1)).then_some(())
+    });
+    raw.send("SET second 1\r\n");
+    assert!(raw.reply().starts_with("-UN") && raw.reply().starts_with("-UN"));
+    cluster.resume(node).unwrap();
+}

@@ -27,6 +27,11 @@ fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() 
         let replies = Face::start(&shards[0], &[]).connect().ask(commands);
         assert_eq!(kinds(&replies).last(), Some(&"-CROSSSLOT"), "{commands}: {replies}");
     }
+    // Nor does it when several connections begin at once.
+    let face = Face::start(&shards[0], &[]);
+    let mut several: Vec<_> = (0..8).map(|_| face.connect()).collect();
+    several.iter_mut().zip(0..).for_each(|(raw, at)| raw.send(format!("DEL a{at} b{at} c{at}\r\n")));
+    several.iter_mut().for_each(|raw| assert_eq!(raw.reply(), ":0"));
     let face = Face::start(&shards[1], &["--allow-flush"]);
     let mut raw = face.connect();
     assert_eq!(raw.ask(&each("SET # # ; APPEND # x").join(" ; ")), each("+OK ; :4").join(" ; "));

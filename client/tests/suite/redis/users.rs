@@ -26,6 +26,8 @@ fn a_connection_has_the_rights_of_the_user_that_it_has_logged_in_as() {
     {
         assert!(face.connect().ask(&format!("{login} ; SET app:a 1")).ends_with(" ; +OK"));
     }
+    let early = face.connect().ask(&format!("PING ; AUTH {app} ; GET app:a"));
+    assert_eq!(kinds(&early), ["-NOAUTH", "+OK", "$1"]);
     let url = format!("redis://app:{secret}@{}", face.address);
     assert_eq!(redis::Client::open(url).unwrap().get_connection().unwrap().get("app:a"), Ok(1));
 
@@ -37,6 +39,9 @@ fn a_connection_has_the_rights_of_the_user_that_it_has_logged_in_as() {
     assert!(replies.contains("quorate users allow app --write other"));
     let replies = raw.ask(r#"MULTI ; DEL app:a ; DEL other ; SET other 1 ; EXEC ; EVAL "return redis.pcall('GET', 'other')" 0 ; GET app:a"#);
     assert_eq!(kinds(&replies)[4..], ["-NOPERM", "-NOPERM", "$3"]);
+    let page = face.connect().ask(&format!("AUTH {root} ; MSET x 1 y 1 ; SCAN 0 COUNT 1"));
+    let cursor = page.split(['$', ' ']).find(|word| word.parse::<u64>().is_ok()).unwrap();
+    assert!(raw.ask(&format!("SCAN {cursor} MATCH app:*")).starts_with("-ERR invalid cursor"));
     let digest = raw.ask("SCRIPT LOAD 'return 1'");
     assert_eq!(face.connect().ask(&format!("AUTH {root} ; SCRIPT EXISTS {}", &digest[1..])), "+OK ; *[:0]");
     assert_eq!(kinds(&raw.ask(&format!("RESET ; GET app:a ; AUTH {app}"))), ["+RESET", "-NOAUTH", "+OK"]);
