@@ -1,7 +1,7 @@
 //! What spans the shards of a cluster. A cluster that was never divided needs none of it.
 //!
 //! The [`Router`] sends each call to the shard that owns its keys, [`Legs`] follow the slots of a watch,
-//! [`merge`] makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards and the
+//! [`merge()`] makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards and the
 //! clock only through a [`Network`], so the server's simulator runs the same code as applications.
 
 pub(crate) mod clusters;

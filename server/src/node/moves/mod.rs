@@ -88,7 +88,9 @@ impl Moves {
         }
         writes.acknowledgements.wait(index, requester, 0);
         if releases {
-            // The writes that have waited come after the release now, and are sent on to the target.
+            // The writes that have waited come after the release now, and are sent on to the target. No page may
+            // follow, as watches go on at the target from its last one.
+            turn.base.storage.store.end_copy();
             self.hold.end(&mut turn.base.storage.store);
         }
         Ok(())

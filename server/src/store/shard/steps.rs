@@ -176,8 +176,9 @@ impl Store {
                 Some(record) => self.put(hash, key, record),
                 None => self.remove(hash, key),
             };
-            standing.loaded = self.applied;
         }
+        // Also after an empty page: a key may have been deleted at the source before the copy has reached it.
+        standing.loaded = self.applied;
     }
 
     fn sweep(&mut self, standing: &mut Standing) {

@@ -293,3 +293,16 @@ fn the_walk_ends_although_a_queue_grows_faster_than_it_is_copied() {
     assert_eq!((first.store.application_keys(), second.store.application_keys()), (9, 9));
     assert!((0..300).all(|at| first.store.get(&key(at)) == second.store.get(&key(at))));
 }
+
+#[test]
+fn a_target_has_not_owned_slots_before_their_last_page_even_if_that_is_empty() {
+    let (mut first, mut second) = two();
+    let id = begin(&mut first, &mut second);
+    let expected = second.index;
+    first.write(None, Mutation::Delete { key: KEY });
+    let ticket = release(&mut first, &mut second, id);
+    let loaded = second.index;
+    second.step(Step::Take(ticket));
+    assert!(!second.shard().has_owned(&slots(), expected), "a watch from there would miss the delete");
+    assert!(second.shard().has_owned(&slots(), loaded));
+}
