@@ -34,6 +34,10 @@ pub(super) const REPLY_TOO_LARGE: Reply = said(
     "ERR the reply is too large, so nothing was written: it may have 64 MiB, or less while other connections hold much \
      memory",
 );
+pub(super) const LOCAL_TOO_LARGE: Reply = said(
+    "ERR SCRIPT, CONFIG, INFO and their like may have 1 MiB in a transaction, with their replies, so nothing was \
+     written: send them before it",
+);
 
 pub(super) fn arity(name: &str) -> Reply {
     Reply::error(format!("ERR wrong number of arguments for '{name}' command"))

@@ -87,9 +87,11 @@ pub(super) fn scan(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
     let mut page = Vec::new();
     if let Some(fields) = overlay.hash(&command[1])? {
         let options = ScanOptions::new(&command[3..], true)?;
-        for (name, value) in fields.iter().filter(|(name, _)| options.pattern.matches(name)) {
-            page.push(Reply::Bulk(name.clone()));
-            page.extend(options.has_values.then(|| Reply::Bulk(value.clone())));
+        for (name, value) in fields {
+            if options.pattern.matches(name)? {
+                page.push(Reply::Bulk(name.clone()));
+                page.extend(options.has_values.then(|| Reply::Bulk(value.clone())));
+            }
         }
     }
     Ok(Reply::Array(vec![Reply::bulk("0"), Reply::Array(page)]))

@@ -83,11 +83,11 @@ pub(super) static TABLE: &[Spec] = table! {
     "incrbyfloat", 3, One, Changes(strings::add_fraction);
     "append", 3, One, Changes(strings::append);
     "strlen", 2, One, Reads(strings::length);
-    "getrange", 4, One, Reads(strings::get_range);
+    "getrange" | "substr", 4, One, Reads(strings::get_range);
     "setrange", 4, One, Changes(strings::set_range);
 
     "del" | "unlink", -2, All, Changes(keys::delete);
-    "exists", -2, All, Reads(keys::exists);
+    "exists" | "touch", -2, All, Reads(keys::exists);
     "type", 2, One, Reads(keys::type_of);
     "rename" | "renamenx", 3, Two, Changes(keys::rename);
     "expire" | "pexpire" | "expireat" | "pexpireat", -3, One, Changes(expiry::expire);

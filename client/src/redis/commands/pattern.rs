@@ -1,25 +1,30 @@
 //! The patterns of `KEYS` and `MATCH`, and the other options of scans.
 
-use std::ops::RangeInclusive;
+use std::cell::Cell;
 
 use super::{integer, one_of};
 use crate::redis::errors::SYNTAX;
 use crate::redis::resp::{Bytes, Reply};
 
-/// To match a name takes as many steps as the product of both lengths, at worst.
 const PATTERN_BYTES_MAX: usize = 1024;
 
+/// To match a name can take the product of both lengths in steps. So a pattern earns steps with each byte of a name,
+/// more than an ordinary one needs, and can save only so many of them.
+const STEPS_PER_BYTE: usize = 16;
+const STEPS_MAX: usize = 1 << 23;
+
 /// A pattern with `*`, `?`, `[a-z]`, `[^a]` and `\`.
-pub(in crate::redis) struct Pattern(Vec<Part>);
+pub(in crate::redis) struct Pattern {
+    parts: Vec<Part>,
+    steps_left: Cell<usize>,
+}
 
 #[derive(PartialEq, Eq)]
 enum Part {
     Byte(u8),
-    /// One byte that is in one of the ranges, or in none of them.
-    Class {
-        ranges: Vec<RangeInclusive<u8>>,
-        is_negated: bool,
-    },
+    /// Says for each byte whether it is taken.
+    Class(Box<[bool; 256]>),
+    AnyByte,
     Anything,
 }
 
@@ -32,9 +37,11 @@ impl Pattern {
         loop {
             let part;
             (part, text) = match text {
-                [] => return Ok(Self(parts)),
-                [b'*', rest @ ..] => (Part::Anything, rest),
-                [b'?', rest @ ..] => (Part::Class { ranges: Vec::new(), is_negated: true }, rest),
+                [] => return Ok(Self { parts, steps_left: STEPS_MAX.into() }),
+                [b'*', rest @ ..] => {
+                    (Part::Anything, &rest[rest.iter().take_while(|byte| **byte == b'*').count()..])
+                }
+                [b'?', rest @ ..] => (Part::AnyByte, rest),
                 [b'[', b'^', rest @ ..] => class(rest, true),
                 [b'[', rest @ ..] => class(rest, false),
                 [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (Part::Byte(*byte), rest),
@@ -45,21 +52,31 @@ impl Pattern {
 
     /// What all names that match begin with.
     pub(in crate::redis) fn prefix(&self) -> Vec<u8> {
-        self.0.iter().map_while(|part| if let Part::Byte(byte) = part { Some(*byte) } else { None }).collect()
+        self.parts
+            .iter()
+            .map_while(|part| if let Part::Byte(byte) = part { Some(*byte) } else { None })
+            .collect()
     }
 
-    pub(in crate::redis) fn matches(&self, name: &[u8]) -> bool {
+    pub(in crate::redis) fn matches(&self, name: &[u8]) -> Result<bool, Reply> {
+        self.steps_left.update(|left| STEPS_MAX.min(left + STEPS_PER_BYTE * name.len()));
         // After a mismatch, only the last `*` has to take one more byte.
         let (mut part, mut at, mut retry) = (0, 0, None);
         while let Some(byte) = name.get(at) {
-            match (self.0.get(part), retry) {
+            let Some(left) = self.steps_left.get().checked_sub(1) else {
+                return Err(Reply::error(
+                    "ERR the pattern takes too long to match: shorten what follows its *",
+                ));
+            };
+            self.steps_left.set(left);
+            match (self.parts.get(part), retry) {
                 (Some(Part::Anything), _) => (part, retry) = (part + 1, Some((part, at + 1))),
                 (Some(one), _) if one.takes(byte) => (part, at) = (part + 1, at + 1),
                 (_, Some(retry)) => (part, at) = retry,
-                (_, None) => return false,
+                (_, None) => return Ok(false),
             }
         }
-        self.0[part..].iter().all(|part| *part == Part::Anything)
+        Ok(self.parts[part..].iter().all(|part| *part == Part::Anything))
     }
 }
 
@@ -67,25 +84,23 @@ impl Part {
     fn takes(&self, byte: &u8) -> bool {
         match self {
             Self::Byte(own) => own == byte,
-            Self::Class { ranges, is_negated } => {
-                ranges.iter().any(|range| range.contains(byte)) != *is_negated
-            }
-            Self::Anything => true,
+            Self::Class(taken) => taken[usize::from(*byte)],
+            Self::AnyByte | Self::Anything => true,
         }
     }
 }
 
 /// Reads a class after its `[`, and returns the rest of the pattern.
 fn class(mut text: &[u8], is_negated: bool) -> (Part, &[u8]) {
-    let mut ranges = Vec::new();
+    let mut taken = Box::new([is_negated; 256]);
     loop {
         let (from, to, rest) = match text {
             [b'\\', byte, rest @ ..] => (byte, byte, rest),
-            [b']', rest @ ..] | rest @ [] => return (Part::Class { ranges, is_negated }, rest),
+            [b']', rest @ ..] | rest @ [] => return (Part::Class(taken), rest),
             [from, b'-', to, rest @ ..] => (from, to, rest),
             [byte, rest @ ..] => (byte, byte, rest),
         };
-        ranges.push(*from.min(to)..=*from.max(to));
+        taken[usize::from(*from.min(to))..=usize::from(*from.max(to))].fill(!is_negated);
         text = rest;
     }
 }
@@ -138,6 +153,7 @@ mod tests {
     fn a_pattern_matches_as_in_redis() {
         for (text, prefix, matching, others) in [
             ("*", "", &["", "a"][..], &[][..]),
+            ("a***b**", "a", &["ab", "axbx"], &["a"]),
             ("h?llo", "h", &["hello"], &["hllo", "heello"]),
             ("a*b*c", "a", &["abc", "abcbc", "axxbxxc"], &["abcx", "ac"]),
             ("[^a-c]x", "", &["dx"], &["bx", "x"]),
@@ -147,14 +163,22 @@ mod tests {
             ("a\\", "a\\", &["a\\"], &["a"]),
         ] {
             assert_eq!(pattern(text).prefix(), prefix.as_bytes());
-            assert!(matching.iter().all(|name| pattern(text).matches(name.as_bytes())), "{text}");
-            assert!(!others.iter().any(|name| pattern(text).matches(name.as_bytes())), "{text}");
+            assert!(matching.iter().all(|name| pattern(text).matches(name.as_bytes()).unwrap()), "{text}");
+            assert!(!others.iter().any(|name| pattern(text).matches(name.as_bytes()).unwrap()), "{text}");
         }
     }
 
     #[test]
     fn a_pattern_of_many_stars_ends_and_a_longer_one_is_refused() {
-        assert!(!pattern(&("a*".repeat(500) + "b")).matches(&[b'a'; 4096]));
+        assert!(!pattern(&("a*".repeat(500) + "b")).matches(&[b'a'; 4096]).unwrap());
         assert!(Pattern::new(&[b'a'; PATTERN_BYTES_MAX + 1]).is_err());
+    }
+
+    #[test]
+    fn an_ordinary_pattern_never_runs_out_of_steps_and_a_costly_one_does() {
+        let (ordinary, costly) = (pattern("*aaaa[b-z]*"), pattern(&format!("*{}b", "a".repeat(1000))));
+        assert!((0..1000).all(|_| ordinary.matches(&[b'a'; 4096]) == Ok(false)));
+        let found = [(); 3].map(|()| costly.matches(&[b'a'; 4096]).ok());
+        assert_eq!(found, [Some(false), Some(false), None]);
     }
 }

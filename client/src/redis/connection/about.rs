@@ -16,6 +16,9 @@ pub(super) const REDIS_VERSION: &str = "7.2.0";
 /// The longest name of a connection.
 const NAME_BYTES_MAX: usize = 1024;
 
+/// The most patterns in one `CONFIG GET`.
+const PATTERNS_MAX: usize = 64;
+
 /// The settings of Redis that tools ask for, and that have a true value here.
 const CONFIGURATION: [(&str, &str); 7] = [
     ("appendonly", "yes"),
@@ -49,7 +52,8 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
         "unwatch" => return Ok(Reply::OK),
         "info" => return Ok(info(session, &command[1..])),
         "command" if command.len() == 1 => return Ok(TABLE.iter().map(describe).collect()),
-        "command" => &["count", "docs", "getkeys", "info", "list"],
+        // Without `DOCS`, redis-cli uses its own help.
+        "command" => &["count", "getkeys", "info", "list"],
         "client" => &["getname", "id", "setinfo", "setname"],
         "script" => &["exists", "flush", "load"],
         "config" => &["get"],
@@ -82,16 +86,19 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
         }
         ("script", "flush", _) => scripts.map(|scripts| scripts.flush()).map(|()| Reply::OK),
         ("function", "flush", _) => Ok(Reply::OK), // There are no functions.
+        ("config", "get", patterns) if patterns.len() > PATTERNS_MAX => {
+            Err(Reply::error(format!("ERR CONFIG GET takes at most {PATTERNS_MAX} patterns")))
+        }
         ("config", "get", patterns @ [_, ..]) => {
             let is_named = |name: &str, text: &Bytes| {
-                Pattern::new(&text.to_ascii_lowercase()).is_ok_and(|its| its.matches(name.as_bytes()))
+                Pattern::new(&text.to_ascii_lowercase()).and_then(|its| its.matches(name.as_bytes()))
+                    == Ok(true)
             };
             let named =
                 CONFIGURATION.iter().filter(|(name, _)| patterns.iter().any(|text| is_named(name, text)));
             Ok(Reply::Map(named.map(|(name, value)| (Reply::bulk(*name), Reply::bulk(*value))).collect()))
         }
         ("command", "count", []) => Ok(TABLE.len().into()),
-        ("command", "docs", _) => Ok(Reply::Map(Vec::new())),
         ("command", "list", []) => Ok(TABLE.iter().map(|spec| Reply::bulk(spec.name)).collect()),
         ("command", "info", []) => Ok(TABLE.iter().map(describe).collect()),
         ("command", "info", names) if names.len() <= 1024 => {
@@ -169,14 +176,21 @@ fn info(session: &Session<'_>, wanted: &[Bytes]) -> Reply {
 /// sent to an address that it may not reach.
 pub(super) async fn cluster(client: &Client, peer: Peer, command: &Command) -> Result<Reply, Failure> {
     client.shards().map().await?.ok_or(Reply::error("ERR This instance has cluster support disabled"))?;
-    let name = subcommand(command, &["keyslot", "shards", "slots"])?;
-    let (host, port) =
-        (Reply::bulk(peer.local.ip().to_canonical().to_string()), Reply::Integer(peer.local.port().into()));
-    let (id, slots) = (Reply::bulk("0".repeat(40)), [0, SLOTS - 1].map(|slot| Reply::Integer(slot.into())));
+    let name = subcommand(command, &["info", "keyslot", "nodes", "shards", "slots"])?;
+    let (host, port, id, last) =
+        (peer.local.ip().to_canonical(), peer.local.port(), "0".repeat(40), SLOTS - 1);
+    let line = format!("{id} {host}:{port}@0 myself,master - 0 0 0 connected 0-{last}\n");
+    let (host, port) = (Reply::bulk(host.to_string()), Reply::Integer(port.into()));
+    let (id, slots) = (Reply::bulk(id), [0, last].map(|slot| Reply::Integer(slot.into())));
     let map = |pairs: Vec<(&'static str, Reply)>| {
         Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
     };
     match (name, &command[2..]) {
+        ("info", []) => Ok(Reply::Text(format!(
+            "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\n\
+             cluster_slots_fail:0\r\ncluster_known_nodes:1\r\ncluster_size:1\r\n"
+        ))),
+        ("nodes", []) => Ok(Reply::Text(line)),
         ("keyslot", [key]) => Ok(Reply::Integer(slot_of(key).unwrap_or(0).into())),
         ("slots", []) => {
             Ok(Reply::Array(vec![slots.into_iter().chain([Reply::Array(vec![host, port, id])]).collect()]))

@@ -33,8 +33,15 @@ fn entries(client: &Client, range: KeyRange, items_per_page: usize) -> Entries {
     client.scan(range).keys_only().items_per_page(items_per_page).entries()
 }
 
-fn matches(pattern: &Pattern, entry: &Entry) -> bool {
-    pattern.matches(&entry.key) && !is_reserved(&entry.key)
+/// The keys of the entries that match.
+fn matching(pattern: &Pattern, entries: impl IntoIterator<Item = Entry>) -> Result<Vec<Reply>, Reply> {
+    let mut keys = Vec::new();
+    for Entry { key, .. } in entries {
+        if !is_reserved(&key) && pattern.matches(&key)? {
+            keys.push(Reply::bulk(key));
+        }
+    }
+    Ok(keys)
 }
 
 async fn scan(user: &User, command: &Command) -> Result<Reply, Failure> {
@@ -47,11 +54,9 @@ async fn scan(user: &User, command: &Command) -> Result<Reply, Failure> {
     let page = entries(&user.client, range, count).next_page().await.transpose()?;
     let (found, more) = page.map_or((Vec::new(), false), |page| (page.entries, page.more));
     let next = found.last().filter(|_| more).map_or(0, |last| user.cursors.add(before, last.key.clone()));
-    let is_wanted = |entry: &Entry| {
-        matches(&pattern, entry) && of_type.is_none_or(|name| is(name, type_name(entry.kind)))
-    };
-    let keys = found.into_iter().filter(is_wanted).map(|entry| Reply::bulk(entry.key)).collect();
-    Ok(Reply::Array(vec![Reply::bulk(next.to_string()), keys]))
+    let is_wanted = |entry: &Entry| of_type.is_none_or(|name| is(name, type_name(entry.kind)));
+    let keys = matching(&pattern, found.into_iter().filter(is_wanted))?;
+    Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(keys)]))
 }
 
 async fn keys(face: &Face, client: &Client, pattern: &Pattern) -> Result<Reply, Failure> {
@@ -59,8 +64,7 @@ async fn keys(face: &Face, client: &Client, pattern: &Pattern) -> Result<Reply, 
         (entries(client, starting_with(pattern.prefix()), SCAN_ITEMS_MAX), Vec::new(), 0);
     let mut held = face.counts.hold();
     while let Some(page) = all.next_page().await {
-        let found = page?.entries.into_iter().filter(|entry| matches(pattern, entry));
-        keys.extend(found.map(|entry| Reply::bulk(entry.key)).inspect(|key| bytes += key.weight()));
+        keys.extend(matching(pattern, page?.entries)?.into_iter().inspect(|key| bytes += key.weight()));
         held.set(bytes);
         if bytes > face.counts.room() {
             return Err(REPLY_TOO_LARGE.into());

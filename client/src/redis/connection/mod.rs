@@ -62,8 +62,9 @@ pub(super) async fn serve(face: &Face, stream: impl AsyncRead + AsyncWrite + Unp
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn converse(&mut self) -> io::Result<()> {
         loop {
-            let pause = self.gather();
-            self.wire.bytes_beside = self.session.bytes_held();
+            let mut bytes = 0;
+            let pause = self.gather(&mut bytes);
+            self.wire.bytes_beside = self.session.bytes_held() + bytes;
             self.wire.deadline = match self.session.user {
                 Some(_) => None,
                 None => self.wire.deadline.or_else(|| Some(Instant::now() + LOGIN_TIME_MAX)),
@@ -73,6 +74,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 self.wire.send_down_to(self.session.room()).await?;
                 self.advance().await;
             }
+            let alone = if let Pause::Alone(command) = &pause { command.weight() } else { 0 };
+            self.wire.bytes_beside = self.session.bytes_held() + alone;
             match pause {
                 Pause::JobIsFull => {}
                 // A new failure has taken the input that came meanwhile.
@@ -101,17 +104,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         }
     }
 
-    /// Moves the commands that have come into the job.
-    fn gather(&mut self) -> Pause {
-        let mut bytes = 0;
-        while self.job.units.len() < UNITS_MAX && bytes < VALUE_BYTES_MAX {
+    /// Moves the commands that have come into the job, and adds their size to `bytes`.
+    fn gather(&mut self, bytes: &mut usize) -> Pause {
+        while self.job.units.len() < UNITS_MAX && *bytes < VALUE_BYTES_MAX {
             let request = match self.wire.next(self.session.command_bytes_max()) {
                 Ok(Some(request)) => request,
                 Ok(None) => return Pause::NeedsInput,
                 Err(error) => return Pause::Broken(error),
             };
-            match self.session.accept(request, &mut bytes) {
-                Accepted::Unit(unit) => self.job.units.push_back(unit),
+            match self.session.accept(request) {
+                Accepted::Unit(unit) => {
+                    *bytes += unit.weight();
+                    self.job.units.push_back(unit);
+                }
                 Accepted::Alone(command) => return Pause::Alone(command),
             }
         }

@@ -8,12 +8,15 @@ use super::{about, key_space};
 use crate::Error;
 use crate::redis::commands::{Action, Command, is};
 use crate::redis::engine::{self, Unit, User, Watched};
-use crate::redis::errors::{COMMAND_TOO_LARGE, NO_AUTH};
+use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH};
 use crate::redis::face::{Face, Peer};
 use crate::redis::resp::{Bytes, Reply, Request, Version};
 
 /// The largest command, and the largest transaction with its watched keys.
 const COMMAND_BYTES_MAX: usize = 16 << 20;
+
+/// For the commands of a transaction that touch no key, and their replies. This also bounds the time to compile scripts.
+const LOCAL_BYTES_MAX: usize = 1 << 20;
 
 /// What a client may hold before it has logged in.
 const STRANGER_BYTES_MAX: usize = 16 << 10;
@@ -86,16 +89,19 @@ impl<'a> Session<'a> {
         self.transaction.bytes
     }
 
-    /// Decides what becomes of a request, and adds its size to `bytes`.
-    pub(super) fn accept(&mut self, request: Request, bytes: &mut usize) -> Accepted {
+    /// Decides what becomes of a request.
+    pub(super) fn accept(&mut self, request: Request) -> Accepted {
         self.face.counts.commands.update(|count| count + 1);
         let is_exec = matches!(&request, Request::Command(words) if is(&words[0], "exec"));
         let command = match request {
             Request::Command(words) => Command::new(words),
-            Request::TooLarge => Err(if self.user.is_some() { COMMAND_TOO_LARGE } else { NO_AUTH }),
+            Request::TooLarge(name) => {
+                // One without a name may have been a `WATCH`, too.
+                self.transaction.is_unguarded |= name.is_none_or(|name| is(&name, "watch"));
+                Err(if self.user.is_some() { COMMAND_TOO_LARGE } else { NO_AUTH })
+            }
         };
         let accepted = command.and_then(|command| {
-            *bytes += command.weight();
             self.check_login(&command)?;
             self.place(command)
         });
@@ -153,17 +159,18 @@ impl<'a> Session<'a> {
             return Unit::Said(Reply::NullArray);
         }
         // These commands touch no key. They are answered now, as the others may have to run several times.
-        let mut room = self.command_bytes_max();
+        let mut room = LOCAL_BYTES_MAX;
         let units = queued.into_iter().flatten().map(|command| match command.spec.action {
-            Action::Local if room == 0 => Unit::Said(COMMAND_TOO_LARGE),
             Action::Local => {
                 let (Ok(reply) | Err(reply)) = about::answer(self, &command);
-                room = room.saturating_sub(reply.weight());
-                Unit::Said(reply)
+                room = room.checked_sub(command.weight() + reply.weight()).ok_or(LOCAL_TOO_LARGE)?;
+                Ok(Unit::Said(reply))
             }
-            _ => Unit::Command(command),
+            _ => Ok(Unit::Command(command)),
         });
-        Unit::Transaction((watched, units.collect()).into())
+        units
+            .collect::<Result<_, _>>()
+            .map_or_else(Unit::Said, |units| Unit::Transaction((watched, units).into()))
     }
 
     /// Answers a command that is part of no group. `failure` is what its calls to the cluster end with, if that is known.

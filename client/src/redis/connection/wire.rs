@@ -54,7 +54,7 @@ pub(super) struct Wire<'a, S> {
     /// TLS may keep bytes that it has taken.
     needs_flush: bool,
     stopping: EventListener,
-    /// What the session holds, and what the whole connection has last added to the count of the face.
+    /// What the session and the job hold, and what the whole connection has last added to the count of the face.
     pub(super) bytes_beside: usize,
     held: Held<'a>,
     /// When the connection ends, if the client has not logged in by then.

@@ -56,6 +56,18 @@ impl Unit {
     pub(super) fn may_write(&self) -> bool {
         self.commands().any(Command::may_write)
     }
+
+    /// The memory that the unit takes.
+    pub(in crate::redis) fn weight(&self) -> usize {
+        match self {
+            Self::Said(reply) => reply.weight(),
+            Self::Command(command) => command.weight(),
+            Self::Transaction(transaction) => {
+                let watched = transaction.0.keys().map(|key| size_of::<Bytes>() + key.len());
+                watched.chain(transaction.1.iter().map(Self::weight)).sum()
+            }
+        }
+    }
 }
 
 /// How many of the first units stay within one slot. The first always counts.

@@ -33,7 +33,8 @@ pub enum Request {
     /// The name of a command, and its arguments.
     Command(Vec<Bytes>),
     /// A word or the whole command is over its limit. This is known before its bytes come, which are then skipped.
-    TooLarge,
+    /// Holds the name of the command, if that has come by then.
+    TooLarge(Option<Bytes>),
 }
 
 /// The bytes are not RESP, so nothing after them can be read. The words are those of Redis.
@@ -97,7 +98,7 @@ impl Parser {
         let bytes = words_left.saturating_mul(ARGUMENT_OVERHEAD_BYTES);
         *input = rest;
         *self = Self { bytes, words_left, is_skipping: bytes > bytes_max, ..Self::default() };
-        Ok(self.is_skipping.then_some(Request::TooLarge))
+        Ok(self.is_skipping.then_some(Request::TooLarge(None)))
     }
 
     fn word(&mut self, input: &mut &[u8], bytes_max: usize) -> Result<Option<Request>, ProtocolError> {
@@ -108,9 +109,10 @@ impl Parser {
         let length = length.filter(|length| (0..=SKIPPED_BYTES_MAX).contains(length));
         let length = length.ok_or_else(|| broken("invalid bulk length"))? as usize;
         if self.is_skipping || length > VALUE_BYTES_MAX || self.bytes + length > bytes_max {
-            (*input, self.bytes_to_skip, self.words) = (rest, length + 2, Vec::new());
+            let name = mem::take(&mut self.words).into_iter().next();
+            (*input, self.bytes_to_skip) = (rest, length + 2);
             self.words_left -= 1;
-            return Ok((!mem::replace(&mut self.is_skipping, true)).then_some(Request::TooLarge));
+            return Ok((!mem::replace(&mut self.is_skipping, true)).then_some(Request::TooLarge(name)));
         }
         let Some((word, rest)) = rest.split_at_checked(length + 2) else { return Ok(None) };
         let word = word.strip_suffix(b"\r\n").ok_or_else(|| broken("a bulk is longer than its length"))?;

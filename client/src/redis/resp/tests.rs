@@ -123,7 +123,9 @@ fn commands_are_found_as_they_were_sent_unless_they_are_too_large() {
             let words: Vec<_> = (0..random.usize(1..6)).map(|_| noise(&mut random, 40)).collect();
             let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
             let size: usize = words.iter().map(|word| word.len() + ARGUMENT_OVERHEAD_BYTES).sum();
-            expected.push(if size <= bytes_max { asked(&words) } else { Request::TooLarge });
+            let has_name = words.len() * ARGUMENT_OVERHEAD_BYTES + words[0].len() <= bytes_max;
+            let name = has_name.then(|| words[0].to_vec().into());
+            expected.push(if size <= bytes_max { asked(&words) } else { Request::TooLarge(name) });
             command(&words, &mut bytes);
         }
         let (found, error, _) = requests(&bytes, bytes_max, || random.usize(1..30));
@@ -192,16 +194,19 @@ fn what_is_no_request_is_refused_in_the_words_of_redis() {
 
 #[test]
 fn a_command_over_a_limit_is_refused_before_its_bytes_come_and_none_is_kept() {
-    for start in ["*2147483647\r\n", "*2\r\n$1\r\na\r\n$536870912\r\n"] {
-        assert_eq!(requests(start.as_bytes(), 4 << 20, whole), (vec![Request::TooLarge], None, 0));
+    for (start, name) in [("*2147483647\r\n", None), ("*2\r\n$1\r\na\r\n$536870912\r\n", Some("a".into()))] {
+        assert_eq!(requests(start.as_bytes(), 4 << 20, whole), (vec![Request::TooLarge(name)], None, 0));
     }
     let (value, ping) = (vec![b'x'; VALUE_BYTES_MAX + 1], sent(&[b"PING"]));
     let bytes = [sent(&[b"SET", &value, &value]), sent(&[&b"k"[..]; 20_000]), ping].concat();
     let (found, error, left_max) = requests(&bytes, 100_000, || 1000);
-    assert_eq!((found, error), (vec![Request::TooLarge, Request::TooLarge, asked(&[b"PING"])], None));
+    assert_eq!(
+        (found, error),
+        (vec![Request::TooLarge(Some("SET".into())), Request::TooLarge(None), asked(&[b"PING"])], None)
+    );
     assert!(left_max < 32, "{left_max}");
     assert!(requests(&sent(&[&value[1..]]), NO_LIMIT, whole).0 == [asked(&[&value[1..]])]);
-    assert_eq!(requests(&sent(&[&value]), NO_LIMIT, whole).0, [Request::TooLarge]);
+    assert_eq!(requests(&sent(&[&value]), NO_LIMIT, whole).0, [Request::TooLarge(None)]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::thread;
 
 use quorate_client::blocking::Wait;
+use quorate_client::limits::VALUE_BYTES_MAX;
 
 use super::{Face, kinds, small};
 use crate::shards::{builder, connect};
@@ -83,6 +84,14 @@ fn exec_is_aborted_after_a_watch_that_has_failed() {
     let (_cluster, face) = small(&[]);
     let replies = face.connect().ask("WATCH a '' ; MULTI ; SET a 1 ; EXEC ; MULTI ; EXISTS a ; EXEC");
     assert_eq!(kinds(&replies), ["-ERR", "+OK", "+QUEUED", "*-1", "+OK", "+QUEUED", "*[:0]"]);
+    // The second has too many words, which is known before its name.
+    let (mut raw, long) = (face.connect(), "k".repeat(VALUE_BYTES_MAX + 1));
+    for (name, keys, outcome) in
+        [("WATCH", vec![&*long], "*-1"), ("WATCH", vec![""; 1 << 19], "*-1"), ("GET", vec![&long], "*[+OK]")]
+    {
+        assert!(raw.call(&[vec![name], keys].concat()).starts_with("-ERR the command is too large"));
+        assert_eq!(raw.ask("MULTI ; SET a 1 ; EXEC"), format!("+OK ; +QUEUED ; {outcome}"));
+    }
 }
 
 #[test]

@@ -80,6 +80,31 @@ fn mget_exists_and_del_take_more_than_one_request_of_the_store_does() {
     }
 }
 
+#[test]
+fn a_pattern_that_takes_too_many_steps_is_refused_by_each_scan() {
+    let (_cluster, face) = small(&[]);
+    let (mut raw, pattern) = (face.connect(), format!("*{}b", "a".repeat(1000)));
+    for name in (0..3).map(|at| format!("{at:a>KEY_BYTES_MAX$}")) {
+        assert_eq!(raw.ask(&format!("SET {name} 1 ; HSET h {name} 1")), "+OK ; :1");
+    }
+    for scan in ["KEYS", "SCAN 0 MATCH", "HSCAN h 0 MATCH"] {
+        assert!(
+            raw.ask(&format!("{scan} {pattern}")).starts_with("-ERR the pattern takes too long"),
+            "{scan}"
+        );
+    }
+}
+
+#[test]
+fn a_transaction_that_loads_too_many_scripts_writes_nothing() {
+    let (_cluster, face) = small(&[]);
+    let (mut raw, load) = (face.connect(), format!(" ; SCRIPT LOAD --{}", "x".repeat(50_000)));
+    for (count, outcome, exists) in [(21, "-ERR", ":0"), (20, "*[+OK", ":1")] {
+        let replies = raw.ask(&format!("MULTI ; SET a 1{} ; EXEC ; EXISTS a", load.repeat(count)));
+        assert_eq!(kinds(&replies)[count + 2..], [outcome, exists]);
+    }
+}
+
 /// Libraries write a whole pipeline before they read the first reply.
 #[test]
 fn a_long_pipeline_is_answered_in_order_although_its_client_reads_only_at_the_end() {

@@ -158,6 +158,8 @@ fn what_differs_from_redis_on_purpose_is_refused_with_the_reason() {
         ("SET '' 1", "key"),
         (r#"DEL a "\x00quorate\x00user\x00root""#, "belongs to the cluster"),
         ("WAITAOF 1 0 0", "--durability fsync"),
+        ("COMMAND DOCS", "unknown subcommand"),
+        (&format!("CONFIG GET{}", " *".repeat(65)), "at most 64 patterns"),
     ] {
         let reply = raw.ask(command);
         assert!(reply.starts_with("-ERR") && reply.contains(reason), "{command}: {reply}");

@@ -94,6 +94,21 @@ fn a_face_without_a_node_warns_and_is_alive_but_not_ready() {
 }
 
 #[test]
+fn a_transaction_counts_as_held_memory_until_it_is_answered() {
+    let mut cluster = crate::shards::builder(1).start().unwrap();
+    let (face, http) = with_http(quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]));
+    let (mut raw, node) = (face.connect(), cluster.leader().unwrap());
+    assert_eq!([raw.ask("MULTI"), raw.call(&["SET", "a", &"v".repeat(500_000)])], ["+OK", "+QUEUED"]);
+    cluster.pause(node).unwrap();
+    raw.send("EXEC\r\n");
+    wait_for("the face has taken it", || (metric(&http, "commands_total") == 3).then_some(()));
+    assert!(metric(&http, "held_bytes") > 500_000);
+    cluster.resume(node).unwrap();
+    assert_eq!(raw.reply(), "*[+OK]");
+    assert_eq!(metric(&http, "held_bytes"), 0);
+}
+
+#[test]
 fn a_face_says_so_if_the_cluster_refuses_its_token() {
     let cluster = crate::shards::builder(1).start().unwrap();
     let run = |arguments: &[&str]| quorate(&servers(&cluster), arguments);

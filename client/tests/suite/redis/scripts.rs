@@ -30,6 +30,13 @@ fn a_script_that_finds_its_keys_on_the_way_writes_once() {
 }
 
 #[test]
+fn a_script_cannot_wait_for_copies_of_writes_that_are_not_yet_committed() {
+    let (_cluster, face) = small(&[]);
+    let reply = face.connect().call(&["EVAL", "return redis.call('WAIT', 1, 0)", "0"]);
+    assert!(reply.starts_with("-ERR This Redis command is not allowed from script"), "{reply}");
+}
+
+#[test]
 fn a_loaded_script_runs_by_its_digest_until_it_is_flushed() {
     let (_cluster, face) = small(&[]);
     let mut raw = face.connect();

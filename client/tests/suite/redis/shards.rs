@@ -51,6 +51,11 @@ fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() 
         raw.ask("CLUSTER KEYSLOT a ; CLUSTER SLOTS"),
         format!(":15495 ; *[*[:0 :16383 *[$127.0.0.1 :{port} ${}]]]", "0".repeat(40))
     );
+    assert!(raw.ask("CLUSTER INFO").starts_with(r"$cluster_state:ok\r\ncluster_slots_assigned:16384\r\n"));
+    assert_eq!(
+        raw.ask("CLUSTER NODES"),
+        format!(r"${} 127.0.0.1:{port}@0 myself,master - 0 0 0 connected 0-16383\n", "0".repeat(40))
+    );
 }
 
 #[test]
