@@ -76,6 +76,9 @@ const FOR_EVERY_USER: [&[&str]; 4] = [&["status"], &["members"], &["shards"], &[
 /// The commands that connect to no node.
 const WITHOUT_CLUSTER: [&str; 2] = ["completions", "man"];
 
+/// The commands whose clients bring their own users. `redis/users.rs` tries those without their rights.
+const FOR_OTHERS: [&str; 1] = ["redis"];
+
 /// Returns every command of `quorate`, such as `members add`, as the help lists them.
 fn commands(parent: &[&str]) -> Vec<String> {
     let help = quorate("", &[parent, &["--help"]].concat()).printed();
@@ -114,7 +117,8 @@ fn each_command_is_documented_and_was_tried_without_its_right() {
         command.unwrap_or_else(|| panic!("no such command: {line}")).as_str()
     });
     let free = FOR_EVERY_USER.map(|words| words[..words.len().min(2)].join(" "));
-    let known: BTreeSet<&str> = tried.chain(free.iter().map(String::as_str)).chain(WITHOUT_CLUSTER).collect();
+    let free = free.iter().map(String::as_str).chain(WITHOUT_CLUSTER).chain(FOR_OTHERS);
+    let known: BTreeSet<&str> = tried.chain(free).collect();
     assert_eq!(known, commands.iter().map(String::as_str).collect::<BTreeSet<_>>());
 }
 
