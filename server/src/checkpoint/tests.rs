@@ -387,7 +387,7 @@ fn with_header(directory: &Path, change: impl FnOnce(&mut [u8])) {
 
 #[test]
 fn another_version_is_refused_and_not_passed_over() {
-    for version in [2, 6] {
+    for version in [2, 7] {
         let directory = TempDir::new().unwrap();
         write(directory.path(), 10, &small_state(9));
         write(directory.path(), 20, &small_state(19));
