@@ -183,7 +183,16 @@ mod model;
 #[doc(hidden)]
 pub mod redis;
 #[doc(hidden)]
+pub mod regions;
+#[doc(hidden)]
 pub mod shards;
+
+/// Replication without a leader. It promises less than the ordinary [`Client`], so it stands apart.
+pub mod leaderless {
+    pub use crate::api::regions::Leaderless;
+    #[doc(inline)]
+    pub use crate::regions::{Found, Mode, Stored};
+}
 
 pub use api::Data;
 pub use api::blocking;
@@ -196,6 +205,7 @@ pub use api::increment::{Increment, IncrementError};
 pub use api::lock::{Held, Holder, Holders, Lock, LockGuard};
 pub use api::range::{KeyRange, exactly, prefix, starting_with};
 pub use api::read::GetCall;
+pub use api::regions::{Exchanged, RegionReport, Regions};
 pub use api::scan::{Entries, Scan};
 pub use api::shards::{Repaired, Shards};
 pub use api::table::{self, Table};
@@ -220,7 +230,9 @@ pub use quorate_protocol::response::{Obstacle, Receipt, Refusal, Role, SessionEr
 pub use quorate_protocol::{
     Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, MemberRole, Members,
 };
-pub use quorate_protocol::{Durability, Incarnation, Index, NodeId, NodeSet, Quorums, Term, limits, shard};
+pub use quorate_protocol::{
+    Durability, Incarnation, Index, NodeId, NodeSet, Quorums, Term, limits, region, shard,
+};
 #[doc(inline)]
 pub use shards::plan::PlannedMove;
 #[doc(inline)]

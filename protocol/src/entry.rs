@@ -47,6 +47,9 @@ const TIMED_WRITE: u8 = 0;
 /// The second payload byte of an entry with [`extension::Payload::Shard`].
 const SHARD: u8 = 2;
 
+/// The second payload byte of an entry with [`extension::Payload::Region`].
+const REGION: u8 = 3;
+
 /// What an entry does.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Payload<'a> {
@@ -166,6 +169,12 @@ impl<'a> Entry<'a> {
     pub fn shard_step(&self) -> Option<shard::Step> {
         let [MARK, SHARD, step @ ..] = self.bytes.get(HEADER_BYTES..)? else { return None };
         parse(step).ok()
+    }
+
+    /// Like [`shard_step`](Self::shard_step), for an [`extension::Payload::Region`].
+    pub fn region_step(&self) -> Option<crate::region::Step> {
+        let [MARK, REGION, rest @ ..] = self.bytes.get(HEADER_BYTES..)? else { return None };
+        parse(rest).ok().map(|(_, step): (Timestamp, _)| step)
     }
 
     /// Like [`write`](Self::write), and also for the writes of [`extension::Payload`]. The bytes are those of an

@@ -40,6 +40,7 @@ mod ids;
 pub mod limits;
 mod message;
 pub mod peer;
+pub mod region;
 pub mod request;
 pub mod response;
 mod settings;
@@ -72,6 +73,6 @@ pub const CONFIGURATION_VERSION: u16 = 6;
 /// earlier version are accepted until the log has such an entry.
 pub const STEPS_VERSION: u16 = 8;
 
-/// The first protocol version whose replicas know the log entries of [`shard::Step`]. Replicas with an earlier
-/// version are accepted until the log has such an entry.
+/// The first protocol version whose replicas know the log entries of [`shard::Step`] and [`region::Step`]. Replicas
+/// with an earlier version are accepted until the log has such an entry.
 pub const SHARDS_VERSION: u16 = 9;

@@ -13,6 +13,7 @@ pub(crate) mod lock;
 pub(crate) mod range;
 pub(crate) mod read;
 mod readable;
+pub(crate) mod regions;
 pub(crate) mod scan;
 pub(crate) mod shards;
 pub(crate) mod steps;

@@ -15,6 +15,7 @@ pub(crate) const OUT_OF_REACH: &str = "advertises an address that cannot be reac
 
 /// How an error begins that names its shard.
 const OF_SHARD: &str = "shard ";
+const OF_REGION: &str = "region ";
 
 /// Why a call has no result.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -48,7 +49,7 @@ pub enum Error {
     },
     /// The client could not connect to any server before the deadline, or not to the leader, and no server gave
     /// a more specific reason. Nothing was done. Holds the error of the last attempt.
-    #[error("{}{}", if .0.contains(OUT_OF_REACH) || .0.starts_with(OF_SHARD) { "" } else { "no server could be reached within the deadline: " }, .0)]
+    #[error("{}{}", if .0.contains(OUT_OF_REACH) || .0.starts_with(OF_SHARD) || .0.starts_with(OF_REGION) { "" } else { "no server could be reached within the deadline: " }, .0)]
     Unreachable(Arc<str>),
     /// A limit was reached: on requests in flight, on the open writes of a session, or on the bytes that wait
     /// for the socket. If the call was allowed to wait, it has waited until its deadline. Nothing was sent.
@@ -119,6 +120,9 @@ pub enum Why {
     /// The server's answer does not match the request.
     #[error("the server's answer does not fit the request: use matching versions of client and server")]
     BadAnswer,
+    /// Fewer than W members have taken a leaderless write. Holds the reason of one of the others.
+    #[error("too few members have taken the write: {0}")]
+    TooFew(Arc<str>),
 }
 
 /// A write that is in a leader's log but not known to be committed. A later leader may keep or drop it (rule
@@ -176,10 +180,18 @@ impl Error {
 
     /// Says in the message which shard has failed.
     pub(crate) fn of_shard(self, shard: ShardId) -> Self {
+        if shard == 0 { self } else { self.of(format_args!("{OF_SHARD}{shard}")) }
+    }
+
+    /// Says in the message which region has failed.
+    pub(crate) fn of_region(self, name: &str) -> Self {
+        self.of(format_args!("{OF_REGION}{name}"))
+    }
+
+    fn of(self, part: impl Display) -> Self {
         match self.kind() {
-            _ if shard == 0 => self,
-            ErrorKind::Retryable => Self::Unreachable(format!("{OF_SHARD}{shard}: {self}").into()),
-            ErrorKind::Refused => Self::bad_request(format!("{OF_SHARD}{shard}: {self}")),
+            ErrorKind::Retryable => Self::Unreachable(format!("{part}: {self}").into()),
+            ErrorKind::Refused => Self::bad_request(format!("{part}: {self}")),
             ErrorKind::OutcomeUnknown => self,
         }
     }

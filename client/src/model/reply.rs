@@ -198,6 +198,7 @@ pub(crate) enum Reply {
     Warnings(String),
     Health(Box<Health>),
     Shard(Box<shard::Answer>),
+    Region(Box<quorate_protocol::region::Answer>),
     /// A page of some slots, and the last key that it covers if more follow.
     SlotsPage(Box<(EntryPage, Option<Vec<u8>>)>),
 }
@@ -235,6 +236,7 @@ impl Reply {
                 Self::SlotsPage((page, last.map(<[u8]>::to_vec)).into())
             }
             extension::Outcome::Shard(answer) => Self::Shard(answer.into()),
+            extension::Outcome::Region(answer) => Self::Region(answer),
             extension::Outcome::Changes { through, changes } => Self::Changes {
                 through,
                 changes: changes.into_iter().map(Report::of).collect::<Option<_>>()?,

@@ -16,11 +16,11 @@ mod write;
 use serde::{Deserialize, Serialize};
 
 use crate::health::Health;
-use crate::limits;
 use crate::message::bounded;
 use crate::request::{Consistency, Range, SessionSequence, Token, WriteOptions};
 use crate::response::Receipt;
 use crate::shard::{self, Slots};
+use crate::{limits, region};
 
 pub use record::{Change, Event, Item, Record, Timestamp, ValueKind};
 pub use write::{Action, Condition, Expiry, InvalidWrite, Step, Write, WriteResult};
@@ -115,6 +115,8 @@ pub enum Operation<'a> {
         /// The slots that the shard must have owned at that entry.
         owned: Slots,
     },
+    /// Asks about the region, or reads or merges versions of its shared keys.
+    Region(Box<region::Request>),
 }
 
 /// Up to [`limits::BATCH_MUTATIONS_MAX`] keys.
@@ -206,6 +208,8 @@ pub enum Outcome<'a> {
         #[serde(borrow, with = "serde_bytes")]
         last: Option<&'a [u8]>,
     },
+    /// The answer to [`Operation::Region`].
+    Region(Box<region::Answer>),
 }
 
 /// What a log entry does. Replicas never read a clock of their own to apply it: it has the time of its leader.
@@ -235,6 +239,13 @@ pub enum Payload<'a> {
     /// Changes what the shard owns or knows. Only replicas from [`SHARDS_VERSION`](crate::SHARDS_VERSION) on know
     /// this entry.
     Shard(Box<shard::Step>),
+    /// Changes what the region shares or knows. The same replicas know this entry.
+    Region {
+        /// The time of the leader.
+        now: Timestamp,
+        /// The change.
+        step: Box<region::Step>,
+    },
 }
 
 impl Outcome<'_> {

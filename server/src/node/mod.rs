@@ -31,6 +31,7 @@ mod moves;
 mod operation;
 mod reads;
 mod redirects;
+mod regions;
 mod requester;
 mod running;
 mod settings;

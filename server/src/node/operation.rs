@@ -3,7 +3,7 @@
 use quorate_protocol::extension::{self, Keys, Write};
 use quorate_protocol::request::{self, Consistency, Range, Token, WriteOptions};
 use quorate_protocol::shard::{self, Slots};
-use quorate_protocol::{ConfigurationChange, NodeId, SessionId, user};
+use quorate_protocol::{ConfigurationChange, NodeId, SessionId, region, user};
 
 /// What a client asks for. [`request::Operation`] and [`extension::Operation`] explain the variants.
 #[derive(Clone, Debug)]
@@ -44,6 +44,7 @@ pub(super) enum Operation<'a> {
     },
     Configure(ConfigurationChange),
     Shard(Box<shard::Request>),
+    Region(Box<region::Request>),
 }
 
 impl Operation<'_> {
@@ -66,6 +67,8 @@ impl Operation<'_> {
 #[derive(Clone, Debug)]
 pub(super) enum Query<'a> {
     Key(&'a [u8]),
+    /// A shared key with its stamp.
+    Version(Box<[u8]>),
     Keys {
         keys: Vec<&'a [u8]>,
         values: bool,
@@ -123,6 +126,7 @@ impl<'a> From<extension::Request<'a>> for Request<'a> {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn from(extension::Request { id, deadline_ms, operation, .. }: extension::Request<'a>) -> Self {
         use extension::Operation as Sent;
+        let of = |operation| Self { id, deadline_ms, is_extension: true, operation };
         let operation = match operation {
             Sent::Health => Operation::Health,
             Sent::Write { options, write } => Operation::Write { options, write },
@@ -140,8 +144,12 @@ impl<'a> From<extension::Request<'a>> for Request<'a> {
             Sent::Watch { range, after } => Operation::Watch { range, after, owned: None },
             Sent::WatchShard { range, after, owned } => Operation::Watch { range, after, owned: Some(owned) },
             Sent::Shard(request) => Operation::Shard(request.into()),
+            Sent::Region(request) => {
+                let region::Request::Get(key) = *request else { return of(Operation::Region(request)) };
+                Operation::Read { consistency: Consistency::Linearizable, query: Query::Version(key.into()) }
+            }
             _ => unreachable!("the server is built with the same version of the protocol's crate"),
         };
-        Self { id, deadline_ms, is_extension: true, operation }
+        of(operation)
     }
 }

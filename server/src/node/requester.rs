@@ -18,7 +18,7 @@ pub(super) struct Requester {
     pub(super) request: u64,
     pub(super) deadline: Option<Time>,
     /// Whether the client can safely send the request again, to any leader. This is true for a write in a
-    /// session, for a request that opens a session, and for the steps of a shard.
+    /// session, for a request that opens a session, and for the steps of a shard or a region.
     pub(super) is_repeatable: bool,
     is_extension: bool,
     pub(super) call: Call,
@@ -34,7 +34,9 @@ impl Requester {
             deadline: (*deadline_ms > 0).then(|| now + Duration::from_millis((*deadline_ms).into())),
             is_repeatable: match operation {
                 Operation::Write { options, .. } => options.session.is_some(),
-                operation => matches!(operation, Operation::OpenSession | Operation::Shard(_)),
+                operation => {
+                    matches!(operation, Operation::OpenSession | Operation::Shard(_) | Operation::Region(_))
+                }
             },
             is_extension: *is_extension,
             call: Call::new(operation, now),

@@ -7,6 +7,8 @@ use quorate_protocol::request::SessionSequence;
 use quorate_protocol::shard;
 
 use super::text::{self, quoted};
+use quorate_protocol::region;
+
 use crate::store::{Shard, mutation};
 
 const UNKNOWN: &str = "unknown to this release";
@@ -21,7 +23,32 @@ pub(super) fn entry(entry: &Entry<'_>, full: bool) -> String {
             format!("{}  removes if past their deadline: {}", time(now), keys.join(", "))
         }
         (Some(Ok(extension::Payload::Shard(its))), _) => step(&its),
+        (Some(Ok(extension::Payload::Region { now, step })), _) => {
+            format!("{}  {}", time(now), region_step(&step, full))
+        }
         (_, Ok(its)) => payload(its, full),
+        _ => UNKNOWN.into(),
+    }
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn region_step(step: &region::Step, full: bool) -> String {
+    use region::Step::*;
+    let version = |region::Version { key, stamp, content }: &region::Version| {
+        let value =
+            content.as_ref().map_or("deleted".into(), |its| format!("= {}", quoted(&its.value, full)));
+        format!("{} {value} at {} µs", quoted(key, full), stamp.time)
+    };
+    let versions = step.versions().iter().map(version).collect::<Vec<_>>().join(", ");
+    match step {
+        Join { roster, own, .. } => {
+            format!("shares {} as the region in seat {own}", quoted(&roster.prefix, full))
+        }
+        Learn(_) => "merges a roster of the regions".into(),
+        Close => "takes no more writes to shared keys".into(),
+        Merge(page) => format!("merges seat {} up to change {} [{versions}]", page.from.seat, page.through),
+        Put(_) => format!("merges {versions}"),
+        Tidy(_) => "tidies up the stamps of shared keys".into(),
         _ => UNKNOWN.into(),
     }
 }

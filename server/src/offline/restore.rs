@@ -222,6 +222,7 @@ impl Replayed {
         let mut writer = CheckpointWriter::create(disk.clone(), directory, &header)?;
         self.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
         self.store.suspend_shard();
+        self.store.forget_region();
         self.store.begin_snapshot();
         let mut is_last = false;
         while !is_last {

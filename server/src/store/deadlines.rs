@@ -67,6 +67,9 @@ impl Store {
         if existed {
             self.expired += 1;
             self.history.record(index, key, Event::Expired);
+            if self.region.is_some() {
+                self.stamp_expiry(key);
+            }
         }
         existed
     }

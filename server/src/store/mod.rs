@@ -28,6 +28,7 @@ mod history;
 mod map;
 mod memory;
 pub(crate) mod mutation;
+mod region;
 mod restoring;
 mod sessions;
 mod shard;
@@ -36,10 +37,12 @@ pub(crate) mod stored;
 
 use quorate_protocol::entry::{EndedSession, Entry, Payload};
 use quorate_protocol::extension::{self, Item, Keys, Record, Timestamp, Write, WriteResult};
+use quorate_protocol::region::{Outcome, Step as RegionStep};
 use quorate_protocol::request::{self, Range, RangeEnd, SessionSequence};
 use quorate_protocol::response::SessionError;
 use quorate_protocol::shard::Step;
 use quorate_protocol::{Index, Member, MessageError, SessionId, parse, user};
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
@@ -52,12 +55,16 @@ use stored::Stored;
 pub use history::{Cursor, History};
 pub use map::{AHEAD, DuePlace};
 pub use memory::Growth;
+pub use region::Region;
 pub use sessions::{Done, Session};
 pub use shard::{Eras, Shard};
 pub use snapshot::EndedSnapshot;
 
 /// Keys of up to this many bytes need no allocation of their own.
 const KEY_BYTES_INLINE: usize = 16;
+
+/// The lowest key above all reserved ones.
+const AFTER_RESERVED: &[u8] = b"\0quorate\x01";
 
 type Key = SmallVec<[u8; KEY_BYTES_INLINE]>;
 
@@ -83,6 +90,8 @@ pub enum Applied {
         /// Whether the shard lacks slots for the first time.
         divides: bool,
     },
+    /// The entry was a step of a region.
+    Region(Outcome),
 }
 
 /// An entry that was decoded completely.
@@ -96,7 +105,8 @@ pub struct Decoded<'a> {
 impl Decoded<'_> {
     /// Replaces the leader's time. Only a known bug does so.
     pub(crate) fn set_time(&mut self, time: Timestamp) {
-        if let Effect::Write { now, .. } | Effect::Expire(now, _) = &mut self.effect {
+        if let Effect::Write { now, .. } | Effect::Expire(now, _) | Effect::Region(now, _) = &mut self.effect
+        {
             *now = time;
         }
     }
@@ -119,6 +129,7 @@ enum Effect<'a> {
     OpenSession,
     EndSessions(Vec<EndedSession>),
     Step(Box<Step>),
+    Region(Timestamp, Box<RegionStep>),
 }
 
 /// Every key with its value and revision, and every session.
@@ -140,6 +151,7 @@ pub struct Store {
     /// What is added to the index of the next entry to make its revision.
     offset: Index,
     copy: Option<Box<SlotCopy>>,
+    region: Option<Box<Region>>,
 }
 
 impl Store {
@@ -165,6 +177,7 @@ impl Store {
             (None, true) => match entry.extension().transpose()? {
                 Some(extension::Payload::Expire { now, keys }) => Effect::Expire(now, keys),
                 Some(extension::Payload::Shard(step)) => Effect::Step(step),
+                Some(extension::Payload::Region { now, step }) => Effect::Region(now, step),
                 _ => return Err(MessageError::Unknown),
             },
             (None, false) => match entry.payload()? {
@@ -251,6 +264,10 @@ impl Store {
                 let was_divided = is_divided(self);
                 self.apply_step(step);
                 Applied::Stepped { divides: is_divided(self) && !was_divided }
+            }
+            Effect::Region(now, step) => {
+                self.advance(index);
+                Applied::Region(self.apply_region_step(step, *now))
             }
             Effect::Nothing => Applied::Nothing,
             Effect::Admit(member) => Applied::Admitted(*member),
@@ -367,7 +384,7 @@ impl Store {
     }
 
     /// The keys of a range in order, with their values.
-    pub fn scan<'a>(&'a self, range: &Range<'a>) -> impl Iterator<Item = Item<'a>> {
+    pub fn scan<'a>(&'a self, range: &Range<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
         let RangeEnd::Prefix(prefix) = range.end else { return self.scan_from(range.start, range.end) };
         // The keys with one prefix are adjacent, and none of them sorts before the prefix itself.
         self.scan_from(range.start.max(prefix), range.end)
@@ -381,6 +398,32 @@ impl Store {
             RangeEnd::Prefix(prefix) => (range.start.max(prefix), after_prefix(prefix)),
         };
         self.map.descending(end.as_deref()).take_while(move |item| item.key >= start)
+    }
+
+    /// The keys of a range without those that are [hidden](user::is_hidden). It seeks past these, as a region has
+    /// two for each shared key.
+    pub fn scan_shown<'a>(
+        &'a self,
+        range: &Range<'a>,
+        reverse: bool,
+    ) -> impl Iterator<Item = Item<'a>> + use<'a> {
+        let scan = move |range: &Range<'a>| {
+            let (up, down) =
+                ((!reverse).then(|| self.scan(range)), reverse.then(|| self.scan_reverse(range)));
+            up.into_iter().flatten().chain(down.into_iter().flatten())
+        };
+        let (range, mut items) = (*range, scan(range));
+        std::iter::from_fn(move || match items.next()? {
+            item if user::is_hidden(&range, item.key) => {
+                let start = range.start.max(user::common_prefix(&range));
+                items = scan(&match reverse {
+                    true => Range { start, end: RangeEnd::Before(user::RESERVED) },
+                    false => Range { start: AFTER_RESERVED, ..range },
+                });
+                items.next()
+            }
+            item => Some(item),
+        })
     }
 
     /// The last entry with a write to a [reserved](user::RESERVED) key; 0 if there was none since the store
@@ -401,6 +444,18 @@ impl Store {
 
     fn scan_from<'a>(&'a self, start: &[u8], end: RangeEnd<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
         self.map.ascending(start).take_while(move |item| end.includes(item.key))
+    }
+
+    /// Reads a reserved key that [`save`](Self::save) has written.
+    fn load<'a, T: Deserialize<'a>>(&'a self, key: &[u8]) -> Option<T> {
+        Some(
+            parse(self.get(key)?.value).expect("only `save` writes this key, and checkpoints have checksums"),
+        )
+    }
+
+    fn save(&mut self, key: &[u8], part: &impl Serialize) {
+        let value = postcard::to_stdvec(part).expect("the store's own data serialises");
+        self.put(self.map.hash(key), key, Record::plain(self.applied + self.offset, &value));
     }
 
     /// Sets a key. Returns whether it existed before.

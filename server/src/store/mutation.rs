@@ -77,6 +77,15 @@ pub(crate) fn written_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
     (!matches!(step.action, Action::Check)).then_some(step.key)
 }
 
+/// Whether the step's effect does not depend on the key's value. Only such steps of two regions can be merged.
+pub(crate) fn is_blind(step: &Step<'_>) -> bool {
+    match step.action {
+        Action::Put { .. } | Action::Delete => step.condition.is_none(),
+        Action::Check | Action::Retime(_) | Action::Add { .. } => false,
+        _ => unknown(),
+    }
+}
+
 /// The most that the step can add to the store. If it adds no key, a leader accepts it at the memory limit.
 #[inline]
 pub(crate) fn growth(step: &Step<'_>, store: &Store) -> Growth {
@@ -180,7 +189,7 @@ impl Store {
                 self.history_bytes(write),
             );
         }
-        let Some((key, value)) = plain_set(write) else {
+        let Some((key, value)) = plain_set(write).filter(|_| self.region.is_none()) else {
             return self.execute_steps(index, now, write, hashes);
         };
         self.make_room_in_history(index, write);
@@ -224,6 +233,9 @@ impl Store {
                 Action::Add { amount, expiry } => return self.add(target, amount, expiry), // It stands alone.
                 _ => unknown(),
             });
+            if self.region.is_some() && action != Action::Check {
+                self.stamp_write(key, now);
+            }
         }
         WriteResult::Applied { existed }
     }
@@ -288,7 +300,7 @@ impl Store {
 
     /// Like the next two methods, this returns whether the key existed.
     #[inline]
-    fn set(&mut self, target: Target<'_>, value: &[u8], kind: ValueKind, expiry: Expiry) -> bool {
+    pub(super) fn set(&mut self, target: Target<'_>, value: &[u8], kind: ValueKind, expiry: Expiry) -> bool {
         let Target { index, now, hash, key } = target;
         let old =
             if expiry == Expiry::Keep { self.map.get(hash, key).and_then(|old| old.deadline) } else { None };
@@ -302,7 +314,7 @@ impl Store {
         self.put(hash, key, record)
     }
 
-    fn delete(&mut self, Target { index, hash, key, .. }: Target<'_>) -> bool {
+    pub(super) fn delete(&mut self, Target { index, hash, key, .. }: Target<'_>) -> bool {
         let existed = self.remove(hash, key);
         if existed {
             self.history.record(index, key, Event::Deleted);
@@ -330,11 +342,11 @@ impl Store {
 
 /// The key that a step changes, and the entry that has the step.
 #[derive(Clone, Copy)]
-struct Target<'a> {
-    index: Index,
-    now: Timestamp,
-    hash: u64,
-    key: &'a [u8],
+pub(super) struct Target<'a> {
+    pub(super) index: Index,
+    pub(super) now: Timestamp,
+    pub(super) hash: u64,
+    pub(super) key: &'a [u8],
 }
 
 #[inline]

@@ -35,6 +35,7 @@ impl Store {
         self.applied = index;
         self.history.begin_after(index);
         self.load_shard();
+        self.load_region();
     }
 }
 

@@ -50,6 +50,7 @@ impl Outgoing for extension::Operation<'_> {
             Self::Write { .. } => "write",
             Self::Watch { .. } | Self::WatchShard { .. } => "watch",
             Self::Shard(_) => "shards",
+            Self::Region(_) => "regions",
             _ => "status",
         }
     }

@@ -144,6 +144,17 @@ fn cluster_change(operation: &Operation<'_>) -> Option<String> {
             Request::Step(Step::Resume { slots, .. }) => format!("serve again, with {} slots", slots.len()),
             _ => return None,
         },
+        Operation::Region(request) => {
+            use quorate_protocol::region::{Request, Step};
+            match &**request {
+                Request::Step(Step::Join { roster, .. } | Step::Learn(roster)) => {
+                    let names: Vec<_> = roster.regions().map(|(_, region)| &region.name[..]).collect();
+                    format!("share keys among the regions [{}]", names.join(", "))
+                }
+                Request::Step(Step::Close) => "take no more writes to shared keys".into(),
+                _ => return None,
+            }
+        }
         _ => return None,
     })
 }

@@ -356,6 +356,7 @@ fn is_change(operation: &Operation<'_>) -> bool {
             | Operation::HandOver { .. }
             | Operation::Configure(_)
     ) || matches!(operation, Operation::Shard(request) if **request != shard::Request::Report)
+        || matches!(operation, Operation::Region(request) if **request != quorate_protocol::region::Request::Report)
 }
 
 /// Whether only the leader can carry out an operation.

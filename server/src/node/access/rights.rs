@@ -5,8 +5,8 @@
 
 use std::borrow::Cow;
 
-use quorate_protocol::shard;
 use quorate_protocol::user::{self, ANONYMOUS, Right, User};
+use quorate_protocol::{region, shard};
 
 use crate::node::operation::{Operation, Query};
 use crate::store::mutation::{read_key, written_key};
@@ -38,6 +38,7 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         // This key never exists, so the answer tells only how far the node has applied the log.
         Operation::Read { query: Query::Key(user::RESERVED), .. } => Ok(()),
         Operation::Read { query: Query::Key(key), .. } => may_read(known(user)?, key),
+        Operation::Read { query: Query::Version(key), .. } => may_read(known(user)?, key),
         Operation::Read { query: Query::Keys { keys, .. }, .. } => {
             let user = known(user)?;
             keys.iter().try_for_each(|key| may_read(user, key))
@@ -67,9 +68,14 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         {
             known(user).map(|_| ())
         }
+        Operation::Region(request) if **request == region::Request::Report => known(user).map(|_| ()),
+        Operation::Region(request) if let region::Request::Step(region::Step::Put(version)) = &**request => {
+            may_write(known(user)?, &version.key)
+        }
         Operation::Admit { .. }
         | Operation::HandOver { .. }
         | Operation::Configure(_)
+        | Operation::Region(_)
         | Operation::Shard(_) => match known(user)?.administers() {
             true => Ok(()),
             false => Err(MissingRight::Administer),
@@ -164,7 +170,7 @@ fn argument(prefix: &[u8]) -> &str {
 /// The name of an operation, for log messages.
 pub(super) fn name(operation: &Operation<'_>) -> &'static str {
     match operation {
-        Operation::Read { query: Query::Key(_) | Query::Keys { .. }, .. } => "get",
+        Operation::Read { query: Query::Key(_) | Query::Version(_) | Query::Keys { .. }, .. } => "get",
         Operation::Read { query: Query::Range(..), .. } => "scan",
         Operation::Write { .. } => "write",
         Operation::Status { .. } | Operation::Health => "status",
@@ -179,6 +185,7 @@ pub(super) fn name(operation: &Operation<'_>) -> &'static str {
         Operation::Configure(_) => "configure",
         Operation::Warnings => "warnings",
         Operation::Shard(_) => "shards",
+        Operation::Region(_) => "regions",
     }
 }
 

@@ -197,6 +197,9 @@ fn propose(turn: &mut Turn<'_>, writes: &mut Writes, step: Step) -> Result<Index
     if !step.is_valid() {
         return Err(Refusal::BadRequest("a key, a value or a revision in the step is over its limit".into()));
     }
+    if turn.base.storage.store.region().is_some() {
+        return Err(Refusal::BadRequest("it is a region, and such a cluster cannot have shards".into()));
+    }
     turn.base.check_disk(turn.now, turn.replica)?;
     let (growth, storage) = (Store::growth_by(&step), &mut turn.base.storage);
     if !storage.memory.admits(turn.now, &storage.store, growth, false) {

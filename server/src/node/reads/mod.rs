@@ -69,6 +69,7 @@ impl Reads {
 pub(super) fn check(query: &Query<'_>) -> Result<(), Refusal> {
     let checked = match query {
         Query::Key(key) => request::check_key(key),
+        Query::Version(key) => request::check_key(key),
         Query::Keys { keys, .. } => keys.iter().try_for_each(|key| request::check_key(key)),
         Query::Range(..) => Ok(()),
     };

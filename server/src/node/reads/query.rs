@@ -4,13 +4,14 @@ use quorate_protocol::extension::{self, Item, Record, Timestamp};
 use quorate_protocol::request::{OwnedRange, Range, Token};
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::shard::{self, Slots};
-use quorate_protocol::{limits, user};
+use quorate_protocol::{limits, region};
 
 use super::range;
 use crate::mutant::{Mutant, is_on};
 use crate::node::effects::Effects;
 use crate::node::operation::{Paging, Query};
 use crate::node::requester::Requester;
+use crate::node::writes::serving_region;
 use crate::store::Store;
 
 /// Each key of an answer counts as this many bytes, besides its own and those of its value. They stand for the
@@ -24,6 +25,7 @@ const PASSED_MAX: usize = if cfg!(test) { 4 } else { 8192 };
 #[derive(Debug)]
 pub(super) enum OwnedQuery {
     Key(Vec<u8>),
+    Version(Box<[u8]>),
     Keys { keys: Vec<Box<[u8]>>, values: bool },
     Range(OwnedRange, Paging, Option<Slots>),
 }
@@ -32,6 +34,7 @@ impl OwnedQuery {
     pub(super) fn new(query: &Query<'_>) -> Self {
         match query {
             Query::Key(key) => Self::Key(key.to_vec()),
+            Query::Version(key) => Self::Version(key.clone()),
             Query::Keys { keys, values } => {
                 Self::Keys { keys: keys.iter().map(|key| Box::from(*key)).collect(), values: *values }
             }
@@ -44,6 +47,7 @@ impl OwnedQuery {
     pub(super) fn borrowed(&self) -> Query<'_> {
         match self {
             Self::Key(key) => Query::Key(key),
+            Self::Version(key) => Query::Version(key.clone()),
             Self::Keys { keys, values } => {
                 Query::Keys { keys: keys.iter().map(|key| &key[..]).collect(), values: *values }
             }
@@ -55,6 +59,7 @@ impl OwnedQuery {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Key(key) => key.len(),
+            Self::Version(key) => key.len(),
             // A key takes its place in the list, and the allocator adds up to 32 bytes to it.
             Self::Keys { keys, .. } => keys.iter().map(|key| size_of_val(key) + 32 + key.len()).sum(),
             Self::Range(range, _, slots) => range::bytes(range) + range::slots_bytes(slots.as_ref()),
@@ -68,6 +73,7 @@ pub(super) fn check_owned(store: &Store, query: &Query<'_>) -> Result<(), Refusa
     let Some(own) = store.shard() else { return Ok(()) };
     let is_owned = match query {
         Query::Key(key) => store.owns(key),
+        Query::Version(_) => true, // A shard is no region, and says so.
         Query::Keys { keys, .. } => keys.iter().all(|key| store.owns(key)),
         Query::Range(range, _, None) => store.has_all_of(range),
         Query::Range(_, _, Some(slots)) => own.owned().covers(slots),
@@ -90,6 +96,12 @@ pub(super) fn answer(
                 .filter(|its| !(is_on(Mutant::DueKeyOnlyHidden) && its.is_due(effects.wall_clock())));
             requester.tell(Outcome::Value { token, value: found.map(Into::into) }, effects);
             Ok(ITEM_BYTES + found.map_or(0, |found| found.value.len()))
+        }
+        Query::Version(key) => {
+            let (own, version) = (serving_region(store, key)?, store.version(key));
+            let found = region::Answer::Found { version, floor: own.floor(), view: own.view() };
+            requester.tell_result(extension::Outcome::Region(found.into()), effects);
+            Ok(ITEM_BYTES + store.get(key).map_or(0, |found| found.value.len()))
         }
         Query::Keys { keys, values } => {
             let records: Vec<_> = keys.iter().map(|key| Some(shown(store.get(key)?, *values))).collect();
@@ -136,6 +148,7 @@ pub(super) fn due<'a>(
     let is_due = move |key: &&[u8]| store.get(key).is_some_and(|found| found.is_due(time));
     match query {
         Query::Key(key) => Box::new([*key].into_iter().filter(is_due)),
+        Query::Version(key) => Box::new([&key[..]].into_iter().filter(is_due)),
         Query::Keys { keys, .. } => Box::new(keys.iter().copied().filter(is_due)),
         Query::Range(range, paging, slots) => {
             // Due keys leave no mark on the page, so the search goes on until the others fill it.
@@ -155,11 +168,8 @@ pub(super) fn due<'a>(
 
 /// The keys of a range as a scan shows them.
 fn visible<'a>(store: &'a Store, range: &'a Range<'a>, paging: Paging) -> impl Iterator<Item = Item<'a>> {
-    let (forward, reverse) =
-        ((!paging.reverse).then(|| store.scan(range)), paging.reverse.then(|| store.scan_reverse(range)));
-    let items = forward.into_iter().flatten().chain(reverse.into_iter().flatten());
-    items
-        .filter(move |item| !user::is_hidden(range, item.key))
+    store
+        .scan_shown(range, paging.reverse)
         .map(move |item| Item { record: shown(item.record, paging.values), ..item })
 }
 

@@ -16,6 +16,7 @@ use super::expiry::Expiry;
 use super::moves::Moves;
 use super::reads::Reads;
 use super::redirects::Redirects;
+use super::regions::Regions;
 use super::storage::Storage;
 use super::writes::Writes;
 use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
@@ -30,6 +31,7 @@ pub(super) struct Running {
     redirects: Redirects,
     expiry: Expiry,
     pub(super) moves: Moves,
+    regions: Regions,
     pub(super) administration: Administration,
     /// The term in which this node led at the end of the last turn of the event loop; `None` if it did not
     /// lead.
@@ -85,6 +87,7 @@ impl Running {
             redirects: Redirects::default(),
             expiry: Expiry::default(),
             moves: Moves::default(),
+            regions: Regions::default(),
             administration: Administration::default(),
             led: None,
             promised: None,
@@ -255,6 +258,7 @@ impl Running {
         self.reads.freshness.tick(now, &self.replica);
         self.expiry.tick(&mut Turn { now, replica: &mut self.replica, base }, effects);
         self.moves.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
+        self.regions.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
         self.resume_held(base, now, effects);
         let is_sweep = base.is_sweep_due(now);
         self.answer_overdue(now, is_sweep, effects);

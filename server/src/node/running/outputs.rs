@@ -10,6 +10,7 @@ use crate::mutant::{Mutant, is_on};
 use crate::node::base::{Base, Turn};
 use crate::node::effects::Effects;
 use crate::node::events::NodeError;
+use crate::node::regions::Regions;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{Input, Output, PieceCommand, Time};
 use crate::store::{AHEAD, Applied};
@@ -141,6 +142,11 @@ impl Running {
                     if divides {
                         self.end_forbidden_watches(base, now, effects);
                     }
+                }
+                if let Applied::Region(outcome) = applied
+                    && let Some(requester) = self.writes.acknowledgements.take(entry.index)
+                {
+                    Regions::applied(&base.storage.store, requester, outcome, effects);
                 }
                 self.answer_applied(
                     now,

@@ -110,6 +110,9 @@ impl Running {
                 self.moves.request(turn, &mut self.writes, requester, request, effects)?;
                 self.resume_held(base, now, effects);
             }
+            Operation::Region(request) => {
+                self.regions.request(turn, &mut self.writes, requester, request, effects)?
+            }
             Operation::Cancel { request } => {
                 self.cancel(requester.client, *request, effects);
                 requester.tell(Outcome::Pong, effects);

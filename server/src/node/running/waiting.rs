@@ -79,6 +79,7 @@ impl Running {
         self.administration.changes.answer_due(turn, effects);
         self.reads.answer_due(turn, effects);
         self.moves.hold.answer_due(turn, effects);
+        self.regions.answer_due(turn, effects);
         self.administration.hand_overs.answer_due(now, turn.replica, effects);
         self.redirects.answer_due(turn, effects);
     }
@@ -109,6 +110,7 @@ impl Running {
         self.administration.hand_overs.forget(client);
         self.redirects.forget(client);
         self.moves.hold.forget(client);
+        self.regions.forget(client);
     }
 
     /// Whether requests wait that this node must answer before it stops. Watches count only while it is

@@ -129,6 +129,8 @@ impl MemoryLimit {
                     self.opens_session(entry.index);
                 } else if let Some(step) = entry.shard_step() {
                     self.appended(entry.index, Store::growth_by(&step));
+                } else if let Some(step) = entry.region_step() {
+                    self.appended(entry.index, store.growth_by_region(&step));
                 }
             }
         }
@@ -213,5 +215,9 @@ pub(crate) fn growth(write: &Write<'_>, is_in_session: bool, store: &Store) -> G
     if !store.owns_all(write) {
         return result; // Otherwise a full shard could not tell its clients that their slots have left.
     }
-    write.steps().map(|step| mutation::growth(&step, store)).fold(result, Growth::and)
+    let growth = write.steps().map(|step| mutation::growth(&step, store)).fold(result, Growth::and);
+    match store.region() {
+        Some(_) => write.steps().map(|step| store.growth_of_stamp(step.key)).fold(growth, Growth::and),
+        None => growth,
+    }
 }

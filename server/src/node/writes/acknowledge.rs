@@ -310,7 +310,7 @@ impl Acknowledgements {
     ) -> Result<(Receipt, WriteResult), Refusal> {
         let (index, result) = match applied {
             Applied::Written(result) => (index, result),
-            Applied::Nothing | Applied::Admitted(_) | Applied::Stepped { .. } => {
+            Applied::Nothing | Applied::Admitted(_) | Applied::Stepped { .. } | Applied::Region(_) => {
                 (index, WriteResult::Applied { existed: 0 })
             }
             Applied::Repeated(done) => (done.index, done.result),

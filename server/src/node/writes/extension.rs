@@ -3,14 +3,14 @@
 //! Releases before 0.1.2 cannot read entries that have the leader's time. So the log has none until a client
 //! sends steps, and the leader takes the first steps only if all members know them. From then on the cluster is
 //! *extended*: older replicas are refused, and each write has the time, because any key may have a deadline. The
-//! same rule guards the entries of a shard.
+//! same rule guards the entries of a shard and of a region.
 
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::extension::{self, Write};
+use quorate_protocol::extension::{self, Timestamp, Write};
 use quorate_protocol::request::SessionSequence;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::Step;
-use quorate_protocol::{Index, SHARDS_VERSION, STEPS_VERSION, Term};
+use quorate_protocol::{Index, SHARDS_VERSION, STEPS_VERSION, Term, region};
 
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
@@ -21,17 +21,21 @@ use crate::store::Store;
 /// The entries of extensions that this node has appended, or has found in its log when it began to lead.
 #[derive(Debug, Default)]
 pub(crate) struct ExtensionInLog {
-    /// The first entry of an extension, and the first of a shard.
+    /// The first entry of an extension, and the first of a shard or a region.
     first: [Option<Index>; 2],
     /// The last entry that may change the shard's slots, as this node knows it as the leader of this term.
     new_era: (Term, Index),
+    /// Likewise the last entry after which a region may refuse more writes.
+    new_stage: Index,
 }
 
 impl ExtensionInLog {
     /// The earliest protocol version whose replicas know all extensions in the log; none if it has none.
     pub(crate) fn version(&self, store: &Store) -> Option<u16> {
         match self.first {
-            [_, shard] if shard.is_some() || store.shard().is_some() => Some(SHARDS_VERSION),
+            [_, shard] if shard.is_some() || store.shard().is_some() || store.region().is_some() => {
+                Some(SHARDS_VERSION)
+            }
             [any, _] => (any.is_some() || store.is_extended()).then_some(STEPS_VERSION),
         }
     }
@@ -42,14 +46,27 @@ impl ExtensionInLog {
         self.new_era.1 <= replica.applied()
     }
 
+    /// Whether a write that is appended now may find a region that would refuse it, although the store is none yet.
+    #[inline]
+    pub(super) fn may_refuse_more(&mut self, replica: &Replica) -> bool {
+        self.begin_to_lead(replica);
+        self.new_stage > replica.applied()
+    }
+
+    #[inline]
     pub(crate) fn begin_to_lead(&mut self, replica: &Replica) {
-        if self.new_era.0 == replica.term() {
-            return;
+        if self.new_era.0 != replica.term() {
+            self.find_in_log(replica);
         }
-        self.new_era = (replica.term(), 0);
+    }
+
+    #[cold]
+    fn find_in_log(&mut self, replica: &Replica) {
+        (self.new_era, self.new_stage) = ((replica.term(), 0), 0);
         for entries in replica.unapplied() {
             for entry in entry::iterate(&entries).flatten().filter(|its| its.is_extension()) {
                 self.note(entry.index, entry.shard_step().map(|step| begins_era(&step)));
+                entry.region_step().inspect(|step| self.note_region(entry.index, refuses_more(step)));
             }
         }
     }
@@ -85,14 +102,40 @@ impl ExtensionInLog {
         self.append(turn, &payload, None)
     }
 
+    /// Refuses the first step of a shard or a region unless all members know these.
+    pub(crate) fn check_members_know(&self, turn: &Turn<'_>, what: &str) -> Result<(), Refusal> {
+        let is_first = self.version(&turn.base.storage.store) < Some(SHARDS_VERSION);
+        if is_first { check_versions(turn, SHARDS_VERSION, what) } else { Ok(()) }
+    }
+
     /// Appends a step of a shard to the log of this leader.
     pub(crate) fn propose_step(&mut self, turn: &mut Turn<'_>, step: Step) -> Result<Index, Refusal> {
-        if self.version(&turn.base.storage.store) < Some(SHARDS_VERSION) {
-            check_versions(turn, SHARDS_VERSION, "shards")?;
-        }
+        self.check_members_know(turn, "shards")?;
         self.begin_to_lead(turn.replica);
         let begins_era = begins_era(&step);
         self.append(turn, &extension::Payload::Shard(step.into()), Some(begins_era))
+    }
+
+    /// Appends a step of a region to the log of this leader.
+    pub(crate) fn propose_region_step(
+        &mut self,
+        turn: &mut Turn<'_>,
+        step: region::Step,
+        now: Timestamp,
+    ) -> Result<Index, Refusal> {
+        self.check_members_know(turn, "regions")?;
+        self.begin_to_lead(turn.replica);
+        let refuses_more = refuses_more(&step);
+        let index = self.append(turn, &extension::Payload::Region { now, step: step.into() }, None)?;
+        self.note_region(index, refuses_more);
+        Ok(index)
+    }
+
+    fn note_region(&mut self, index: Index, refuses_more: bool) {
+        self.first[1].get_or_insert(index);
+        if refuses_more {
+            self.new_stage = index;
+        }
     }
 
     #[inline]
@@ -117,6 +160,10 @@ impl ExtensionInLog {
             self.new_era.1 = index;
         }
     }
+}
+
+fn refuses_more(step: &region::Step) -> bool {
+    matches!(step, region::Step::Join { .. } | region::Step::Close)
 }
 
 fn begins_era(step: &Step) -> bool {

@@ -5,6 +5,7 @@ mod acknowledge;
 mod durable_positions;
 mod extension;
 mod sessions;
+mod shared_keys;
 
 use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::Write;
@@ -25,6 +26,8 @@ use ack_level::{AckLevel, ack_level};
 use acknowledge::Acknowledgements;
 use extension::ExtensionInLog;
 use sessions::{EndingSessions, IdleSessions};
+
+pub(super) use shared_keys::serving_region;
 
 /// The writes that are in the log and not answered, and what the leader knows about the ends of sessions.
 #[derive(Debug)]
@@ -103,6 +106,12 @@ impl Writes {
         turn.base.check_disk(turn.now, turn.replica)?;
         let is_in_session = options.session.is_some();
         let storage = &mut turn.base.storage;
+        if self.extension.may_refuse_more(turn.replica) {
+            return Err(Refusal::NotReady("it is joining or leaving its regions: try again".into()));
+        }
+        if let Some(own) = storage.store.region() {
+            shared_keys::check(&storage.store, own, write)?;
+        }
         if storage.store.renews_too_much(write) {
             return Err(Refusal::BadRequest(format!(
                 "one write can change the deadlines of at most {} MiB of keys and values: change fewer at once",

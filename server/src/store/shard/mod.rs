@@ -13,11 +13,10 @@ mod copy;
 mod eras;
 mod steps;
 
-use quorate_protocol::extension::{Record, Write};
+use quorate_protocol::extension::Write;
 use quorate_protocol::request::{Range, RangeEnd, Token};
 use quorate_protocol::shard::{self, Map, Move, Secret, ShardId, Slots, State, slot_of};
 use quorate_protocol::{ClusterId, Index, parse, user};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Store;
@@ -47,7 +46,7 @@ struct Standing {
     moving: Option<Move>,
     /// The secret of that move.
     secret: Secret,
-    /// At the target: the last entry that has changed a key of that move.
+    /// At the target: the last entry that has stored a page of that move.
     loaded: Index,
     /// The key from which the sweep goes on; none if there is no sweep.
     sweep: Option<Vec<u8>>,
@@ -176,8 +175,9 @@ impl Store {
 
     /// The number of keys that are not reserved.
     pub fn application_keys(&self) -> u64 {
-        let reserved = Range { start: user::RESERVED, end: RangeEnd::Prefix(user::RESERVED) };
-        self.keys() - self.scan(&reserved).count() as u64
+        // Those of a region come first, and are too many to be counted here.
+        let others = Range { start: b"\0quorate\0s", end: RangeEnd::Prefix(user::RESERVED) };
+        self.keys() - self.region_keys() - self.scan(&others).count() as u64
     }
 
     /// Makes a shard serve nothing until it resumes, because it is restored from a backup. The other shards may be
@@ -202,17 +202,6 @@ impl Store {
         };
         self.shard = self.is_extended.then(shard).flatten();
         self.offset = self.revision(self.applied) - self.applied;
-    }
-
-    fn load<T: DeserializeOwned>(&self, key: &[u8]) -> Option<T> {
-        Some(
-            parse(self.get(key)?.value).expect("only `save` writes this key, and checkpoints have checksums"),
-        )
-    }
-
-    fn save(&mut self, key: &[u8], part: &impl Serialize) {
-        let value = postcard::to_stdvec(part).expect("a shard serialises");
-        self.put(self.map.hash(key), key, Record::plain(self.applied + self.offset, &value));
     }
 }
 

@@ -53,7 +53,10 @@ impl Store {
     fn join(&self, step: &Step) -> Option<Box<Shard>> {
         let Step::Join { shard: id, map, replaces } = step else { return None };
         let owned = if *replaces { Slots::default() } else { map.slots_of(*id) };
-        if map.location(*id).is_none() || owned != Slots::all() && self.application_keys() > 0 {
+        if self.region().is_some()
+            || map.location(*id).is_none()
+            || owned != Slots::all() && self.application_keys() > 0
+        {
             return None;
         }
         let (id, is_restored, secret) = (*id, *replaces, Secret::default());

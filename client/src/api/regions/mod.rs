@@ -1,0 +1,274 @@
+//! [`Regions`]: looks at the clusters that share keys, adds and removes them, and carries changes between them.
+
+mod leaderless;
+mod network;
+
+use std::convert::Infallible;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use async_io::Timer;
+use futures_lite::future::{or, pending};
+use quorate_protocol::parse;
+use quorate_protocol::region::{CONFLICTS, Conflict, Occupant, Position, Region, Report, Roster};
+
+use super::address::all_checked;
+use crate::regions::{self, Named, Until, merged, state};
+use crate::shards::join_all;
+use crate::{Client, Error, prefix};
+use network::Clients;
+
+pub use leaderless::Leaderless;
+
+/// How long tombstones stay after all regions have them, unless [`Regions::keep_tombstones`] is called.
+const KEEP: Duration = Duration::from_secs(600);
+
+/// How often an exchange looks for new regions, and how soon it tries again after a failure.
+const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
+
+impl Client {
+    /// Returns the regions with which this cluster shares keys, to look at them or to change them. Applications need
+    /// not call this: they read and write shared keys like any others.
+    pub fn regions(&self) -> Regions {
+        let connect = Arc::new(|_: &str, _: &[String]| Ok(None));
+        Regions { home: self.clone(), connect, observe: Arc::new(|_| {}), keep: KEEP }
+    }
+}
+
+type Connect = dyn Fn(&str, &[String]) -> Result<Option<Client>, Error> + Send + Sync;
+
+/// The clusters that share keys. All calls but [`reports`](Self::reports) need the right to administer, in each of
+/// them. Each call can be dropped at any time, and be made again after any error.
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// let regions = client.regions();
+/// let named = |name: &str, address: &str| (name.to_owned(), vec![address.to_owned()]);
+/// regions.add(vec![named("eu", "127.0.0.1:7401"), named("us", "127.0.0.1:7411")], Some(b"shared/")).await?;
+/// regions.exchange().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Regions {
+    home: Client,
+    connect: Arc<Connect>,
+    observe: Arc<dyn Fn(&Exchanged<'_>) + Send + Sync>,
+    keep: Duration,
+}
+
+/// What has happened on the way from one region to another.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Exchanged<'a> {
+    /// The name of the sender.
+    pub from: &'a str,
+    /// The name of the receiver.
+    pub to: &'a str,
+    /// The number of the sender's changes that the receiver has merged, or why the exchange has to try again.
+    pub merged: Result<Position, &'a Error>,
+}
+
+/// What one region says about itself.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RegionReport {
+    /// Its seat.
+    pub occupant: Occupant,
+    /// Its name and addresses.
+    pub region: Region,
+    /// Its answer.
+    pub report: Result<Report, Error>,
+    /// This machine's time, halfway between the question and the answer.
+    pub asked_at: SystemTime,
+}
+
+impl Regions {
+    /// Lets a function create the client of a region from its name and addresses, for example with another token.
+    /// If it returns none, the region is reached with the settings of this client.
+    pub fn connect_with(
+        self,
+        connect: impl Fn(&str, &[String]) -> Result<Option<Client>, Error> + Send + Sync + 'static,
+    ) -> Self {
+        Self { connect: Arc::new(connect), ..self }
+    }
+
+    /// Calls a function after each page that a region has merged, and after each failure of an exchange.
+    pub fn on_progress(self, observe: impl Fn(&Exchanged<'_>) + Send + Sync + 'static) -> Self {
+        Self { observe: Arc::new(observe), ..self }
+    }
+
+    /// Sets how long tombstones stay after all regions have them; 10 minutes by default. It counts only when the
+    /// first regions are added. It should be longer than the calls of leaderless clients take, and than their
+    /// clocks are late.
+    pub fn keep_tombstones(self, keep: Duration) -> Self {
+        Self { keep, ..self }
+    }
+
+    /// Asks this cluster who the regions are. Returns none if it is no region.
+    pub async fn roster(&self) -> Result<Option<Roster>, Error> {
+        Ok(state(&self.own().await?).map(|own| own.roster.clone()))
+    }
+
+    /// Asks each region for its state, and waits at most the client's deadline. There are none if this cluster is
+    /// no region.
+    pub async fn reports(&self) -> Result<Vec<RegionReport>, Error> {
+        let Some(roster) = self.roster().await? else { return Ok(Vec::new()) };
+        let ask = async |(occupant, region): (Occupant, &Region)| {
+            let (mut report, mut asked_at) = (Err(Error::Deadline), SystemTime::now());
+            let network =
+                self.client(&region.name, &region.addresses).map(|client| Clients::new(vec![client]));
+            // The first answer also waits for the connection, which would distort the time.
+            for _ in 0..2 {
+                let began = SystemTime::now();
+                report = async {
+                    regions::report(network.as_ref().map_err(Error::clone)?, 0, self.home.deadline).await
+                }
+                .await;
+                asked_at = began + began.elapsed().unwrap_or_default() / 2;
+                if report.is_err() {
+                    break;
+                }
+            }
+            RegionReport { occupant, region: region.clone(), report, asked_at }
+        };
+        Ok(join_all(roster.regions().map(ask).collect()).await)
+    }
+
+    /// The latest conflicts that this region has found, the oldest first.
+    pub async fn conflicts(&self) -> Result<Vec<Conflict>, Error> {
+        let (mut conflicts, mut entries) = (Vec::new(), self.home.scan(prefix(CONFLICTS)).entries());
+        while let Some(entry) = entries.next().await {
+            conflicts.push(parse(&entry?.value).map_err(|_| Error::BadAnswer)?);
+        }
+        Ok(conflicts)
+    }
+
+    /// Makes clusters regions, each given by a name and addresses, and returns once they take writes. For a present
+    /// region, this changes its addresses. All regions must be within reach.
+    ///
+    /// The first regions need the `prefix` of the shared keys. Only the very first may have such keys already.
+    pub async fn add(&self, mut clusters: Vec<Named>, prefix: Option<&[u8]>) -> Result<(), Error> {
+        let named = self.network(&clusters)?;
+        let asked = (0..clusters.len()).map(|at| regions::report(&named, at, self.home.deadline));
+        let mut reports = Vec::new();
+        for ((name, _), report) in clusters.iter().zip(join_all(asked.collect()).await) {
+            reports.push(report.map_err(|error| error.of_region(name))?);
+        }
+        let roster = match merged(reports.iter())? {
+            None if prefix.is_none() || clusters.len() == 1 => self.roster().await?,
+            roster => roster,
+        };
+        for (_, region) in roster.iter().flat_map(Roster::regions) {
+            if reports.iter().all(|report| report.cluster.0 != region.cluster) {
+                clusters.push((region.name.clone(), region.addresses.clone()));
+            }
+        }
+        let keep_ms = self.keep.as_millis().try_into().unwrap_or(u64::MAX);
+        let empty = prefix.map(|prefix| Roster::new(random(), prefix.into(), keep_ms));
+        regions::add(&self.network(&clusters)?, &clusters, empty, &|from, to, at| self.tell(from, to, Ok(at)))
+            .await
+    }
+
+    /// Takes a region out, after the others have got its last writes. It keeps its keys, as an ordinary cluster.
+    /// With `force`, a region that is out of reach is removed, too, and its last writes may be lost.
+    pub async fn remove(&self, name: &str, force: bool) -> Result<(), Error> {
+        let roster = self.roster().await?.ok_or_else(no_region)?;
+        let clusters: Vec<_> =
+            roster.regions().map(|(_, its)| (its.name.clone(), its.addresses.clone())).collect();
+        let Some(leaving) = clusters.iter().position(|(its, _)| its == name) else {
+            return Err(Error::bad_request(format!("there is no region {name:?}: see 'quorate regions'")));
+        };
+        let progress = |from: &str, to: &str, at| self.tell(from, to, Ok(at));
+        regions::remove(&self.network(&clusters)?, &clusters, (leaving, force), &progress).await
+    }
+
+    /// Sends the changes of this region to all others, also to those that are added later. It tries again after
+    /// each failure, and ends only if this cluster is no region, or refuses this client.
+    ///
+    /// Each region needs one, near its own nodes. A second one does no harm.
+    pub async fn exchange(&self) -> Result<Infallible, Error> {
+        let mut known = None;
+        loop {
+            let changed = self.next_roster(known.as_ref());
+            let sends = known.iter().flat_map(|(own, roster): &(Occupant, Roster)| {
+                let others = roster.regions().filter(move |(other, _)| other != own);
+                let name = roster.regions().find(|(its, _)| its == own).map_or("", |(_, its)| &its.name);
+                others.map(move |(_, region)| self.send(name, region))
+            });
+            let sends: Vec<_> = sends.collect();
+            let all = async {
+                join_all(sends).await;
+                pending().await
+            };
+            known = Some(or(changed, all).await?);
+        }
+    }
+
+    /// Waits until this region's roster is another than `known`.
+    async fn next_roster(&self, known: Option<&(Occupant, Roster)>) -> Result<(Occupant, Roster), Error> {
+        loop {
+            match self.own().await {
+                Ok(report) => {
+                    let own = state(&report).ok_or_else(no_region)?;
+                    if known.is_none_or(|(_, roster)| *roster != own.roster) {
+                        return Ok((own.own, own.roster.clone()));
+                    }
+                }
+                Err(error) if error.kind() == crate::ErrorKind::Refused => return Err(error),
+                Err(error) if known.is_none() => self.tell("", "", Err(&error)),
+                Err(_) => {}
+            }
+            Timer::after(EXCHANGE_PAUSE).await;
+        }
+    }
+
+    async fn send(&self, from: &str, to: &Region) {
+        loop {
+            let merged = |position| self.tell(from, &to.name, Ok(position));
+            let sent = async {
+                let network = Clients::new(vec![self.home.clone(), self.client(&to.name, &to.addresses)?]);
+                regions::exchange(&network, (0, 1), Until::Dropped, &merged).await
+            };
+            if let Err(error) = sent.await {
+                self.tell(from, &to.name, Err(&error));
+            }
+            Timer::after(EXCHANGE_PAUSE).await;
+        }
+    }
+
+    fn tell(&self, from: &str, to: &str, merged: Result<Position, &Error>) {
+        (self.observe)(&Exchanged { from, to, merged });
+    }
+
+    async fn own(&self) -> Result<Report, Error> {
+        regions::report(&Clients::new(vec![self.home.clone()]), 0, self.home.deadline).await
+    }
+
+    fn client(&self, name: &str, addresses: &[String]) -> Result<Client, Error> {
+        let checked = all_checked(addresses)?;
+        let client = (self.connect)(name, addresses).map_err(|error| error.of_region(name))?;
+        Ok(client.unwrap_or_else(|| self.home.beside(checked, None)))
+    }
+
+    fn network(&self, clusters: &[Named]) -> Result<Clients, Error> {
+        let clients = clusters.iter().map(|(name, addresses)| self.client(name, addresses));
+        clients.collect::<Result<_, _>>().map(Clients::new)
+    }
+}
+
+impl std::fmt::Debug for Regions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Regions").finish_non_exhaustive()
+    }
+}
+
+fn no_region() -> Error {
+    Error::bad_request("this cluster is no region: add it with 'quorate regions add'")
+}
+
+/// The keys of a [`RandomState`] come from the operating system.
+fn random() -> u64 {
+    RandomState::new().hash_one(std::process::id())
+}

@@ -1,0 +1,59 @@
+//! [`Clients`]: the real [`Network`], with a client for each place.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use async_io::Timer;
+use quorate_protocol::extension::Operation;
+use quorate_protocol::region::{Answer, Micros, Request, Step};
+
+use crate::api::client::of_older_server;
+use crate::cluster::call::{Call, Policy, Target};
+use crate::model::reply::Reply;
+use crate::regions::{Network, Place};
+use crate::shards::Boxed;
+use crate::{Client, Error};
+
+#[derive(Clone, Debug)]
+pub(super) struct Clients {
+    pub(super) all: Vec<Client>,
+    /// How many microseconds the wall clock is taken to be ahead of the machine's.
+    pub(super) offset: i64,
+}
+
+impl Clients {
+    pub(super) fn new(all: Vec<Client>) -> Self {
+        Self { all, offset: 0 }
+    }
+}
+
+impl Network for Clients {
+    fn ask(&self, to: Place, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
+        Box::pin(async move {
+            let shared = &self.all[to].handle.shared;
+            let policy = match request {
+                Request::Step(Step::Put(_)) => Policy::Idempotent,
+                _ => Policy::Harmless(Target::Leader),
+            };
+            let open_call = shared.calls.enter(within)?;
+            let reply =
+                Call::new(shared, open_call.deadline, policy).run(&Operation::Region(request.into())).await;
+            match reply.map_err(of_older_server)? {
+                Reply::Region(answer) => Ok(*answer),
+                _ => Err(Error::BadAnswer),
+            }
+        })
+    }
+
+    fn pause(&self, time: Duration) -> Boxed<'_, ()> {
+        Box::pin(async move { _ = Timer::after(time).await })
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wall_clock(&self) -> Micros {
+        let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        (since.as_micros() as Micros).saturating_add_signed(self.offset)
+    }
+}

@@ -1,0 +1,90 @@
+//! What spans regions. A cluster that shares no keys needs none of it.
+//!
+//! [`exchange()`] carries the changes of one region to another, [`add`] and [`remove`] change who takes part, and a
+//! [`Quorum`] reads and writes without a leader. They reach the regions and the clock only through a [`Network`],
+//! so the server's simulator runs the same code as applications.
+
+mod exchange;
+mod membership;
+mod quorum;
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use futures_lite::FutureExt;
+use quorate_protocol::region::{Answer, Micros, Outcome, Report, Request, Step};
+
+use crate::model::error::Error;
+use crate::shards::Boxed;
+
+pub use exchange::{Until, exchange};
+pub use membership::{Named, add, remove};
+pub(crate) use membership::{merged, state};
+pub use quorum::{Found, Mode, Quorum, Stored};
+
+/// A cluster's place among those that a [`Network`] reaches.
+pub type Place = usize;
+
+/// Some clusters and the clock.
+pub trait Network: Send + Sync {
+    /// Sends a request to the leader of a cluster, again and again, until there is an answer or no time is left.
+    ///
+    /// The first poll sends the request if there is a connection, and it may then arrive although the future is
+    /// dropped. If a [`Step::Put`] may have been applied, the error is [`Error::OutcomeUnknown`].
+    fn ask(&self, to: Place, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>>;
+
+    /// Ends after this time.
+    fn pause(&self, time: Duration) -> Boxed<'_, ()>;
+
+    /// The present time.
+    fn now(&self) -> Instant;
+
+    /// The time of the wall clock. It may jump.
+    fn wall_clock(&self) -> Micros;
+}
+
+/// Asks a cluster what it is.
+pub async fn report(network: &dyn Network, at: Place, within: Duration) -> Result<Report, Error> {
+    match network.ask(at, Request::Report, within).await? {
+        Answer::Report(report) => Ok(report),
+        _ => Err(Error::BadAnswer),
+    }
+}
+
+async fn step(network: &dyn Network, at: Place, step: Step, within: Duration) -> Result<Outcome, Error> {
+    match network.ask(at, Request::Step(step), within).await? {
+        Answer::Stepped { outcome: Outcome::Unfit, .. } => {
+            Err(Error::bad_request("the regions have changed meanwhile: see 'quorate regions'"))
+        }
+        Answer::Stepped { outcome, .. } => Ok(outcome),
+        _ => Err(Error::BadAnswer),
+    }
+}
+
+/// Calls that run at the same time. They are polled in their order, so their requests are sent in that order.
+struct Calls<'a, T> {
+    running: Vec<Boxed<'a, T>>,
+    ended: VecDeque<T>,
+}
+
+impl<'a, T> Calls<'a, T> {
+    fn new(running: Vec<Boxed<'a, T>>) -> Self {
+        Self { running, ended: VecDeque::new() }
+    }
+
+    fn len(&self) -> usize {
+        self.running.len() + self.ended.len()
+    }
+
+    /// The result of the next call that ends. Without calls, this waits for ever.
+    async fn next(&mut self) -> T {
+        poll_fn(|cx| {
+            self.running
+                .retain_mut(|call| call.poll(cx).map(|result| self.ended.push_back(result)).is_pending());
+            self.ended.pop_front().map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}

@@ -1,0 +1,253 @@
+//! [`Quorum`]: writes to W and reads from R of m regions, without a leader among them.
+//!
+//! With two rounds this is the register of Attiya, Bar-Noy and Dolev (ABD): a write first learns the latest stamp,
+//! and a read answers only once W members hold what it has found.
+//!
+//! # Invariant
+//!
+//! Answers count together only if all their members have a seat by the newest view among them. A member that
+//! replaces another serves only after it has copied from all others, who knew of it by then. So it has each write
+//! that was acknowledged with the help of the member before it (R39).
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_lite::future::poll_once;
+use quorate_protocol::extension::ValueKind;
+use quorate_protocol::region::{
+    Answer, Content, Micros, Outcome, REGIONS_MAX, Request, Stamp, Step, Turns, Version, View,
+};
+
+use super::{Calls, Network};
+use crate::model::error::{Error, ErrorKind, Unknown, Why};
+
+/// How long a read waits before it tries again, if members have refused what it has found.
+const REPAIR_PAUSE: Duration = Duration::from_millis(20);
+
+/// How a leaderless client orders the writes to a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Mode {
+    /// The clocks of the clients order the writes, and the last writer wins. A write can lose against one that was
+    /// acknowledged before it began, and a read can see less than an earlier one.
+    OneRound,
+    /// Each key is linearizable, whatever the clocks show. A write takes two round trips, and a read one or two.
+    /// R + W must be more than the number of members.
+    TwoRounds,
+}
+
+/// A write that W members hold.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Stored {
+    /// The write's stamp.
+    pub stamp: Stamp,
+    /// The number of members that had answered when the call returned.
+    pub copies: usize,
+    /// Whether one of them had a later version, so that nobody will read this one. With [`Mode::TwoRounds`] that
+    /// version was written at the same time. With [`Mode::OneRound`] it may be from a client with a faster clock.
+    pub is_superseded: bool,
+}
+
+/// What a read has found.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Found {
+    /// None if the key is absent.
+    pub value: Option<Vec<u8>>,
+    /// The stamp of the value or of its delete; none if the members know neither.
+    pub stamp: Option<Stamp>,
+}
+
+/// The state of a leaderless client.
+#[derive(Debug)]
+pub struct Quorum {
+    members: usize,
+    w: usize,
+    r: usize,
+    mode: Mode,
+    writer: u64,
+    /// The time in the latest stamp. No two writes get the same.
+    time: AtomicU64,
+}
+
+impl Quorum {
+    /// Creates a client of the first `members` places of a network. No other client may have the number `random`.
+    pub fn new(members: usize, (w, r): (usize, usize), mode: Mode, random: u64) -> Result<Self, Error> {
+        if members > REGIONS_MAX || !(1..=members).contains(&w) || !(1..=members).contains(&r) {
+            let why =
+                format!("W and R must be from 1 to the number of members, which is {members} of at most 8");
+            return Err(Error::bad_request(why));
+        }
+        let writer = random.max(REGIONS_MAX as u64);
+        let quorum = Self { members, w, r, mode, writer, time: AtomicU64::new(0) };
+        quorum.check_overlap(members).map(|()| quorum)
+    }
+
+    /// Reads a key.
+    pub async fn get(&self, network: &dyn Network, key: &[u8], within: Duration) -> Result<Found, Error> {
+        let deadline = network.now() + within;
+        loop {
+            let (mut versions, _) = self.read(network, key, deadline).await?;
+            versions.sort_by_key(|(version, _)| version.as_ref().map(Version::rank));
+            let Some((Some(latest), _)) = versions.last() else {
+                return Ok(Found { value: None, stamp: None });
+            };
+            let rank = Some(latest.rank());
+            let behind = versions.iter().filter(|(version, _)| version.as_ref().map(Version::rank) < rank);
+            let put = || Request::Step(Step::Put(latest.clone()));
+            if self.mode == Mode::OneRound {
+                for (_, at) in behind {
+                    poll_once(network.ask(*at, put(), within)).await;
+                }
+            } else if versions.len() - behind.count() < self.w {
+                match self.write(network, latest.clone(), deadline).await {
+                    Ok(_) => {}
+                    // The exchange brings a value to the members that cannot take it from a client.
+                    Err(_) if network.now() + REPAIR_PAUSE < deadline => {
+                        network.pause(REPAIR_PAUSE).await;
+                        continue;
+                    }
+                    Err(Error::OutcomeUnknown(_)) => return Err(Error::Deadline),
+                    Err(error) => return Err(error),
+                }
+            }
+            let value = latest.content.as_ref().map(|content| content.value.clone());
+            return Ok(Found { value, stamp: Some(latest.stamp) });
+        }
+    }
+
+    /// Sets a key, or deletes it if there is no value.
+    pub async fn put(
+        &self,
+        network: &dyn Network,
+        (key, value): (&[u8], Option<&[u8]>),
+        within: Duration,
+    ) -> Result<Stored, Error> {
+        let deadline = network.now() + within;
+        let mut time = network.wall_clock();
+        if self.mode == Mode::TwoRounds {
+            let (versions, floor) = self.read(network, key, deadline).await?;
+            let times = versions.iter().flat_map(|(version, _)| version).map(|version| version.stamp.time);
+            time = time.max(times.fold(floor, Micros::max) + 1);
+        }
+        let next = |last: Micros| time.max(last + 1);
+        let time = next(self.time.update(Ordering::Relaxed, Ordering::Relaxed, next));
+        let stamp = Stamp { time, writer: self.writer, ..Stamp::default() };
+        let content =
+            value.map(|value| Content { kind: ValueKind::STRING, deadline: None, value: value.into() });
+        self.write(network, Version { key: key.into(), stamp, content }, deadline).await
+    }
+
+    /// The versions at R members, each with its place, and their highest floor.
+    async fn read(
+        &self,
+        network: &dyn Network,
+        key: &[u8],
+        deadline: Instant,
+    ) -> Result<(Vec<(Option<Version>, usize)>, Micros), Error> {
+        let mut highest = 0;
+        let found = |at, answer| match answer? {
+            Answer::Found { version, floor, view } => {
+                highest = floor.max(highest);
+                Ok((view, (version, at)))
+            }
+            _ => Err(Error::BadAnswer),
+        };
+        let versions = self.round(network, Request::Get(key.into()), self.r, deadline, found).await?;
+        Ok((versions, highest))
+    }
+
+    async fn write(
+        &self,
+        network: &dyn Network,
+        version: Version,
+        deadline: Instant,
+    ) -> Result<Stored, Error> {
+        let (stamp, mut may_be_stored) = (version.stamp, false);
+        let stored = |_, answer| {
+            let stored = match answer {
+                Ok(Answer::Stepped { outcome: Outcome::BelowFloor, .. }) => Err(Error::bad_request(
+                    "the write is older than deletes that a member has forgotten: set this machine's clock",
+                )),
+                Ok(Answer::Stepped { outcome: Outcome::Unfit, .. }) => {
+                    Err(Error::bad_request("a member is leaving"))
+                }
+                Ok(Answer::Stepped { outcome, view: Some(view) }) => {
+                    Ok((view, outcome == Outcome::Superseded))
+                }
+                answer => answer.and(Err(Error::bad_answer_to_write(None))),
+            };
+            may_be_stored |= matches!(stored, Ok(_) | Err(Error::OutcomeUnknown(_)));
+            stored
+        };
+        match self.round(network, Request::Step(Step::Put(version)), self.w, deadline, stored).await {
+            Ok(answers) => {
+                Ok(Stored { stamp, copies: answers.len(), is_superseded: answers.contains(&true) })
+            }
+            Err(error) if may_be_stored => {
+                let cause =
+                    if let Error::OutcomeUnknown(its) = error { its.to_string() } else { error.to_string() };
+                Err(Error::OutcomeUnknown(Unknown { why: Why::TooFew(cause.into()), appended: None }))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends a request to all members, and returns what `judge` makes of the first answers that are enough. It fails only
+    /// after an answer that counts, or once all have ended.
+    async fn round<T>(
+        &self,
+        network: &dyn Network,
+        request: Request,
+        needed: usize,
+        deadline: Instant,
+        mut judge: impl FnMut(usize, Result<Answer, Error>) -> Result<(View, T), Error>,
+    ) -> Result<Vec<T>, Error> {
+        let within = deadline.saturating_duration_since(network.now());
+        let ask = |at| {
+            let answer = network.ask(at, request.clone(), within);
+            Box::pin(async move { (at, answer.await) }) as _
+        };
+        let mut calls = Calls::new((0..self.members).map(ask).collect());
+        let (mut answers, mut turns, mut failure) = (Vec::<(View, T)>::new(), Turns::default(), None);
+        while answers.len() < needed && calls.len() > 0 {
+            let (at, answer) = calls.next().await;
+            match judge(at, answer) {
+                Ok((view, _)) if answers.iter().any(|(other, _)| other.id != view.id) => {
+                    return Err(Error::bad_request("the members share their keys with different regions"));
+                }
+                Ok((view, result)) => {
+                    turns = std::array::from_fn(|seat| turns[seat].max(view.turns[seat]));
+                    answers.retain(|(other, _)| other.own != view.own || turn(other) > turn(&view));
+                    answers.push((view, result));
+                    answers.retain(|(view, _)| turns.get(usize::from(view.own)).copied() == turn(view));
+                }
+                // A refusal says more than that others were out of reach.
+                Err(error) if error.kind() == ErrorKind::Refused => failure = Some(error),
+                Err(error) => _ = failure.get_or_insert(error),
+            }
+        }
+        if answers.len() < needed {
+            let replaced =
+                || Error::bad_request("a member was removed, or is named twice: see 'quorate regions'");
+            return Err(failure.unwrap_or_else(replaced));
+        }
+        self.check_overlap(turns.iter().filter(|turn| *turn % 2 == 1).count())?;
+        Ok(answers.into_iter().map(|(_, result)| result).collect())
+    }
+
+    fn check_overlap(&self, members: usize) -> Result<(), Error> {
+        if self.mode == Mode::TwoRounds && self.w + self.r <= members {
+            let why =
+                format!("with two rounds, W + R must be more than the {members} members: raise one of them");
+            return Err(Error::bad_request(why));
+        }
+        Ok(())
+    }
+}
+
+/// The turn with which the member that answers has taken its seat.
+fn turn(view: &View) -> Option<u32> {
+    view.turns.get(usize::from(view.own)).copied()
+}

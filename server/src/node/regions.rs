@@ -1,0 +1,210 @@
+//! A leader's part in sharing keys with other regions. The store applies the steps, and an exchange outside the
+//! cluster carries the pages. `docs/internals/regions.md` tells the whole story.
+
+use quorate_protocol::extension::{self, Timestamp};
+use quorate_protocol::region::{
+    AHEAD_MAX, Answer, Occupant, Outcome, Position, Report, Request, Stage, Step,
+};
+use quorate_protocol::response::{Obstacle, Refusal};
+use quorate_protocol::{Index, Term};
+
+use super::base::Turn;
+use super::effects::{ClientId, Effects};
+use super::operation::Operation;
+use super::requester::Requester;
+use super::writes::{Writes, serving_region};
+use crate::replica::Time;
+use crate::store::{Region, Store};
+
+/// How long an exchange waits for a change before it gets an empty page.
+const READ_WAIT: Time = Time::from_secs(1);
+
+/// The most exchanges that wait. Each region needs seven at most.
+const READERS_MAX: usize = 256;
+
+/// What a leader knows about its region, beyond what the store says.
+#[derive(Debug, Default)]
+pub(super) struct Regions {
+    readers: Vec<Reader>,
+    /// The last entry that this node has appended to tidy up.
+    tidied: (Term, Index),
+    /// A change that all regions have, and when the tombstones up to it may go.
+    ripening: Option<(Position, Time)>,
+}
+
+/// An exchange that waits for a page.
+#[derive(Debug)]
+struct Reader {
+    requester: Requester,
+    to: Occupant,
+    after: Position,
+    until: Time,
+}
+
+impl Regions {
+    /// Answers a request, or lets it wait.
+    #[cold]
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(super) fn request(
+        &mut self,
+        turn: &mut Turn<'_>,
+        writes: &mut Writes,
+        requester: Requester,
+        request: &Request,
+        effects: &mut impl Effects,
+    ) -> Result<(), Refusal> {
+        if !turn.replica.is_leader() {
+            return Err(turn.not_leader());
+        }
+        if !turn.replica.has_applied_earlier_terms() {
+            return Err(Refusal::NotReady("it has just been elected: try again".into()));
+        }
+        match request {
+            Request::Report | Request::Check(_) => {
+                if let Request::Check(step) = request {
+                    prepare(&turn.base.storage.store, &mut step.clone(), effects.wall_clock())?;
+                    writes.extension.check_members_know(turn, "regions")?;
+                }
+                let cluster = turn.base.members.identity().cluster_id().expect("the cluster has formed");
+                let state = turn.base.storage.store.region().map(Region::state);
+                tell(
+                    requester,
+                    Answer::Report(Report { cluster, now: effects.wall_clock(), state }),
+                    effects,
+                );
+            }
+            Request::Read { .. } if self.readers.len() >= READERS_MAX => {
+                return Err(Refusal::Overloaded("too many exchanges wait for changes: stop some".into()));
+            }
+            Request::Read { to, after, waits } => {
+                let until = turn.now + if *waits { READ_WAIT } else { Time::ZERO };
+                self.readers.push(Reader { requester, to: *to, after: *after, until });
+            }
+            Request::Step(step) => {
+                let index = propose(turn, writes, step.clone(), effects.wall_clock())?;
+                if matches!(step, Step::Join { .. } | Step::Learn(_) | Step::Close) {
+                    turn.base
+                        .access
+                        .audit_change(requester.client, &Operation::Region(request.clone().into()));
+                }
+                writes.acknowledgements.wait(index, requester, 0);
+            }
+            Request::Get(_) => unreachable!("it is taken as a read"),
+            _ => unreachable!("the server is built with the same version of the protocol's crate"),
+        }
+        Ok(())
+    }
+
+    /// Answers the client whose step is now applied.
+    pub(super) fn applied(store: &Store, requester: Requester, outcome: Outcome, effects: &mut impl Effects) {
+        tell(requester, Answer::Stepped { outcome, view: store.region().map(Region::view) }, effects);
+    }
+
+    /// Sends pages to the exchanges for which something has changed, or which have waited long enough. Any applied
+    /// state will do for a page, so the leadership needs no confirmation.
+    #[inline]
+    pub(super) fn answer_due(&mut self, turn: &Turn<'_>, effects: &mut impl Effects) {
+        let store = &turn.base.storage.store;
+        self.readers.retain(|&Reader { requester, to, after, until }| {
+            match store.region().filter(|own| own.knows(to)) {
+                _ if !turn.goes_on_leading() => requester.refuse(turn.not_leader(), effects),
+                Some(own) if own.last() == after && turn.now < until => return true,
+                Some(own) if own.last() >= after => {
+                    tell(requester, Answer::Page(store.page(own, to, after)), effects)
+                }
+                Some(_) => requester.refuse(Refusal::TokenLost, effects),
+                None => {
+                    let why = "it does not share keys with that region: see 'quorate regions'";
+                    requester.refuse(Refusal::BadRequest(why.into()), effects);
+                }
+            }
+            false
+        });
+    }
+
+    pub(super) fn forget(&mut self, client: ClientId) {
+        self.readers.retain(|reader| reader.requester.client != client);
+    }
+
+    /// Goes on with the region's slow work, one entry at a time.
+    pub(super) fn tick(&mut self, turn: &mut Turn<'_>, writes: &mut Writes, effects: &impl Effects) {
+        let Some(own) = turn.base.storage.store.region() else {
+            return self.ripening = None;
+        };
+        let term = turn.replica.term();
+        if !turn.replica.is_leader() || self.tidied > (term, turn.replica.applied()) {
+            return;
+        }
+        let keep = Time::from_millis(own.roster().keep_ms);
+        self.ripening =
+            (self.ripening.filter(|(through, _)| (own.tidied() + 1..=own.last()).contains(through)))
+                .filter(|_| own.horizon().is_some())
+                .or(own.horizon().map(|horizon| (horizon, turn.now + keep)));
+        let ripe = self.ripening.filter(|(_, at)| turn.now >= *at).map(|(through, _)| through);
+        // After a refusal, a later tick tries again.
+        if let Some(through) = ripe.or(own.has_chores().then_some(0))
+            && let Ok(index) = propose(turn, writes, Step::Tidy(through), effects.wall_clock())
+        {
+            self.tidied = (term, index);
+        }
+    }
+}
+
+fn tell(requester: Requester, answer: Answer, effects: &mut impl Effects) {
+    requester.tell_result(extension::Outcome::Region(answer.into()), effects);
+}
+
+fn propose(
+    turn: &mut Turn<'_>,
+    writes: &mut Writes,
+    mut step: Step,
+    now: Timestamp,
+) -> Result<Index, Refusal> {
+    prepare(&turn.base.storage.store, &mut step, now)?;
+    turn.base.check_disk(turn.now, turn.replica)?;
+    let storage = &mut turn.base.storage;
+    let growth = storage.store.growth_by_region(&step);
+    if !storage.memory.admits(turn.now, &storage.store, growth, false) {
+        return Err(Obstacle::MemoryFull.into());
+    }
+    let index = writes.extension.propose_region_step(turn, step, now)?;
+    turn.base.storage.memory.appended(index, growth);
+    Ok(index)
+}
+
+/// Refuses a step that cannot fit, and says why. Takes out of a page what the region has already.
+fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal> {
+    let refuse = |why: &str| Err(Refusal::BadRequest(why.into()));
+    match (store.region(), step) {
+        (_, step) if !step.is_valid() => refuse("a key, a value or a name in the step is over its limit"),
+        (_, Step::Put(version)) => {
+            let ahead =
+                version.stamp.time.saturating_sub(serving_region(store, &version.key)?.next_time(now));
+            match ahead > AHEAD_MAX {
+                true => refuse(&format!(
+                    "the client's clock is {} ms ahead of this node's, and at most {} ms are allowed: set both clocks",
+                    ahead.div_ceil(1000),
+                    AHEAD_MAX / 1000
+                )),
+                false => Ok(()),
+            }
+        }
+        (Some(own), Step::Join { .. }) if own.stage() == Stage::Left => {
+            Err(Refusal::NotReady("it was a region, and still removes its stamps: try again".into()))
+        }
+        (Some(own), Step::Merge(page)) => {
+            page.versions.retain(|version| store.is_news(version));
+            page.roster.take_if(|roster| roster == own.roster());
+            Ok(())
+        }
+        (Some(_), _) => Ok(()),
+        (None, Step::Join { .. }) if store.shard().is_some() => {
+            refuse("it has shards, and such a cluster cannot be a region")
+        }
+        (None, Step::Join { roster, is_first: false, .. }) if store.has_keys_in(&roster.prefix) => {
+            refuse("it has keys with the shared prefix, which only the first region may have: delete them")
+        }
+        (None, Step::Join { .. }) => Ok(()),
+        (None, _) => refuse("it is no region: see 'quorate regions'"),
+    }
+}
