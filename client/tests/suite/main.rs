@@ -39,6 +39,7 @@ mod programs;
 mod proxy;
 mod ranges;
 mod redis;
+mod regions;
 mod released;
 mod restored_shards;
 mod servers;
