@@ -6,7 +6,7 @@
 //! - `/livez` must succeed on each running node, whatever its links and its disk do (`liveness.rs`).
 //! - At the end, all nodes must hold the same data.
 //!
-//! `shards/` has a cluster of several shards, whose slots move.
+//! `shards/` has a cluster of several shards, whose slots move. `regions/` has clusters that share keys.
 //!
 //! By default each cluster gets about one round of faults. These commands run a million calls, or a longer
 //! time with another seed, or with 64 clients that make one call at a time:
@@ -33,6 +33,7 @@ mod history;
 mod increments;
 mod liveness;
 mod partitions;
+mod regions;
 mod scene;
 mod shards;
 #[path = "../support/mod.rs"]
