@@ -17,6 +17,7 @@ use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::link::Outgoing;
 use crate::cluster::shared::{Handle, Shared};
 use crate::model::reply::Reply;
+use crate::model::settings::Settings;
 use crate::shards::join_all;
 use crate::{Consistency, Error, KeyRange, NodeStatus, SessionToken, Written};
 
@@ -67,8 +68,13 @@ impl Core {
 
 impl Client {
     /// Returns a client of another cluster, with the same settings. It works only as long as this one does.
-    pub(crate) fn beside(&self, servers: Vec<String>, cluster: Option<ClusterId>) -> Self {
-        Self { handle: Core::new(self.handle.shared.start_beside(servers, cluster)), ..*self }
+    pub(crate) fn beside(&self, servers: Vec<String>, cluster_id: Option<ClusterId>) -> Self {
+        self.changed(|its| Settings { servers, cluster_id, ..its })
+    }
+
+    /// Like [`beside`](Self::beside), with any change of the settings.
+    pub(crate) fn changed(&self, change: impl FnOnce(Settings) -> Settings) -> Self {
+        Self { handle: Core::new(self.handle.shared.start_beside(change)), ..*self }
     }
 
     /// Returns the same client with another deadline for its calls.

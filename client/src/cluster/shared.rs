@@ -89,7 +89,9 @@ impl Drop for EndingTask {
 impl Shared {
     /// Creates all that talks to one cluster, and the driver that has to run it.
     pub(crate) fn start(settings: Settings) -> (Handle, Driver) {
-        let route = Route::new(&settings.servers, settings.discovers).of_cluster(settings.cluster_id);
+        let route = Route::new(&settings.servers, settings.discovers)
+            .of_cluster(settings.cluster_id)
+            .replaceable(settings.is_replaceable);
         let tasks = Arc::default();
         let shared = Arc::new(Self {
             settings: Arc::new(settings),
@@ -108,10 +110,9 @@ impl Shared {
         (Handle { shared }, driver)
     }
 
-    /// Creates all that talks to another cluster, with the same settings. It ends with this one at the latest.
-    pub(crate) fn start_beside(&self, servers: Vec<String>, cluster_id: Option<ClusterId>) -> Handle {
-        let (handle, driver) =
-            Self::start(Settings { servers, cluster_id, ..Settings::clone(&self.settings) });
+    /// Creates all that talks to another cluster, with changed settings. It ends with this one at the latest.
+    pub(crate) fn start_beside(&self, change: impl FnOnce(Settings) -> Settings) -> Handle {
+        let (handle, driver) = Self::start(change(Settings::clone(&self.settings)));
         self.spawn(driver);
         handle
     }

@@ -14,6 +14,8 @@ pub(crate) struct Settings {
     pub(crate) cluster: String,
     /// The cluster that the servers must belong to. If none is given, it is that of the first one that answers.
     pub(crate) cluster_id: Option<ClusterId>,
+    /// Whether another cluster may take its place. Only a client without sessions and log positions can allow that.
+    pub(crate) is_replaceable: bool,
     /// The access token that the client sends to each server to identify its user; none if it has no user.
     pub(crate) token: Option<AccessToken>,
     /// The certificates for connections with TLS. `None`: nothing is encrypted.
@@ -40,6 +42,7 @@ impl Default for Settings {
             discovers: true,
             cluster: String::new(),
             cluster_id: None,
+            is_replaceable: false,
             token: None,
             tls: None,
             in_flight_max: 4096,

@@ -47,9 +47,16 @@ pub async fn exchange(
     if sender.roster.id != receiver.roster.id {
         return Err(Error::bad_request("the two clusters share their keys with different regions"));
     }
+    if receiver.roster.turns()[usize::from(sender.own.seat)] > sender.own.turn {
+        return Err(Error::bad_request(
+            "the others have removed this region: run 'quorate regions remove' for it here, too",
+        ));
+    }
     // A receiver that has not heard of the sender yet learns of it from the first page.
     let mut position = receiver.peer(sender.own).map_or(0, |peer| peer.merged);
-    while let Some(stored) = stream(network, (from, to), receiver.own, position, until, merged).await? {
+    while let Some(stored) =
+        stream(network, (from, to), (sender.own, receiver.own), position, until, merged).await?
+    {
         position = stored;
     }
     Ok(())
@@ -71,7 +78,7 @@ enum Event {
 async fn stream(
     network: &dyn Network,
     (from, to): (Place, Place),
-    receiver: Occupant,
+    (sender, receiver): (Occupant, Occupant),
     mut sent: Position,
     until: Until,
     merged: &(dyn Fn(Position) + Send + Sync),
@@ -117,8 +124,13 @@ async fn stream(
                 merged(position);
                 if position < through {
                     return Ok(Some(position));
-                } else if position == through && is_end && until == Until::CaughtUp {
-                    return Ok(None);
+                } else if is_end && until == Until::CaughtUp {
+                    // Another exchange may always be ahead, so that no last page of this one is merged.
+                    let has_had_end =
+                        |its: State| its.peer(sender).is_some_and(|peer| peer.caught_up_at.is_some());
+                    if position == through || has_had_end(state(network, to).await?) {
+                        return Ok(None);
+                    }
                 }
                 stored = stored.max(position);
             }

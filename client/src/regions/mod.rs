@@ -7,6 +7,8 @@
 mod exchange;
 mod membership;
 mod quorum;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

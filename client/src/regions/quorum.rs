@@ -18,7 +18,8 @@ use quorate_protocol::region::{
     Answer, Content, Micros, Outcome, REGIONS_MAX, Request, Stamp, Step, Turns, Version, View,
 };
 
-use super::{Calls, Network};
+use super::{Calls, Network, Place};
+use crate::cluster::deadline::DEADLINE_MAX;
 use crate::model::error::{Error, ErrorKind, Unknown, Why};
 
 /// How long a read waits before it tries again, if members have refused what it has found.
@@ -71,6 +72,19 @@ pub struct Quorum {
     time: AtomicU64,
 }
 
+/// What one member has of a key.
+struct Held {
+    at: Place,
+    version: Option<Version>,
+    floor: Micros,
+}
+
+impl Held {
+    fn rank(&self) -> Option<(Micros, u64, bool)> {
+        self.version.as_ref().map(Version::rank)
+    }
+}
+
 impl Quorum {
     /// Creates a client of the first `members` places of a network. No other client may have the number `random`.
     pub fn new(members: usize, (w, r): (usize, usize), mode: Mode, random: u64) -> Result<Self, Error> {
@@ -86,29 +100,31 @@ impl Quorum {
 
     /// Reads a key.
     pub async fn get(&self, network: &dyn Network, key: &[u8], within: Duration) -> Result<Found, Error> {
-        let deadline = network.now() + within;
+        let deadline = network.now() + within.min(DEADLINE_MAX);
         loop {
-            let (mut versions, _) = self.read(network, key, deadline).await?;
-            versions.sort_by_key(|(version, _)| version.as_ref().map(Version::rank));
-            let Some((Some(latest), _)) = versions.last() else {
+            let mut versions = self.read(network, key, deadline).await?;
+            versions.sort_by_key(Held::rank);
+            let Some(Held { version: Some(latest), .. }) = versions.last() else {
                 return Ok(Found { value: None, stamp: None });
             };
-            let rank = Some(latest.rank());
-            let behind = versions.iter().filter(|(version, _)| version.as_ref().map(Version::rank) < rank);
+            let behind = versions.iter().filter(|held| held.rank() < Some(latest.rank()));
+            // A member that has answered late may have forgotten a delete of this value. The others have not.
+            let may_be_deleted =
+                latest.content.is_some() && behind.clone().any(|held| held.floor >= latest.stamp.time);
             let put = || Request::Step(Step::Put(latest.clone()));
             if self.mode == Mode::OneRound {
-                for (_, at) in behind {
-                    poll_once(network.ask(*at, put(), within)).await;
+                for held in behind {
+                    poll_once(network.ask(held.at, put(), within)).await;
                 }
-            } else if versions.len() - behind.count() < self.w {
+            } else if may_be_deleted || versions.len() - behind.count() < self.w {
                 match self.write(network, latest.clone(), deadline).await {
-                    Ok(_) => {}
+                    Ok(stored) if !(may_be_deleted && stored.is_superseded) => {}
                     // The exchange brings a value to the members that cannot take it from a client.
-                    Err(_) if network.now() + REPAIR_PAUSE < deadline => {
+                    _ if network.now() + REPAIR_PAUSE < deadline => {
                         network.pause(REPAIR_PAUSE).await;
                         continue;
                     }
-                    Err(Error::OutcomeUnknown(_)) => return Err(Error::Deadline),
+                    Ok(_) | Err(Error::OutcomeUnknown(_)) => return Err(Error::Deadline),
                     Err(error) => return Err(error),
                 }
             }
@@ -124,38 +140,34 @@ impl Quorum {
         (key, value): (&[u8], Option<&[u8]>),
         within: Duration,
     ) -> Result<Stored, Error> {
-        let deadline = network.now() + within;
+        let deadline = network.now() + within.min(DEADLINE_MAX);
         let mut time = network.wall_clock();
         if self.mode == Mode::TwoRounds {
-            let (versions, floor) = self.read(network, key, deadline).await?;
-            let times = versions.iter().flat_map(|(version, _)| version).map(|version| version.stamp.time);
-            time = time.max(times.fold(floor, Micros::max) + 1);
+            for Held { version, floor, .. } in self.read(network, key, deadline).await? {
+                time = time.max(version.map_or(0, |its| its.stamp.time).max(floor) + 1);
+            }
         }
         let next = |last: Micros| time.max(last + 1);
-        let time = next(self.time.update(Ordering::Relaxed, Ordering::Relaxed, next));
+        let last = self.time.update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let time = next(last);
         let stamp = Stamp { time, writer: self.writer, ..Stamp::default() };
         let content =
             value.map(|value| Content { kind: ValueKind::STRING, deadline: None, value: value.into() });
-        self.write(network, Version { key: key.into(), stamp, content }, deadline).await
+        let stored = self.write(network, Version { key: key.into(), stamp, content }, deadline).await;
+        if stored.as_ref().is_err_and(|error| error.kind() == ErrorKind::Refused) {
+            // No member has this time. If it is from a clock that has jumped, later writes must not be above it.
+            _ = self.time.compare_exchange(time, last, Ordering::Relaxed, Ordering::Relaxed);
+        }
+        stored
     }
 
-    /// The versions at R members, each with its place, and their highest floor.
-    async fn read(
-        &self,
-        network: &dyn Network,
-        key: &[u8],
-        deadline: Instant,
-    ) -> Result<(Vec<(Option<Version>, usize)>, Micros), Error> {
-        let mut highest = 0;
+    /// What R members have.
+    async fn read(&self, network: &dyn Network, key: &[u8], deadline: Instant) -> Result<Vec<Held>, Error> {
         let found = |at, answer| match answer? {
-            Answer::Found { version, floor, view } => {
-                highest = floor.max(highest);
-                Ok((view, (version, at)))
-            }
+            Answer::Found { version, floor, view } => Ok((view, Held { at, version, floor })),
             _ => Err(Error::BadAnswer),
         };
-        let versions = self.round(network, Request::Get(key.into()), self.r, deadline, found).await?;
-        Ok((versions, highest))
+        self.round(network, Request::Get(key.into()), self.r, deadline, found).await
     }
 
     async fn write(

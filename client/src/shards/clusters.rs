@@ -15,6 +15,7 @@ use crate::cluster::shared::{Handle, Shared};
 use crate::model::error::Error;
 use crate::model::lock;
 use crate::model::reply::Reply;
+use crate::model::settings::Settings;
 
 pub(crate) struct Clusters {
     /// The cluster whose addresses the application has named. Its driver runs the others, and it counts the open
@@ -45,7 +46,8 @@ impl Clusters {
         let (shared, _handle) = match self.home.cluster().0 == Some(location.cluster) {
             true => (self.home.clone(), None),
             false => {
-                let handle = self.home.start_beside(location.addresses.clone(), Some(location.cluster));
+                let (servers, cluster_id) = (location.addresses.clone(), Some(location.cluster));
+                let handle = self.home.start_beside(|its| Settings { servers, cluster_id, ..its });
                 (handle.shared.clone(), Some(handle))
             }
         };

@@ -70,7 +70,7 @@ impl Stamp {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        self.time <= TIME_MAX
+        self.time <= TIME_MAX && self.seen.iter().all(|time| *time <= self.time)
     }
 }
 
@@ -78,5 +78,16 @@ impl Version {
     /// See [`Stamp::rank`].
     pub fn rank(&self) -> (Micros, u64, bool) {
         self.stamp.rank(self.content.is_none())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stamp_cannot_include_later_writes_and_so_hide_their_conflicts() {
+        assert!(Stamp { time: 5, writer: 9, seen: [5; REGIONS_MAX] }.is_valid());
+        assert!(!Stamp { time: 5, writer: 9, seen: [6; REGIONS_MAX] }.is_valid());
     }
 }

@@ -30,6 +30,8 @@ pub(super) struct Regions {
     tidied: (Term, Index),
     /// A change that all regions have, and when the tombstones up to it may go.
     ripening: Option<(Position, Time)>,
+    /// Whether the memory has no room for the stamps of the keys from before the cluster was a region.
+    is_full: bool,
 }
 
 /// An exchange that waits for a page.
@@ -76,6 +78,7 @@ impl Regions {
             Request::Read { .. } if self.readers.len() >= READERS_MAX => {
                 return Err(Refusal::Overloaded("too many exchanges wait for changes: stop some".into()));
             }
+            Request::Read { .. } if self.is_full => return Err(Obstacle::MemoryFull.into()),
             Request::Read { to, after, waits } => {
                 let until = turn.now + if *waits { READ_WAIT } else { Time::ZERO };
                 self.readers.push(Reader { requester, to: *to, after: *after, until });
@@ -112,7 +115,11 @@ impl Regions {
                 Some(own) if own.last() >= after => {
                     tell(requester, Answer::Page(store.page(own, to, after)), effects)
                 }
-                Some(_) => requester.refuse(Refusal::TokenLost, effects),
+                Some(_) => {
+                    let why =
+                        "it lacks changes that it has sent, so its data is an older copy: replace the region";
+                    requester.refuse(Refusal::BadRequest(why.into()), effects);
+                }
                 None => {
                     let why = "it does not share keys with that region: see 'quorate regions'";
                     requester.refuse(Refusal::BadRequest(why.into()), effects);
@@ -141,10 +148,12 @@ impl Regions {
                 .filter(|_| own.horizon().is_some())
                 .or(own.horizon().map(|horizon| (horizon, turn.now + keep)));
         let ripe = self.ripening.filter(|(_, at)| turn.now >= *at).map(|(through, _)| through);
+        let through = ripe.or(own.has_chores().then_some(0));
+        let proposed =
+            through.map(|through| propose(turn, writes, Step::Tidy(through), effects.wall_clock()));
         // After a refusal, a later tick tries again.
-        if let Some(through) = ripe.or(own.has_chores().then_some(0))
-            && let Ok(index) = propose(turn, writes, Step::Tidy(through), effects.wall_clock())
-        {
+        self.is_full = proposed == Some(Err(Obstacle::MemoryFull.into()));
+        if let Some(Ok(index)) = proposed {
             self.tidied = (term, index);
         }
     }
@@ -178,9 +187,10 @@ fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal
     match (store.region(), step) {
         (_, step) if !step.is_valid() => refuse("a key, a value or a name in the step is over its limit"),
         (_, Step::Put(version)) => {
-            let ahead =
-                version.stamp.time.saturating_sub(serving_region(store, &version.key)?.next_time(now));
-            match ahead > AHEAD_MAX {
+            // The region's own time may be ahead of its clock, and a write in two rounds must get above it.
+            let is_next = version.stamp.time <= serving_region(store, &version.key)?.next_time(now);
+            let ahead = version.stamp.time.saturating_sub(now.saturating_mul(1000));
+            match ahead > AHEAD_MAX && !is_next {
                 true => refuse(&format!(
                     "the client's clock is {} ms ahead of this node's, and at most {} ms are allowed: set both clocks",
                     ahead.div_ceil(1000),

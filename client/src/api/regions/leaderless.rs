@@ -7,6 +7,7 @@ use quorate_protocol::request::{Mutation, Write};
 
 use super::network::Clients;
 use super::random;
+use crate::model::settings::Settings;
 use crate::regions::{Found, Mode, Quorum, Stored};
 use crate::{Client, Data, Error};
 
@@ -29,15 +30,20 @@ use crate::{Client, Data, Error};
 #[derive(Clone, Debug)]
 pub struct Leaderless {
     members: Clients,
+    /// The clients of `members` work only as long as these do.
+    _given: Arc<[Client]>,
     quorum: Arc<Quorum>,
     deadline: Duration,
 }
 
 impl Leaderless {
-    /// Creates a client from one client for each member. A call may take as long as one of the first.
+    /// Creates a client with the settings of one client for each member. A call may take as long as one of the first.
     pub fn new(members: Vec<Client>, w: usize, r: usize, mode: Mode) -> Result<Self, Error> {
         let quorum = Arc::new(Quorum::new(members.len(), (w, r), mode, random())?);
-        Ok(Self { deadline: members[0].deadline, members: Clients::new(members), quorum })
+        // A member that has lost its disk comes back as another cluster. Its answers say whether they count.
+        let own = members.iter().map(|its| its.changed(|its| Settings { is_replaceable: true, ..its }));
+        let (own, deadline) = (Clients::new(own.collect()), members[0].deadline);
+        Ok(Self { members: own, _given: members.into(), quorum, deadline })
     }
 
     /// Returns a clone whose calls may take this long.

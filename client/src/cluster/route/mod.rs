@@ -75,6 +75,7 @@ pub(crate) struct Route {
     /// The cluster of the first server that was reached. The client refuses servers of other clusters,
     /// because the client's sessions and log positions mean nothing there.
     cluster: Option<ClusterId>,
+    is_replaceable: bool,
     /// Whether reads may go to servers that the caller did not name.
     discovers: bool,
     leader: Option<usize>,
@@ -129,6 +130,7 @@ impl Route {
         let mut route = Self {
             servers: Vec::new(),
             cluster: None,
+            is_replaceable: false,
             discovers,
             leader: None,
             leader_address: String::new(),
@@ -142,6 +144,11 @@ impl Route {
     /// Refuses the servers of any other cluster than this one.
     pub(crate) fn of_cluster(self, cluster: Option<ClusterId>) -> Self {
         Self { cluster, ..self }
+    }
+
+    /// Says whether servers of other clusters are accepted after all.
+    pub(crate) fn replaceable(self, is_replaceable: bool) -> Self {
+        Self { is_replaceable, ..self }
     }
 
     /// Adds servers that a map of shards names, as far as there is room.
@@ -316,7 +323,9 @@ impl Route {
 
     fn check_cluster(&mut self, welcome: &Welcome) -> Result<(), HelloRefusal> {
         match welcome.cluster_id {
-            Some(id) if *self.cluster.get_or_insert(id) != id => Err(HelloRefusal::OtherFormation(id)),
+            Some(id) if *self.cluster.get_or_insert(id) != id && !self.is_replaceable => {
+                Err(HelloRefusal::OtherFormation(id))
+            }
             _ => Ok(()),
         }
     }

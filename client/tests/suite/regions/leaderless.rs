@@ -6,7 +6,7 @@ use quorate_client::leaderless::{Leaderless, Mode};
 use quorate_client::{Client, Error};
 use smol::block_on;
 
-use super::{arrives, clusters, exchange, is_refused, node, regions, tombstones_go};
+use super::{add, arrives, clusters, exchange, is_refused, node, regions, tombstones_go};
 
 const HOUR_MICROS: i64 = 3_600_000_000;
 
@@ -86,4 +86,39 @@ fn wrong_use_is_refused_with_its_reason() {
     is_refused(block_on(right.clock_offset(HOUR_MICROS).set("shared/a", "1")), "ms ahead");
     let (_clusters, others) = clusters::<2>();
     is_refused(block_on(store(&others, Mode::OneRound).set("shared/a", "1")), "it is no region");
+}
+
+#[test]
+fn a_client_uses_the_member_that_has_replaced_another_at_its_address() {
+    let ([mut first, second, mut third], members) = regions();
+    let store = store(&members, Mode::TwoRounds);
+    let all = Leaderless::new(members.to_vec(), 3, 1, Mode::TwoRounds).unwrap();
+    block_on(all.set("shared/a", "1")).unwrap();
+    block_on(store.get("shared/a")).unwrap();
+    third.stop(node()).unwrap();
+    block_on(members[0].with_deadline(Duration::from_secs(1)).regions().remove("asia", true)).unwrap();
+    std::fs::remove_dir_all(third.directory().join("node-1")).unwrap();
+    third.restart(node()).unwrap();
+    add(&[&first, &second, &third]).unwrap();
+
+    block_on(all.set("shared/b", "2")).unwrap();
+    first.stop(node()).unwrap();
+    assert_eq!(text(&store, "shared/a").as_deref(), Some("1"));
+}
+
+#[test]
+fn a_clock_that_was_ahead_once_blocks_no_later_write() {
+    let (_clusters, members) = regions::<3>();
+    let store = store(&members, Mode::OneRound).with_deadline(Duration::MAX);
+    is_refused(block_on(store.clone().clock_offset(HOUR_MICROS).set("shared/a", "1")), "ms ahead");
+    block_on(store.set("shared/a", "2")).unwrap();
+}
+
+#[test]
+fn clients_cannot_push_the_time_of_a_member_ahead_step_by_step() {
+    let (_clusters, members) = regions::<1>();
+    let store = Leaderless::new(members.to_vec(), 1, 1, Mode::OneRound).unwrap();
+    let push =
+        |step: i64| block_on(store.clone().clock_offset(step * 900_000).set("shared/a", "1")).map(drop);
+    is_refused((1..100).try_for_each(push), "ms ahead");
 }

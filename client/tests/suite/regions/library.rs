@@ -199,3 +199,16 @@ fn an_exchange_goes_on_when_the_leaders_of_both_regions_die() {
     }
     wait_for("both have all keys", || (keys(&eu).len() == 4 && keys(&us).len() == 4).then_some(()));
 }
+
+#[test]
+fn old_keys_get_their_stamps_only_within_the_memory_limit() {
+    const LIMIT: u64 = 1 << 20;
+    let first = builder(1).settings(|its| its.memory_bytes_max = LIMIT).start().unwrap();
+    let (second, eu) = (builder(1).start().unwrap(), connect(&first));
+    for batch in 0..10 {
+        eu.batch_of((0..500).map(|at| eu.set(format!("shared/{batch}/{at}"), ""))).wait().unwrap();
+    }
+    let error = add(&[&first, &second]).unwrap_err();
+    assert!(error.to_string().contains("memory"), "{error}");
+    assert!(block_on(eu.status(false)).unwrap().view().memory_bytes <= LIMIT);
+}

@@ -15,6 +15,13 @@ impl Store {
     /// The most that a step can add to the store. The conflicts and the region's other keys are bounded, and do not
     /// count.
     pub(crate) fn growth_by_region(&self, step: &Step) -> Growth {
+        if let Step::Tidy(_) = step
+            && let Some(Standing { unstamped: Some(from), roster, .. }) =
+                self.region().map(|own| &own.standing)
+        {
+            let keys = self.shared_from(from, &roster.prefix).take(TIDY_KEYS);
+            return keys.map(|key| self.growth_of_stamp(key)).fold(Growth::default(), Growth::and);
+        }
         let growth = |Version { key, content, .. }: &Version| {
             let value = content.as_ref().map(|its| Growth::of_expiring(key, its.value.len()));
             value.unwrap_or_default().and(self.growth_of_stamp(key))

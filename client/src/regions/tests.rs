@@ -1,0 +1,114 @@
+//! Schedules that need answers in an exact order. The server's simulator has the others.
+
+use std::future::pending;
+use std::sync::Mutex;
+
+use futures_lite::future::{block_on, yield_now};
+use quorate_protocol::ClusterId;
+use quorate_protocol::extension::ValueKind;
+use quorate_protocol::region::{
+    Content, End, Occupant, Page, Peer, Roster, Stage, Stamp, State, Version, View,
+};
+
+use super::*;
+
+/// Clusters whose answers a function gives. Without one, the request hangs.
+struct Scripted<F>(Mutex<F>);
+
+impl<F: FnMut(Place, Request) -> Option<Answer> + Send> Network for Scripted<F> {
+    fn ask(&self, to: Place, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
+        match self.0.lock().unwrap()(to, request) {
+            Some(answer) => Box::pin(async { Ok(answer) }),
+            None => Box::pin(pending()),
+        }
+    }
+
+    fn pause(&self, _: Duration) -> Boxed<'_, ()> {
+        Box::pin(yield_now())
+    }
+
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wall_clock(&self) -> Micros {
+        1
+    }
+}
+
+fn roster() -> Roster {
+    let mut roster = Roster::new(1, Vec::new(), 0);
+    (0..3).for_each(|id| _ = roster.add(ClusterId([id; 16]), "name", &[]));
+    roster
+}
+
+fn occupant(at: Place) -> Occupant {
+    Occupant { seat: at as u8, turn: 1 }
+}
+
+fn reported(at: Place, roster: Roster, peer: Peer) -> Answer {
+    let (own, stage, peers) = (occupant(at), Stage::Serving, [peer; 8]);
+    let state = State { roster, own, stage, last: 0, tombstones: 0, conflicts: 0, peers };
+    Answer::Report(Report { cluster: ClusterId([0; 16]), now: 0, state: Some(state) })
+}
+
+#[test]
+fn a_read_returns_no_value_whose_delete_a_late_member_has_forgotten() {
+    let content = Some(Content { kind: ValueKind::STRING, deadline: None, value: b"deleted".into() });
+    let old = Version { key: b"key".into(), stamp: Stamp { time: 5, ..Stamp::default() }, content };
+    // Member 0 answers before it gets the delete, and member 1 after it has removed the tombstone.
+    let mut old = Some(old);
+    let members = Scripted(Mutex::new(|at, request| {
+        let view = View { id: 1, own: at as u8, turns: roster().turns() };
+        match (at, request) {
+            (0, Request::Get(_)) => Some(Answer::Found { version: old.take(), floor: 0, view }),
+            (1, Request::Get(_)) => Some(Answer::Found { version: None, floor: 7, view }),
+            (0 | 2, Request::Step(_)) => {
+                Some(Answer::Stepped { outcome: Outcome::Superseded, view: Some(view) })
+            }
+            _ => None,
+        }
+    }));
+    let quorum = Quorum::new(3, (2, 2), Mode::TwoRounds, 99).unwrap();
+    assert_eq!(block_on(quorum.get(&members, b"key", Duration::MAX)).unwrap().value, None);
+}
+
+#[test]
+fn a_copy_ends_although_another_exchange_is_always_ahead() {
+    let mut pages = 0;
+    let regions = Scripted(Mutex::new(|at, request| match request {
+        Request::Read { to, after, .. } => {
+            let (from, end) = (occupant(0), Some(End { merged: 0, floor: Stamp::default() }));
+            Some(Answer::Page(Page {
+                roster: None,
+                from,
+                to,
+                after,
+                through: after + 1,
+                versions: Vec::new(),
+                end,
+            }))
+        }
+        Request::Step(Step::Merge(page)) => {
+            pages += 1;
+            assert!(pages < 100, "the copy does not end");
+            Some(Answer::Stepped { outcome: Outcome::Merged(page.through + 1), view: None })
+        }
+        _ => Some(reported(at, roster(), Peer { caught_up_at: (pages > 2).then_some(1), ..Peer::default() })),
+    }));
+    block_on(exchange(&regions, (0, 1), Until::CaughtUp, &|_| {})).unwrap();
+    assert!(pages > 2, "the receiver has not had a last page before");
+}
+
+#[test]
+fn the_exchange_of_a_region_that_the_others_have_removed_says_so() {
+    let regions = Scripted(Mutex::new(|at, _| {
+        let mut roster = roster();
+        if at == 1 {
+            roster.remove(occupant(0));
+        }
+        Some(reported(at, roster, Peer::default()))
+    }));
+    let error = block_on(exchange(&regions, (0, 1), Until::Dropped, &|_| {})).unwrap_err();
+    assert!(error.to_string().contains("have removed this region"), "{error}");
+}
