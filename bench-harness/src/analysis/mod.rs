@@ -10,4 +10,5 @@ pub(crate) mod names;
 pub(crate) mod predict;
 pub(crate) mod rows;
 pub(crate) mod scale;
+pub(crate) mod styles;
 pub(crate) mod versus;

@@ -73,6 +73,9 @@ fn harness(arguments: Vec<OsString>) -> Result<(), Failure> {
         Some(Command::Scale(options)) => {
             run_or_print(options.plan()?, options.dry_run, &options.output_options)
         }
+        Some(Command::Styles(options)) => {
+            run_or_print(options.plan()?, options.dry_run, &options.output_options)
+        }
         Some(Command::Predict(options)) => predict(options),
         Some(Command::Versus(options)) => versus(options),
         Some(Command::Compare(options)) => compare(options),

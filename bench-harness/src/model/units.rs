@@ -169,6 +169,16 @@ pub fn percent(part: f64) -> Percent {
     Percent(part * 100.0)
 }
 
+/// Formats a fraction in percent, or returns [`NOT_MEASURED`]. Only none and all are shown as 0 % and 100 %.
+pub fn show_share(part: Option<f64>) -> String {
+    match part {
+        None => NOT_MEASURED.to_owned(),
+        Some(part) if part > 0.0 && part < 0.001 => "< 0.1 %".to_owned(),
+        Some(part) if part > 0.99 && part < 1.0 => "> 99 %".to_owned(),
+        Some(part) => format!("{} %", percent(part)),
+    }
+}
+
 /// A percentage, shown without the percent sign.
 #[derive(Debug)]
 pub struct Percent(f64);

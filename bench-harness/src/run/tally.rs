@@ -13,7 +13,7 @@ use super::progress::LoadState;
 use super::sampler::Sampler;
 use super::turn::SystemState;
 use super::{catch_up, effects};
-use crate::model::plan::{Case, Step};
+use crate::model::plan::{Case, Step, System};
 use crate::model::report::{
     Calls, CatchUp, Distribution, Event, FaultEffect, Follower, Generator, Node, Run, Second, Turn, Values,
     tenths,
@@ -193,10 +193,11 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Fails if no call succeeded.
+    /// Fails if no call succeeded. For a style that is cut, that is a result.
     pub(super) fn check_acknowledged(&self) -> anyhow::Result<()> {
         let Sums { writes, reads, last_error, .. } = &self.sums;
-        if writes.counts.acknowledged + reads.counts.acknowledged == 0 {
+        let is_cut = matches!(self.case.system, System::Style(_)) && !self.injected.is_empty();
+        if writes.counts.acknowledged + reads.counts.acknowledged == 0 && !is_cut {
             bail!(
                 "no call was acknowledged: {}",
                 last_error.as_deref().unwrap_or("choose a longer --duration")
@@ -244,6 +245,7 @@ impl<'a> Tally<'a> {
             restart: None,
             shards: Vec::new(),
             rebalance: None,
+            style: None,
         })
     }
 

@@ -126,10 +126,11 @@ impl Stage {
                 tally.killed.extend(cluster.process_id(*node).and_then(Sample::of).map(|last| (*node, last)));
             }
             let began = since.elapsed();
-            match self.system.cluster() {
-                Some(cluster) => self.faults.carry_out(&action, cluster)?,
+            match (self.system.cluster(), &action) {
+                (Some(cluster), _) => self.faults.carry_out(&action, cluster)?,
+                (None, Action::Isolate(FaultTarget::Node(place))) => self.system.isolate(*place)?,
                 // A plan has no other fault for a system that is not one cluster.
-                None => self.system.add_shard(load.clone(), since)?,
+                (None, _) => self.system.add_shard(load.clone(), since)?,
             }
             let t_s = (since.elapsed().as_secs_f64() * 1e3).ceil() / 1e3;
             sampler.done(&action);

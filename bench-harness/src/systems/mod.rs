@@ -11,6 +11,7 @@ pub mod peers;
 mod process;
 pub mod quorate;
 pub mod resources;
+mod styles;
 
 use std::path::Path;
 use std::pin::Pin;
@@ -29,6 +30,7 @@ use peers::PeerCluster;
 use quorate::cluster::Cluster;
 use quorate::nodes::Nodes;
 use quorate::{Connected, Sharded, Started};
+use styles::Placed;
 
 /// How long restarted servers may take to load their data.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(600);
@@ -65,6 +67,11 @@ pub trait RunningSystem {
     /// Begins to add a shard and to rebalance, under a load whose measured time has begun at `since`.
     fn add_shard(&mut self, _load: Control, _since: Instant) -> anyhow::Result<()> {
         bail!("the harness cannot add a shard to this system")
+    }
+
+    /// Cuts a place off from the others, until the system is verified.
+    fn isolate(&mut self, _place: u8) -> anyhow::Result<()> {
+        bail!("this system has no places")
     }
 
     /// Gives the system the quorum of `case`, and waits until its followers have caught up.
@@ -105,6 +112,7 @@ pub async fn start(
         }
         System::Connected(servers) => Box::new(Connected::connect(servers, access).await?),
         System::Peer(kind) => Box::new(PeerCluster::of_case(*kind, case, directory).await?),
+        System::Style(replication) => Box::new(Placed::start(*replication, case, directory, seed).await?),
     })
 }
 

@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 
 use quorate_protocol::Durability;
 
-use super::scale;
 use super::summary::added;
+use super::{scale, styles};
 use crate::analysis::answer::{self, AnswerRow, Group, Line};
 use crate::analysis::scale::lines as scale_lines;
+use crate::analysis::styles::columns;
 use crate::model::plan::{Case, PeerKind, System};
 use crate::model::report::{Percentile, Report, Run};
 use crate::model::statistics::{Estimate, PAIRS_MIN};
@@ -18,6 +19,9 @@ use crate::run::slo;
 pub(super) fn sentence(report: &Report) -> String {
     if let lines @ [_, ..] = &scale_lines(report)[..] {
         return scale::sentence(lines);
+    }
+    if let columns @ [_, ..] = &columns(report)[..] {
+        return styles::conclusion(columns).join(" ");
     }
     let groups = answer::groups(report);
     let Some(group) = groups.first() else { return "Nothing was measured.".to_owned() };

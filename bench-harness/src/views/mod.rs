@@ -16,6 +16,7 @@ pub mod markdown;
 pub(crate) mod prediction;
 mod remarks;
 mod scale;
+mod styles;
 mod summary;
 pub mod terminal;
 #[cfg(test)]
@@ -30,11 +31,16 @@ use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::costs::Cost;
 use crate::analysis::rows::rows;
 use crate::analysis::scale::lines;
+use crate::analysis::styles::columns;
 use crate::model::report::Report;
 use document::Block;
 
 fn title(report: &Report) -> &'static str {
-    if lines(report).is_empty() { "What a quorum costs" } else { "How a cluster scales" }
+    match (&lines(report)[..], &columns(report)[..]) {
+        ([], []) => "What a quorum costs",
+        ([], _) => "Styles of replication",
+        _ => "How a cluster scales",
+    }
 }
 
 /// One table and its conclusion. If `verbose`, all details come first, so that the summary can be read without
@@ -82,9 +88,10 @@ pub fn page(report: &Report) -> String {
 
 /// The picture with which the page opens, as an SVG file.
 pub fn picture(report: &Report) -> String {
-    html::svg_file(&match &lines(report)[..] {
-        [] => charts::costs::side_by_side(&answer::groups(report)),
-        lines => charts::scale::svg(lines),
+    html::svg_file(&match (&lines(report)[..], &columns(report)[..]) {
+        ([], []) => charts::costs::side_by_side(&answer::groups(report)),
+        ([], columns) => charts::styles::svg(columns),
+        (lines, _) => charts::scale::svg(lines),
     })
 }
 

@@ -1,11 +1,12 @@
 //! The summary of a report: warnings, the picture, one table, and its conclusion.
 
 use super::document::{Block, Document};
-use super::{advice, charts, remarks, scale, versus};
+use super::{advice, charts, remarks, scale, styles, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::costs::Difference;
 use crate::analysis::names::common_settings;
 use crate::analysis::scale::lines;
+use crate::analysis::styles::columns;
 use crate::model::figures::{self, Figure};
 use crate::model::plan::{Arrivals, Case, NodeLink};
 use crate::model::report::Report;
@@ -41,6 +42,9 @@ pub(super) fn write(document: &mut Document, report: &Report) {
     }
     if let lines @ [_, ..] = &lines(report)[..] {
         return scale::write(document, report, lines);
+    }
+    if let columns @ [_, ..] = &columns(report)[..] {
+        return styles::write(document, report, columns);
     }
     let groups = answer::groups(report);
     document.add(Block::Warnings(remarks::warnings(report)));

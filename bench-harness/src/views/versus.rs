@@ -73,10 +73,12 @@ pub fn headline(report: &Report) -> Option<Document> {
 }
 
 pub(super) fn warnings(report: &Report) -> Vec<String> {
-    let calls = report.runs.iter().map(Run::calls);
-    let failed: u64 = calls.map(|Calls { refused, unknown, .. }| refused + unknown).sum();
-    let failed = (failed > 0).then(|| format!("{} failed: --verbose says why.", counted(failed, "call")));
-    remarks::warnings(report).into_iter().chain(failed).collect()
+    remarks::warnings(report).into_iter().chain(failed_calls(report.runs.iter())).collect()
+}
+
+pub(super) fn failed_calls<'a>(runs: impl Iterator<Item = &'a Run>) -> Option<String> {
+    let failed: u64 = runs.map(Run::calls).map(|Calls { refused, unknown, .. }| refused + unknown).sum();
+    (failed > 0).then(|| format!("{} failed: --verbose says why.", counted(failed, "call")))
 }
 
 /// Names every line in which Quorate is behind.
@@ -160,7 +162,7 @@ fn generator_limits(lines: &[Line<'_>]) -> Vec<String> {
     ["Quorate", "Redis"].into_iter().enumerate().filter_map(of_store).collect()
 }
 
-fn conditions(report: &Report) -> String {
+pub(super) fn conditions(report: &Report) -> String {
     let here = &report.environment;
     format!(
         "All servers and the load shared one machine with {} and {} per sync. Measured on {} with Quorate {}, \

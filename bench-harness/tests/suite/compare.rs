@@ -102,6 +102,7 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         restart: None,
         shards: Vec::new(),
         rebalance: None,
+        style: None,
     }
 }
 

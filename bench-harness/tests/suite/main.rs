@@ -13,6 +13,7 @@ mod peers;
 mod runs;
 mod shards;
 mod stored;
+mod styles;
 #[path = "../support/mod.rs"]
 mod support;
 #[cfg(feature = "tls")]

@@ -11,6 +11,7 @@ mod plan_file;
 pub(crate) mod predict;
 mod quorums;
 mod scale;
+mod styles;
 mod versus;
 mod words;
 
@@ -32,6 +33,7 @@ pub use measure::{Measure, OutputOptions};
 pub use predict::{Predict, PredictFormat};
 pub use quorums::QuorumSweep;
 pub use scale::Scale;
+pub use styles::Styles;
 pub use versus::Versus;
 pub use words::{List, Quorum};
 
@@ -51,6 +53,8 @@ Examples:
       what each quorum costs on one machine, across zones and across regions
   bench-harness scale
       writes and memory over 1, 2 and 4 shards, reads over 1, 3 and 5 replicas
+  bench-harness styles
+      one leader, multi-leader and leaderless, with clients in three places
   bench-harness
       3 replicas, quorum 2, 64 clients, 10 s
   bench-harness --quorum all
@@ -128,6 +132,8 @@ pub enum Command {
     Quorums(QuorumSweep),
     /// Measure how writes and memory scale with shards, and reads with replicas, in 90 s
     Scale(Scale),
+    /// Measure one leader, multi-leader and leaderless replication in three places, in 100 s
+    Styles(Styles),
     /// Say which failures a cluster would survive, and how long its writes would take, without measuring it
     Predict(Predict),
     /// Show what changed between two builds or two reports, and whether it may be chance

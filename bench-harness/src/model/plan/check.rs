@@ -111,7 +111,7 @@ impl Case {
         }
         if matches!(
             (self.preparation, &self.system),
-            (Some(_), System::Connected(_))
+            (Some(_), System::Connected(_) | System::Style(_))
                 | (
                     Some(Preparation::Restart),
                     System::Peer(PeerKind::Postgres | PeerKind::Etcd | PeerKind::Face)
@@ -141,6 +141,7 @@ impl Case {
             .map_err(|error| format!("{error}; change --quorum or --replicas"))?;
         match &self.system {
             System::Peer(peer) => self.check_peer(*peer),
+            System::Style(replication) => self.check_style(*replication),
             _ => self.leadership.check(replicas).and_then(|()| self.check_faults()),
         }
     }
@@ -161,7 +162,7 @@ impl Case {
             || self.leadership.leader.is_some_and(|leader| node == FaultTarget::Node(leader))
     }
 
-    fn check_faults(&self) -> Result<(), String> {
+    pub(super) fn check_faults(&self) -> Result<(), String> {
         let slowed =
             self.links.iter().map(|link| link.node).chain(self.slow_disks.iter().map(|disk| disk.node));
         let named = slowed.map(FaultTarget::Node).chain(self.faults.iter().flat_map(|fault| {

@@ -16,6 +16,7 @@ mod peer;
 mod place;
 mod scenario;
 mod shards;
+mod style;
 mod turns;
 mod versus;
 
@@ -34,6 +35,7 @@ pub use load::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
 pub use peer::PeerKind;
 pub use place::{Place, SlowDisk};
 pub use scenario::Scenario;
+pub use style::{PLACES, Replication, Style};
 pub use turns::Turns;
 
 use crate::model::units::{counted, format_duration, optional_duration};
@@ -146,6 +148,8 @@ pub enum System {
     /// A cluster of another build of Quorate, that the harness starts. The text is only its name: no plan can
     /// make the harness run a program.
     Build(String),
+    /// Nodes and clients in three places, with one style of replication.
+    Style(Replication),
 }
 
 /// Delay and rate of the links between one node and all others, in both directions.
@@ -273,6 +277,7 @@ impl fmt::Display for System {
             Self::Connected(servers) => f.write_str(&servers.join(",")),
             Self::Peer(peer) => write!(f, "{peer}"),
             Self::Build(name) => write!(f, "the build {name}"),
+            Self::Style(replication) => replication.name.fmt(f),
         }
     }
 }

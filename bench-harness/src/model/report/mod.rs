@@ -9,6 +9,7 @@ mod environment;
 #[cfg(test)]
 pub(crate) mod sample;
 mod shards;
+mod style;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use distribution::{Distribution, Percentile, Values, tenths};
 pub use environment::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
 pub use shards::{Rebalance, Shard};
+pub use style::{PlaceCalls, StyleFigures};
 pub use usage::{MachineUsage, Pressure, Usage};
 
 use super::failure::Failure;
@@ -137,6 +139,9 @@ pub struct Run {
     /// What the fault `add-shard` did to the load. None without it.
     #[serde(default)]
     pub rebalance: Option<Rebalance>,
+    /// What the history of a style of replication shows. None for other systems.
+    #[serde(default)]
+    pub style: Option<StyleFigures>,
 }
 
 /// What a system needed to hold all keys of its load, and to load them again.

@@ -128,6 +128,7 @@ fn new_run(quorum: u8) -> Run {
         restart: None,
         shards: Vec::new(),
         rebalance: None,
+        style: None,
         case,
     }
 }

@@ -19,6 +19,7 @@ pub(super) mod costs;
 mod faults;
 mod over_time;
 pub(super) mod scale;
+pub(super) mod styles;
 
 use std::collections::BTreeMap;
 

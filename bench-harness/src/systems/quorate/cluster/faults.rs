@@ -42,6 +42,12 @@ impl Cluster {
             .try_for_each(|node| front.set(CLIENTS, node, link).and_then(|()| front.set(node, CLIENTS, link)))
     }
 
+    /// Makes the addresses of [`Program::with_front`](super::Program::with_front) refuse connections. A client then
+    /// reaches a node only at an address that it was given.
+    pub fn close_front(&mut self) {
+        self.front = None;
+    }
+
     /// Holds back all messages from node `from` to node `to`, until [`Cluster::heal`] is called. Their
     /// connection stays open.
     pub fn cut(&self, from: u8, to: u8) -> anyhow::Result<()> {

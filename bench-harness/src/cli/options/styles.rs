@@ -1,0 +1,99 @@
+//! The command `styles`: measures one leader, multi-leader and leaderless replication side by side.
+
+use std::time::Duration;
+
+use quorate_protocol::Durability;
+
+use super::OutputOptions;
+use crate::model::failure::Failure;
+use crate::model::plan::{
+    Arrivals, Case, Distribution, Fault, Load, NodeLink, PLACES, Plan, ReadFrom, Replication, Spacing, Style,
+    System, Turns, ValueBytes,
+};
+use crate::model::units::parse_duration;
+
+/// Conflicts and stale reads need calls that overlap, so a turn is long beside a round trip.
+const TURN: Duration = Duration::from_millis(500);
+
+const HELP: &str = "\
+Each style has a node and a client in each of three places, and all traffic between places is delayed. Half of the \
+calls are reads. The styles take turns with nodes that share nothing. Then each runs alone while place 1, which has \
+the leader, is cut off.";
+
+/// A measurement of all styles of replication.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_help = HELP)]
+pub struct Styles {
+    /// The delay between a place and the others, each way; between two such places the later option counts
+    #[arg(long, value_name = "PLACE=LINK", default_values = ["2=20ms", "3=40ms"], help_heading = "Cluster")]
+    pub link: Vec<NodeLink>,
+
+    /// By how much the clock of the client in place 3 is late; the clocks of the nodes are right
+    #[arg(long, value_name = "T", default_value = "100ms", value_parser = parse_duration, help_heading = "Cluster")]
+    pub clock_skew: Duration,
+
+    /// The keys that all places write; fewer have more conflicts
+    #[arg(long, value_name = "N", default_value_t = 100, help_heading = "Load")]
+    pub keys: u64,
+
+    /// Calls per second of all places together
+    #[arg(long, value_name = "R", default_value_t = 600.0, help_heading = "Load")]
+    pub rate: f64,
+
+    /// How long each style is measured
+    #[arg(long, value_name = "T", default_value = "8s", value_parser = parse_duration, help_heading = "Load")]
+    pub duration: Duration,
+
+    /// How long each style is measured while place 1 is cut off; 0s leaves that out
+    #[arg(long, value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
+    pub cut: Duration,
+
+    /// Print the plan and do nothing
+    #[arg(long, help_heading = "Plan")]
+    pub dry_run: bool,
+
+    /// Where results go.
+    #[command(flatten)]
+    pub output_options: OutputOptions,
+}
+
+impl Styles {
+    /// Makes a plan in which the styles take turns, and each then has a cut.
+    pub fn plan(&self) -> Result<Plan, Failure> {
+        // With ABD a call crosses a link four times, and the first one has to connect, too.
+        let slowest_call = 8 * self.link.iter().map(|its| its.link.delay).max().unwrap_or_default();
+        // No call should wait for another, but each open call needs a task, which every turn has to start.
+        let in_flight =
+            |time: Duration| ((self.rate * time.as_secs_f64()) as u32 / u32::from(PLACES)).clamp(16, 4_096);
+        let load = Load {
+            clients: PLACES.into(),
+            in_flight: in_flight(slowest_call),
+            arrivals: Arrivals::Open { per_second: self.rate, spacing: Spacing::Poisson },
+            reads: 0.5,
+            read_from: ReadFrom::Leader,
+            value_bytes: ValueBytes::fixed(100),
+            keys: self.keys,
+            distribution: Distribution::Uniform,
+            deadline: slowest_call.max(Duration::from_secs(10)),
+            duration: self.duration,
+            warmup: TURN.min(self.duration / 4),
+        };
+        let deadline = slowest_call.max(Duration::from_secs(1));
+        let cut = Load { deadline, in_flight: in_flight(deadline), duration: self.cut, ..load.clone() };
+        let case = |name: Style, load: &Load| Case {
+            system: System::Style(Replication { name, clock_skew: self.clock_skew }),
+            links: self.link.clone(),
+            ..Case::new(PLACES, name.quorum(), Durability::Fsync, load.clone())
+        };
+        let styles = [Style::Unshared, Style::Leader, Style::MultiLeader, Style::Leaderless, Style::Abd];
+        let mut cases = Vec::from(styles.map(|name| case(name, &load)));
+        if !self.cut.is_zero() {
+            cases.extend(
+                styles[1..].iter().map(|name| Case { faults: vec![Fault::CUT_OFF], ..case(*name, &cut) }),
+            );
+        }
+        let plan = Plan { turns: Some(Turns { length: TURN, precision: None }), ..Plan::new(1, cases) };
+        plan.check().map_err(Failure::WrongUse)?;
+        Ok(plan)
+    }
+}

@@ -1,0 +1,111 @@
+//! The load of a style: one client in each place, which adds its calls to the history.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use quorate_client::leaderless::{Leaderless, Mode};
+use quorate_client::load::{CallError, Connection, Failed, Target};
+use quorate_client::{Client, Error, ErrorKind};
+use smol::LocalExecutor;
+
+use super::history::{Acknowledged, Call, write_id};
+use super::{Shared, lock};
+use crate::model::plan::{PLACES, Replication, Style};
+
+pub(super) struct Clients {
+    pub(super) replication: Replication,
+    /// For each place, the addresses at which it reaches the nodes.
+    pub(super) routes: Vec<Vec<String>>,
+    pub(super) deadline: Duration,
+    pub(super) history: Shared,
+}
+
+pub(super) struct PlacedClient {
+    place: u8,
+    store: Store,
+    history: Shared,
+}
+
+enum Store {
+    /// The one cluster, whose revisions order all writes.
+    Cluster(Client),
+    /// The node in the client's own place.
+    Local(Client),
+    Leaderless(Leaderless),
+}
+
+impl Target for Clients {
+    type Connection = PlacedClient;
+
+    async fn connect(
+        &self,
+        number: u32,
+        executor: &Rc<LocalExecutor<'static>>,
+    ) -> Result<PlacedClient, CallError> {
+        let (Replication { name, clock_skew }, place) = (self.replication, number as u8 + 1);
+        let nodes = &self.routes[number as usize];
+        let client = |servers: &[String]| {
+            let (client, driver) = Client::builder().servers(servers).deadline(self.deadline).build()?;
+            executor.spawn(driver).detach();
+            Ok::<_, Error>(client)
+        };
+        let leaderless = |mode| {
+            let (members, quorum) = (nodes.chunks(1).map(client), name.quorum().into());
+            let store = Leaderless::new(members.collect::<Result<_, _>>()?, quorum, quorum, mode)?;
+            let late_us = if place == PLACES { clock_skew.as_micros() as i64 } else { 0 };
+            Ok(Store::Leaderless(store.clock_offset(-late_us)))
+        };
+        let store = match name {
+            Style::Leader => client(nodes).map(Store::Cluster),
+            Style::Unshared | Style::MultiLeader => client(&nodes[number as usize..][..1]).map(Store::Local),
+            Style::Leaderless => leaderless(Mode::OneRound),
+            Style::Abd => leaderless(Mode::TwoRounds),
+        };
+        Ok(PlacedClient { place, store: store.map_err(failed)?, history: self.history.clone() })
+    }
+}
+
+impl PlacedClient {
+    fn ended<T>(&self, key: &[u8], began: Instant, result: T) -> Call<T> {
+        Call { place: self.place, key: key.to_vec(), began, ended: Instant::now(), result }
+    }
+}
+
+impl Connection for PlacedClient {
+    async fn write(&self, key: &[u8], value: &[u8]) -> Result<Option<u64>, CallError> {
+        let (began, id) = (Instant::now(), write_id(value));
+        let result = match &self.store {
+            Store::Cluster(client) | Store::Local(client) => client.set(key, value).await.map(|written| {
+                let rank = matches!(self.store, Store::Cluster(_)).then(|| (written.revision(), 0));
+                Acknowledged { id, copies: written.receipt.holders.len(), rank }
+            }),
+            Store::Leaderless(store) => store.set(key, value).await.map(|stored| Acknowledged {
+                id,
+                copies: stored.copies,
+                rank: Some((stored.stamp.time, stored.stamp.writer)),
+            }),
+        };
+        let mut history = lock(&self.history);
+        let result = result.inspect_err(|_| history.failed_writes.push(self.ended(key, began, ())));
+        history.writes.push(self.ended(key, began, result.map_err(failed)?));
+        Ok(None)
+    }
+
+    async fn read(&self, key: &[u8]) -> Result<(), CallError> {
+        let began = Instant::now();
+        let value = match &self.store {
+            Store::Cluster(client) | Store::Local(client) => {
+                client.get(key).await.map(|found| found.value.map(|its| its.value))
+            }
+            Store::Leaderless(store) => store.get(key).await.map(|found| found.value),
+        };
+        let found = value.map_err(failed)?.as_deref().map(write_id);
+        lock(&self.history).reads.push(self.ended(key, began, found));
+        Ok(())
+    }
+}
+
+fn failed(error: Error) -> CallError {
+    let outcome = if error.kind() == ErrorKind::OutcomeUnknown { Failed::Unknown } else { Failed::Refused };
+    CallError { outcome, reason: error.to_string() }
+}

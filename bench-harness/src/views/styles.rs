@@ -1,0 +1,109 @@
+//! The summary of `styles`: one chart, one table, and which style suits what.
+
+use super::document::{Block, Document};
+use super::{charts, remarks, versus};
+use crate::analysis::styles::{ALL, CONNECTED, Column};
+use crate::model::floor::link_between;
+use crate::model::plan::{Arrivals, Case, Style};
+use crate::model::report::{Percentile, Report};
+use crate::model::units::{
+    NOT_MEASURED, count, counted, format_duration, listed, show_share, us, without_writes,
+};
+
+/// Writes go on during a cut if at least this share of them is acknowledged.
+const WENT_ON: f64 = 0.99;
+
+pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<'_>]) {
+    // Calls fail in a cut on purpose.
+    let failed = versus::failed_calls(columns.iter().flat_map(|its| its.row.runs.iter().copied()));
+    document.add(Block::Warnings(remarks::warnings(report).into_iter().chain(failed).collect()));
+    document.add(Block::Picture(vec![charts::styles::svg(columns)], charts::styles::legend()));
+    let line = |name: &str, cell: &dyn Fn(&Column<'_>) -> String| -> Vec<String> {
+        [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect()
+    };
+    let writes = ALL.map(|at| line(&format!("write in place {}", at + 1), &|its| us(its.write_us(at))));
+    let reads = ALL.map(|at| line(&format!("read in place {}", at + 1), &|its| us(its.read_us(at))));
+    let others = [
+        line("copies at the ack", &|its| count(its.figure(|its| its.copies))),
+        line("visible everywhere", &|its| us(its.visible_us())),
+        line("the same, p99", &|its| us(its.figure(|its| its.visible_us.known(Percentile::P99)))),
+        line("stale reads", &|its| show_share(its.stale_share())),
+        line("lost to an earlier one", &|its| show_share(its.lost_share())),
+        line("conflicts", &|its| show_share(its.conflict_share())),
+    ];
+    let mut sections = vec![(String::new(), writes.chain(reads).chain(others).collect())];
+    if let Some(load) = columns.iter().find_map(|its| Some(&its.cut.as_ref()?.case.load)) {
+        let [length, deadline] = [load.duration, load.deadline].map(format_duration);
+        let lines = vec![
+            line("in place 1", &|its| show_share(its.went_on(0..1))),
+            line("in places 2 and 3", &|its| show_share(its.went_on(CONNECTED))),
+            line("longest pause of all", &pause),
+        ];
+        sections.push((
+            format!("writes acknowledged within {deadline} while place 1 is cut off for {length}"),
+            lines,
+        ));
+    }
+    let header = line("", &|its| its.replication.name.to_string());
+    let header: Vec<_> = header.iter().map(String::as_str).collect();
+    document.sections(&caption(columns[0].row.case), &header, sections);
+    document.list(conclusion(columns));
+    columns.iter().filter_map(|its| cost_of_regions(its, report)).for_each(|text| document.text(text));
+    let skew = format_duration(columns[0].replication.clock_skew);
+    document.note(format!(
+        "Times are medians from the start of a call; in brackets are the writes of the slowest place. The one leader is \
+         in place 1. The clock of the client in place 3 is {skew} late, and only leaderless writes use it. Multi-leader \
+         uses the clocks of the nodes, and none of those is late."
+    ));
+    document.note(versus::conditions(report));
+}
+
+fn caption(case: &Case) -> String {
+    let links = [(1, 2), (1, 3), (2, 3)]
+        .map(|(one, other)| format!("{} from {one} to {other}", link_between(&case.links, one, other)));
+    let rate =
+        if let Arrivals::Open { per_second, .. } = case.load.arrivals { Some(per_second) } else { None };
+    format!("{} calls/s on {}; each way {}", count(rate), counted(case.load.keys, "key"), listed(&links))
+}
+
+fn pause(column: &Column<'_>) -> String {
+    column.pause_s().map_or(NOT_MEASURED.to_owned(), without_writes)
+}
+
+/// For each need, the styles that have met it. Those with the fastest writes come first.
+pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
+    let mut styles: Vec<_> = columns.iter().filter(|its| its.replication.name != Style::Unshared).collect();
+    let slowest = |its: &Column<'_>| its.slowest_us().unwrap_or(f64::INFINITY);
+    styles.sort_by(|one, other| slowest(one).total_cmp(&slowest(other)));
+    let line = |need: &str, has_met: &dyn Fn(&Column<'_>) -> Option<bool>| {
+        let judged: Vec<_> = styles.iter().filter_map(|its| Some((its, has_met(its)?))).collect();
+        let named = |its: &Column<'_>| format!("{} ({})", its.replication.name, us(its.slowest_us()));
+        let fit: Vec<_> = judged.iter().filter(|(_, has_met)| *has_met).map(|(its, _)| named(its)).collect();
+        let fit = if fit.is_empty() { "none".to_owned() } else { fit.join(", ") };
+        (!judged.is_empty()).then(|| format!("For {need}: {fit}."))
+    };
+    let lines = [
+        line("the fastest write in the slowest place", &|its| Some(its.slowest_us()? <= slowest(styles[0]))),
+        line("a second copy at the acknowledgement", &|its| Some(its.figure(|its| its.copies)? >= 2.0)),
+        line("no stale read, lost write or conflict", &|its| {
+            Some(its.stale_share()? + its.lost_share()? + its.conflict_share()? == 0.0)
+        }),
+        line("writes in a place that is cut off", &|its| Some(its.went_on(0..1)? >= WENT_ON)),
+        line("writes that go on when another place is lost", &|its| Some(its.went_on(CONNECTED)? >= WENT_ON)),
+    ];
+    lines.into_iter().flatten().collect()
+}
+
+/// What multi-leader adds to a write of nodes that share nothing, in pairs of turns.
+fn cost_of_regions(column: &Column<'_>, report: &Report) -> Option<String> {
+    let cost = column.row.cost.filter(|_| column.replication.name == Style::MultiLeader)?;
+    let baseline = &report.plan.cases.get(cost.baseline)?.system;
+    let ratio = cost.p50_us.relative().map(|added| 1.0 + added);
+    Some(format!(
+        "A write in a region takes {} as long as with {baseline} ({:.2} to {:.2} in {} pairs of turns).",
+        versus::times(ratio.amount),
+        ratio.low,
+        ratio.high,
+        cost.p50_us.pairs
+    ))
+}

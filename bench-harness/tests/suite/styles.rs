@@ -1,0 +1,104 @@
+//! Tests of `styles`, with real processes.
+
+use std::path::Path;
+use std::process::{Command, Output};
+
+use bench_harness::model::plan::{Style, System};
+use bench_harness::model::report::{Report, Run, StyleFigures};
+
+use crate::support::{PROGRAM, nodes_of, saved, text};
+
+fn styles(directory: &Path, arguments: &str) -> Output {
+    let mut command = Command::new(PROGRAM);
+    command.arg("styles").args(arguments.split(' '));
+    command.arg("--output").arg(directory.join("out")).arg("--data-dir").arg(directory.join("data"));
+    command.output().unwrap()
+}
+
+fn run_of(report: &Report, style: Style, is_cut: bool) -> (&Run, &StyleFigures) {
+    let is_it = |run: &&Run| {
+        matches!(run.case.system, System::Style(its) if its.name == style)
+            && run.case.faults.is_empty() != is_cut
+    };
+    let run = report.runs.iter().find(is_it).unwrap();
+    (run, run.style.as_ref().unwrap())
+}
+
+/// Measures with one clock 100 ms late. A write can only lose against one that took less time than that, so a machine
+/// that is too busy for this measures again with a later clock.
+fn measure(directory: &Path) -> (Report, Output) {
+    let with_skew = |skew_ms: u32| {
+        let load = "--keys 2 --rate 100 --duration 1500ms --cut 1s";
+        let output = styles(directory, &format!("--link 2=2ms --link 3=4ms --clock-skew {skew_ms}ms {load}"));
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        (saved(directory), output)
+    };
+    let (report, output) = with_skew(100);
+    let is_busy = run_of(&report, Style::Leaderless, false).1.places[0].write_us.p50 > 50_000.0;
+    if is_busy { with_skew(10_000) } else { (report, output) }
+}
+
+#[test]
+fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they_are_cut_off() {
+    let directory = tempfile::tempdir().unwrap();
+    let (report, output) = measure(directory.path());
+    assert!(nodes_of(directory.path()).is_empty());
+
+    let (_, one_round) = run_of(&report, Style::Leaderless, false);
+    assert!(one_round.lost_writes > 0, "{one_round:?}");
+    for (style, is_cut) in [Style::Leader, Style::Abd].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let (_, figures) = run_of(&report, style, is_cut);
+        assert_eq!((figures.lost_writes, figures.stale_reads, figures.conflicts), (0, 0, 0), "{style}");
+    }
+    let (_, unshared) = run_of(&report, Style::Unshared, false);
+    assert!(unshared.stale_reads > 0 && unshared.visible_us.count == 0, "{unshared:?}");
+
+    for style in [Style::Leader, Style::MultiLeader, Style::Leaderless, Style::Abd] {
+        let ((run, figures), (cut_run, cut)) = (run_of(&report, style, false), run_of(&report, style, true));
+        for verified in [run, cut_run].map(|run| run.verified.as_ref().unwrap()) {
+            assert!(verified.is_clean(), "{style}: {verified:?}");
+        }
+        assert!(
+            figures.places.iter().all(|place| place.write_us.count > 0 && place.read_us.count > 0),
+            "{style}"
+        );
+        assert!(figures.visible_us.count > 0, "{style}");
+        let is_local = style == Style::MultiLeader;
+        assert_eq!(figures.copies.unwrap() < 2.0, is_local, "{style}");
+        assert_eq!((cut.places[0].write_us.count > 0, cut.conflicts > 0), (is_local, is_local), "{style}");
+    }
+
+    let printed = text(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
+    for words in ["For writes in a place that is cut off:", "The clock of the client in place 3 is"] {
+        assert!(printed.contains(words), "{words}: {printed}");
+    }
+    let safe = printed
+        .split("For no stale read, lost write or conflict:")
+        .nth(1)
+        .unwrap()
+        .split("For")
+        .next()
+        .unwrap();
+    assert!(
+        safe.contains("one leader (") && safe.contains("ABD (") && !safe.contains("leaderless ("),
+        "{safe}"
+    );
+    let page = std::fs::read_to_string(directory.path().join("out/report.html")).unwrap();
+    assert!(page.contains("<h1>Styles of replication") && page.contains("one leader: 0 % stale, 0 % lost"));
+}
+
+#[test]
+fn what_styles_cannot_measure_is_refused_before_anything_starts() {
+    let directory = tempfile::tempdir().unwrap();
+    for (arguments, why) in [
+        ("--link 4=1ms", "there is no node 4"),
+        ("--keys 0", "--keys 0 is out of range"),
+        ("--duration 0s", "measures nothing"),
+        ("--duration 10h", "choose a lower --rate"),
+        ("--clock-skew 2h", "choose at most 1h"),
+    ] {
+        let output = styles(directory.path(), arguments);
+        assert!(text(&output.stderr).contains(why), "{arguments}: {}", text(&output.stderr));
+        assert_eq!((output.status.code(), directory.path().join("out").exists()), (Some(2), false));
+    }
+}
