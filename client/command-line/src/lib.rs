@@ -5,11 +5,14 @@
 //! - [`duration`] reads and writes durations with their units.
 //! - [`hangup`] tells whether a program should continue without its terminal.
 //! - [`message`] writes to standard error, and ignores failures to write.
+//! - [`parent`] ends the processes of `quorate-server local` together with it.
 //! - [`reference`](mod@reference) prints completions for shells and pages for `man`.
 
 pub mod arguments;
 pub mod duration;
 pub mod hangup;
 pub mod message;
+#[cfg(unix)]
+pub mod parent;
 pub mod reference;
 pub mod text;

@@ -3,6 +3,7 @@
 mod import;
 mod keys;
 mod redis;
+mod regions;
 mod shards;
 mod users;
 
@@ -22,6 +23,8 @@ pub(super) use self::import::RedisSource;
 pub(super) use self::keys::{Conditions, LockArguments, TimeToLive};
 use self::keys::{time_to_live, time_to_live_or_none};
 pub(super) use self::redis::RedisArguments;
+use self::regions::RegionOptions;
+pub(super) use self::regions::RegionsCommand;
 pub(super) use self::shards::ShardsCommand;
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
@@ -80,6 +83,9 @@ pub(super) struct Arguments {
     /// How results are printed
     #[arg(long, value_enum, default_value_t = Format::Text, global = true, help_heading = EVERYWHERE)]
     pub(super) format: Format,
+
+    #[command(flatten)]
+    pub(super) regions: RegionOptions,
 
     #[command(subcommand)]
     pub(super) command: Command,
@@ -309,6 +315,16 @@ pub(super) enum Command {
     Shards {
         #[command(subcommand)]
         command: Option<ShardsCommand>,
+    },
+    /// Print the regions with which the cluster shares keys, or add, connect and remove them
+    ///
+    /// Each region is a cluster that takes writes to the shared keys, also while it is cut off. Of two writes to a
+    /// key, the later one wins. The lag is the time since a region last had all changes of another; a second is
+    /// normal. The clock is that of the region's leader, compared with this machine's.
+    #[command(after_help = regions::EXAMPLES)]
+    Regions {
+        #[command(subcommand)]
+        command: Option<RegionsCommand>,
     },
     /// Serve the keys of the cluster to Redis clients, until Ctrl-C
     ///

@@ -17,6 +17,7 @@ mod members;
 mod output;
 #[cfg(feature = "redis")]
 mod redis;
+mod regions;
 mod safety;
 mod shards;
 mod signals;
@@ -30,6 +31,7 @@ use std::env;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::Path;
 use std::process::ExitCode;
 
 use quorate_command_line::arguments::{print, unknown_variables};
@@ -90,15 +92,11 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     if let Command::Reference(reference) = &arguments.command {
         return print_reference(reference, out).map(|()| ExitCode::SUCCESS);
     }
-    if let Some(directory) = &arguments.tls {
-        // Check the certificates first. The client would take an error in them for a temporary one, and try
-        // again until its deadline.
-        let tls = Tls::load(directory, Owner::Client).map_err(|error| {
-            token::hidden_if_token(directory, Failure::new(Exit::WrongUse, error.to_string()))
-        })?;
-        tls.warning().iter().for_each(say);
-    }
+    arguments.tls.as_deref().map(check_tls).transpose()?;
     let token = token::find(arguments.token_file.as_deref())?;
+    if arguments.regions.leaderless.is_some() || arguments.regions.rounds.is_some() {
+        return regions::leaderless::run(arguments, token.as_deref(), out).await.map(|()| ExitCode::SUCCESS);
+    }
     #[cfg(feature = "redis")]
     if let Command::Redis(redis) = &arguments.command {
         return redis::run(arguments, redis, token.as_deref()).await.map(|()| ExitCode::SUCCESS);
@@ -134,6 +132,9 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
             Command::Lock(lock) => return lock::run(&client, lock, format, out).await,
             Command::Shards { command: None } => {
                 status::show_shards(arguments, token.as_deref(), &client, out).await?
+            }
+            Command::Regions { command } => {
+                regions::run(arguments, command.as_ref(), (&client, token.as_deref()), out).await?
             }
             Command::Users(users) => users::run(&chosen, users, token.as_deref(), format, out).await?,
             command => run_with(&chosen, command, format, out).await?,
@@ -189,10 +190,7 @@ async fn run_with(
             let end = match (raw, format) {
                 (false, _) => "\n",
                 (true, Format::Text) => "",
-                (true, Format::Json) => {
-                    let message = "--raw cannot be used with --format json: leave out one of them";
-                    return Err(Failure::new(Exit::WrongUse, message));
-                }
+                (true, Format::Json) => return Err(Failure::new(Exit::WrongUse, output::RAW_OR_JSON)),
             };
             get(&reader(client, *freshness)?, key.as_bytes(), format, end, out).await
         }
@@ -254,8 +252,19 @@ async fn run_with(
         | Command::Reference(_)
         | Command::Lock(_)
         | Command::Users(_)
+        | Command::Regions { .. }
         | Command::Shards { .. } => unreachable!("done above"),
     }
+}
+
+/// Checks certificates before they are used. The client would take an error in them for a temporary one, and try
+/// again until its deadline.
+fn check_tls(directory: &Path) -> Result<(), Failure> {
+    let tls = Tls::load(directory, Owner::Client).map_err(|error| {
+        token::hidden_if_token(directory, Failure::new(Exit::WrongUse, error.to_string()))
+    })?;
+    tls.warning().iter().for_each(say);
+    Ok(())
 }
 
 /// Returns the builder of a client, with the settings that all commands share, and with the user's token if

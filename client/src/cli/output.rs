@@ -3,6 +3,8 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use comfy_table::presets::UTF8_FULL_CONDENSED;
+use comfy_table::{ContentArrangement, Table};
 use quorate_command_line::duration;
 use quorate_protocol::shard::unmark;
 use serde_json::{Map, Value as Json, json};
@@ -10,9 +12,20 @@ use serde_json::{Map, Value as Json, json};
 use super::arguments::Format;
 use super::lines::{Attributes, escaped, insert_bytes};
 use super::safety::{count, nodes, safety};
+use super::status::COLUMNS;
 use crate::{
     Entry, Event, LockGuard, Lookup, NodeId, Receipt, SessionToken, Ttl, WatchPosition, WriteResult, Written,
 };
+
+pub(super) const RAW_OR_JSON: &str = "--raw cannot be used with --format json: leave out one of them";
+
+/// Returns an empty table that fits a terminal.
+pub(super) fn table(header: impl Into<comfy_table::Row>) -> Table {
+    let mut table = Table::new();
+    table.load_style(UTF8_FULL_CONDENSED).set_header(header);
+    table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
+    table
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {

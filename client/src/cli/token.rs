@@ -49,7 +49,7 @@ pub(super) fn hidden_if_token(path: &Path, failure: Failure) -> Failure {
     if has_token(&path.to_string_lossy()) { wrong(MISPLACED.into()) } else { failure }
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
+pub(super) fn read(path: &Path) -> Result<String, Failure> {
     match text::read(path, FILE_BYTES_MAX) {
         // The file may be empty because of `quorate --token-file FILE users new-token NAME > FILE`: the shell
         // empties FILE before the command reads it.

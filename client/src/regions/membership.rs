@@ -31,7 +31,9 @@ pub async fn add(
         }
         (Some(known), _) => (known, false),
         (None, Some(empty)) => (empty, true),
-        (None, None) => return refuse("none of these is a region yet: say which prefix they share".into()),
+        (None, None) => {
+            return refuse("none of these is a region yet: say with --prefix which keys they share".into());
+        }
     };
     let is_present = |cluster| reports.iter().any(|report| report.cluster.0 == cluster);
     if let Some((_, absent)) = roster.regions().find(|(_, region)| !is_present(region.cluster)) {
@@ -47,7 +49,8 @@ pub async fn add(
         };
         if state(report).is_some_and(|its| its.stage == Stage::Closed || its.own != own) {
             return refuse(format!(
-                "{name} is being removed: run 'quorate regions remove {name}' with its address"
+                "{name} is being removed: complete that with 'quorate --servers {} regions remove {name}'",
+                addresses.join(",")
             ));
         } else if (0..at).any(|other| clusters[other].0 == *name || reports[other].cluster == report.cluster)
         {
@@ -94,10 +97,12 @@ pub async fn remove(
     // The others pass on both the last writes and the new roster, so some may be out of reach.
     let others: Vec<_> = (0..clusters.len()).filter(|at| *at != leaving).filter(is_region).collect();
     let seated = roster.regions().find(|(_, region)| region.name == *name).map(|(own, _)| own);
-    if let Some(own) = seated {
+    // A region that has missed its removal may have the name of its successor, which must stay.
+    let is_it = |own: &_| reports[leaving].iter().filter_map(state).all(|its| its.own == *own);
+    if let Some(own) = seated.filter(is_it) {
         let hands_over = async {
             // A cluster that has never joined has no writes. One that has replaced a lost disk has none either.
-            if reports[leaving].as_ref().map(state).map_err(Error::clone)?.is_none_or(|its| its.own != own) {
+            if reports[leaving].as_ref().map(state).map_err(Error::clone)?.is_none() {
                 return Ok(());
             } else if others.is_empty() && roster.regions().count() > 1 {
                 return refuse("no other region can be reached".into());

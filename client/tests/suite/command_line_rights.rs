@@ -14,8 +14,8 @@ use quorate_client::{
 use quorate_protocol::user;
 use quorate_server::testing::TestCluster;
 
-/// A user, its command, and the right that it lacks. `ADDRESS` stands for an address where no node listens.
-/// The input has the keys `a/1` and `b/1`.
+/// A user, its command, and the right that it lacks. `ADDRESS` stands for an address where no node listens,
+/// and `SERVERS` for the cluster. The input has the keys `a/1` and `b/1`.
 ///
 /// `reader` may read all keys, `writer` may write all keys, and `operator` may do both. `app` may do both,
 /// but only with keys that begin with `a/`.
@@ -62,6 +62,10 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("operator", "shards move 0 --to 2", "--admin"),
     ("operator", "shards remove 2", "--admin"),
     ("operator", "shards repair", "--admin"),
+    ("operator", "regions add eu=SERVERS --prefix a/", "--admin"),
+    ("operator", "regions exchange", "--admin"),
+    ("operator", "regions conflicts", "--admin"),
+    ("operator", "regions remove eu", "--admin"),
     ("operator", "users", "--admin"),
     ("operator", "users add more", "--admin"),
     ("operator", "users allow app --read b/", "--admin"),
@@ -71,7 +75,8 @@ const REFUSED: &[(&str, &str, &str)] = &[
 ];
 
 /// The commands that need no right.
-const FOR_EVERY_USER: [&[&str]; 4] = [&["status"], &["members"], &["shards"], &["shards", "slot", "b/1"]];
+const FOR_EVERY_USER: [&[&str]; 5] =
+    [&["status"], &["regions"], &["members"], &["shards"], &["shards", "slot", "b/1"]];
 
 /// The commands that connect to no node.
 const WITHOUT_CLUSTER: [&str; 2] = ["completions", "man"];
@@ -157,7 +162,7 @@ fn a_command_without_its_right_does_nothing_and_names_the_right(
     let unused = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = unused.local_addr().unwrap().to_string();
     for (user, line, right) in REFUSED {
-        let line = line.replace("ADDRESS", &address);
+        let line = line.replace("ADDRESS", &address).replace("SERVERS", servers);
         let arguments: Vec<&str> = line.split(' ').collect();
         let token = &tokens[user];
         let (code, stdout, stderr) =

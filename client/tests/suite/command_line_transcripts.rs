@@ -71,6 +71,13 @@ fn changes_of_shards_print_what_their_transcript_says() {
 }
 
 #[test]
+fn changes_of_regions_print_what_their_transcript_says() {
+    let clusters = [(); 3].map(|()| crate::shards::builder(1).start().unwrap());
+    let [first, second, third] = &clusters.each_ref().map(servers);
+    check_with("regions", &[("SERVER", first), ("SECOND", second), ("THIRD", third)], &|_| String::new());
+}
+
+#[test]
 fn changes_of_users_print_what_their_transcript_says() {
     let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
     check("users", &servers(&cluster), &|_| String::new());

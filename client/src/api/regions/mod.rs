@@ -178,7 +178,10 @@ impl Regions {
         let clusters: Vec<_> =
             roster.regions().map(|(_, its)| (its.name.clone(), its.addresses.clone())).collect();
         let Some(leaving) = clusters.iter().position(|(its, _)| its == name) else {
-            return Err(Error::bad_request(format!("there is no region {name:?}: see 'quorate regions'")));
+            return Err(Error::bad_request(format!(
+                "there is no region {name:?} here: see 'quorate regions'; if its removal was interrupted, run this \
+                 with its own --servers"
+            )));
         };
         let progress = |from: &str, to: &str, at| self.tell(from, to, Ok(at));
         regions::remove(&self.network(&clusters)?, &clusters, (leaving, force), &progress).await
@@ -264,7 +267,7 @@ impl std::fmt::Debug for Regions {
     }
 }
 
-fn no_region() -> Error {
+pub(crate) fn no_region() -> Error {
     Error::bad_request("this cluster is no region: add it with 'quorate regions add'")
 }
 

@@ -2,14 +2,12 @@
 
 use std::io::{self, Write};
 
-use comfy_table::presets::UTF8_FULL_CONDENSED;
-use comfy_table::{ContentArrangement, Table};
 use quorate_protocol::user::{Right, User};
 use serde_json::{Map, Value as Json, json};
 
 use super::super::arguments::Format;
 use super::super::lines::{escaped, insert_bytes};
-use super::super::status::COLUMNS;
+use super::super::output::table;
 use super::changes::{Changed, NamedUser};
 
 pub(super) fn users(out: &mut impl Write, format: Format, users: &[NamedUser]) -> io::Result<()> {
@@ -20,9 +18,7 @@ pub(super) fn users(out: &mut impl Write, format: Format, users: &[NamedUser]) -
             "there are no users, so every client has all rights;\n'quorate users add NAME --admin' adds the first"
         ),
         Format::Text => {
-            let mut table = Table::new();
-            table.load_style(UTF8_FULL_CONDENSED).set_header(["user", "tokens", "may"]);
-            table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
+            let mut table = table(["user", "tokens", "may"]);
             for NamedUser { name, user } in users {
                 table.add_row([name.clone(), user.tokens.len().to_string(), rights(user)]);
             }
@@ -84,6 +80,7 @@ fn json_of(NamedUser { name, user }: &NamedUser) -> Json {
 
 #[cfg(test)]
 mod tests {
+    use super::super::super::status::COLUMNS;
     use super::*;
 
     fn printed(format: Format, user: &NamedUser) -> String {

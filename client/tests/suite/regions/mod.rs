@@ -1,7 +1,9 @@
 //! Clusters that share keys, and the leaderless client.
 
+mod command_line;
 mod leaderless;
 mod library;
+mod secured;
 
 use std::time::Duration;
 

@@ -1,0 +1,75 @@
+//! [`Access`]: the token and the certificates for each region, as users and authorities are local to a cluster.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use quorate_tls::AUTHORITY;
+
+use super::super::arguments::Arguments;
+use super::super::exit::{Exit, Failure};
+use super::super::{check_tls, token};
+use crate::{Client, Error};
+
+/// The files in a region's directory, besides those of TLS.
+const TOKEN: &str = "token";
+pub(super) const SERVERS: &str = "servers";
+
+#[derive(Clone)]
+pub(super) struct Access {
+    directory: Option<PathBuf>,
+    /// This and `tls` are those of `--servers`. They serve for each region that has none of its own.
+    token: Option<String>,
+    tls: Option<PathBuf>,
+    timeout: Duration,
+}
+
+impl Access {
+    /// Checks all files, so that a mistake in one does not look like a region that is away.
+    pub(super) fn new(arguments: &Arguments, token: Option<&str>) -> Result<Self, Failure> {
+        let (directory, tls) = (arguments.regions.credentials.clone(), arguments.tls.clone());
+        let access = Self { directory, token: token.map(Into::into), tls, timeout: arguments.timeout };
+        for its in access.directories()? {
+            let [token, authority, servers] = [TOKEN, AUTHORITY, SERVERS].map(|name| file(&its, name));
+            if (&token, &authority, &servers) == (&None, &None, &None) {
+                let message = format!("{} has no {TOKEN} or {AUTHORITY} that can be read", its.display());
+                return Err(Failure::new(Exit::WrongUse, message));
+            }
+            token.map(|file| token::find(Some(&file))).transpose()?;
+            authority.map(|_| check_tls(&its)).transpose()?;
+        }
+        Ok(access)
+    }
+
+    /// The directories of the regions. Kubernetes has hidden ones among them.
+    pub(super) fn directories(&self) -> Result<Vec<PathBuf>, Failure> {
+        let Some(directory) = &self.directory else { return Ok(Vec::new()) };
+        let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let entries = entries.map_err(|error| {
+            let message = format!("--credentials: cannot read {}: {error}", directory.display());
+            token::hidden_if_token(directory, Failure::new(Exit::WrongUse, message))
+        })?;
+        let shown = entries.iter().filter(|its| !its.file_name().as_encoded_bytes().starts_with(b"."));
+        Ok(shown.map(fs::DirEntry::path).filter(|path| path.is_dir()).collect())
+    }
+
+    /// Returns a client of a region. Its files are read now, so an exchange takes new ones when it tries again.
+    pub(super) fn region(&self, name: &str, addresses: &[String]) -> Result<Client, Error> {
+        let all = self.directories().map_err(|failure| Error::bad_request(failure.message))?;
+        self.client(all.iter().find(|its| its.file_name() == Some(name.as_ref())), addresses)
+    }
+
+    /// Returns a client with what a region's directory has.
+    pub(super) fn client(&self, directory: Option<&PathBuf>, addresses: &[String]) -> Result<Client, Error> {
+        let token = directory.and_then(|its| file(its, TOKEN)).map(|file| token::read(&file)).transpose();
+        let token = token.map_err(|failure| Error::bad_request(failure.message))?.or(self.token.clone());
+        let tls = directory.filter(|its| file(its, AUTHORITY).is_some()).or(self.tls.as_ref());
+        let builder = Client::builder().servers(addresses).deadline(self.timeout).exactly_once(false);
+        let builder = tls.into_iter().fold(builder, |builder, directory| builder.tls(directory));
+        token.into_iter().fold(builder, |builder, token| builder.token(token)).connect()
+    }
+}
+
+pub(super) fn file(directory: &Path, name: &str) -> Option<PathBuf> {
+    Some(directory.join(name)).filter(|file| file.exists())
+}

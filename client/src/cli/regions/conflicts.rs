@@ -1,0 +1,106 @@
+//! Prints the writes that have lost.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::time::{Duration, SystemTime};
+
+use quorate_command_line::duration;
+use quorate_protocol::region::{Conflict, Region, Roster, Stamp};
+use serde_json::{Map, Value as Json};
+
+use super::super::arguments::Format;
+use super::super::exit::{Exit, Failure, say};
+use super::super::lines::{escaped, insert_bytes};
+use super::super::output::{RAW_OR_JSON, table};
+use super::super::safety::size;
+use super::access::Access;
+use crate::api::regions::no_region;
+use crate::shards::join_all;
+use crate::{Error, Regions};
+
+/// How much of a value the table shows.
+const SHOWN_BYTES: usize = 40;
+
+/// Asks only the region of `--servers` unless there is access to `all`. If one fails, the rest is still printed.
+pub(super) async fn run(
+    regions: &Regions,
+    all: Option<&Access>,
+    (key, is_raw): (Option<&[u8]>, bool),
+    format: Format,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    if is_raw && format == Format::Json {
+        return Err(Failure::new(Exit::WrongUse, RAW_OR_JSON));
+    }
+    let roster = regions.roster().await?.ok_or_else(no_region)?;
+    let ask = async |access: &Access, Region { name, addresses, .. }: &Region| {
+        let asked = async { access.region(name, addresses)?.regions().conflicts().await };
+        asked.await.map_err(|error| error.of_region(name))
+    };
+    let answers = match all {
+        Some(access) => join_all(roster.regions().map(|(_, region)| ask(access, region)).collect()).await,
+        None => vec![regions.conflicts().await],
+    };
+    let (mut found, mut seen): (Vec<_>, _) = (answers.iter().flatten().flatten().collect(), BTreeSet::new());
+    found.sort_by_key(|its| its.found_at);
+    // Several regions may have found the same.
+    found.retain(|its| {
+        key.is_none_or(|key| key == its.lost.key) && seen.insert((&its.lost.key, its.lost.rank()))
+    });
+    let complete = answers.iter().find_map(|answer| answer.as_ref().err()).map_or(Ok(()), |error: &Error| {
+        Err(Failure { message: format!("{error}; its conflicts are missing"), ..error.clone().into() })
+    });
+    match format {
+        Format::Json => found.iter().try_for_each(|its| writeln!(out, "{}", json(its, &roster)))?,
+        Format::Text if is_raw => {
+            let Some((value, bytes)) = found.iter().rev().find_map(|its| Some((value(its)?, its.lost_bytes)))
+            else {
+                return complete.and(Err(Failure::new(Exit::Absent, "no lost value of this key is kept")));
+            };
+            out.write_all(value)?;
+            if value.len() < bytes as usize {
+                say(format_args!("only the first {} of its {bytes} bytes are kept", value.len()));
+            }
+        }
+        Format::Text if found.is_empty() => writeln!(out, "no conflict is kept")?,
+        Format::Text => {
+            let mut table = table(["found", "key", "won", "lost", "lost value"]);
+            writeln!(out, "{}", table.add_rows(found.iter().map(|its| row(its, &roster))))?;
+        }
+    }
+    complete
+}
+
+fn row(its: &Conflict, roster: &Roster) -> [String; 5] {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let ago = duration::text(Duration::from_secs(now.saturating_sub(its.found_at / 1000)));
+    let lost = value(its).map_or("(a delete)".into(), |value| match value.len() > SHOWN_BYTES {
+        true => format!("{}… ({})", escaped(&value[..SHOWN_BYTES]), size(its.lost_bytes.into())),
+        false => escaped(value),
+    });
+    let name = |stamp: &Stamp| match writer(stamp, roster) {
+        None if stamp.seat().is_none() => "(a client)".into(),
+        name => name.unwrap_or("(removed)").into(),
+    };
+    [ago + " ago", escaped(&its.lost.key), name(&its.winner), name(&its.lost.stamp), lost]
+}
+
+fn json(its: &Conflict, roster: &Roster) -> Json {
+    let mut json = Map::from_iter([
+        ("found_at_ms".into(), its.found_at.into()),
+        ("won".into(), writer(&its.winner, roster).into()),
+        ("lost".into(), writer(&its.lost.stamp, roster).into()),
+        ("value_bytes".into(), its.lost_bytes.into()),
+    ]);
+    insert_bytes(&mut json, "key", Some(&its.lost.key));
+    insert_bytes(&mut json, "value", value(its));
+    json.into()
+}
+
+fn value(conflict: &Conflict) -> Option<&[u8]> {
+    conflict.lost.content.as_ref().map(|content| &content.value[..])
+}
+
+fn writer<'a>(stamp: &Stamp, roster: &'a Roster) -> Option<&'a str> {
+    roster.regions().find(|(its, _)| Some(its.seat) == stamp.seat()).map(|(_, region)| &*region.name)
+}

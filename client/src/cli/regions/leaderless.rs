@@ -1,0 +1,119 @@
+//! `get`, `set` and `delete` with `--leaderless`.
+
+use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
+
+use futures_lite::FutureExt;
+use futures_lite::future::pending;
+use quorate_command_line::text;
+use quorate_protocol::region::Roster;
+use serde_json::{Map, Value as Json, json};
+
+use super::super::arguments::{Acknowledged, Arguments, Command, Format, Freshness, ReadConsistency};
+use super::super::exit::{Exit, Failure, absent, printed, say};
+use super::super::lines::insert_bytes;
+use super::super::output::RAW_OR_JSON;
+use super::super::safety::count;
+use super::super::signals::unless_interrupted;
+use super::super::write;
+use super::access::{Access, SERVERS, file};
+use crate::api::regions::no_region;
+use crate::leaderless::{Leaderless, Mode};
+use crate::shards::join_all;
+use crate::{Acks, Client, Error};
+
+/// The largest file with the addresses of a region.
+const SERVERS_BYTES_MAX: u64 = 4 << 10;
+
+pub(in crate::cli) async fn run(
+    arguments: &Arguments,
+    token: Option<&str>,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let wrong = |message: &str| Err(Failure::new(Exit::WrongUse, message));
+    let Some((w, r)) = arguments.regions.leaderless else { return wrong("--rounds needs --leaderless W,R") };
+    let mode = if arguments.regions.rounds == Some(1) { Mode::OneRound } else { Mode::TwoRounds };
+    let (access, is_json) = (Access::new(arguments, token)?, arguments.format == Format::Json);
+    let connect = async || {
+        let roster = roster(&access, &arguments.servers).await?;
+        let members = roster.regions().map(|(_, its)| access.region(&its.name, &its.addresses));
+        Ok::<_, Failure>(Leaderless::new(members.collect::<Result<_, _>>()?, w, r, mode)?)
+    };
+    let (key, value) = match &arguments.command {
+        _ if arguments.shard.is_some() => return wrong("regions have no shards: leave out --shard"),
+        Command::Get { raw: true, .. } if is_json => return wrong(RAW_OR_JSON),
+        Command::Get {
+            key,
+            raw,
+            freshness: Freshness { read: ReadConsistency::Linearizable, token: None },
+        } => {
+            let value = connect().await?.get(key.as_bytes()).await?.value;
+            if is_json {
+                let mut json = Map::new();
+                insert_bytes(&mut json, "key", Some(key.as_bytes()));
+                insert_bytes(&mut json, "value", value.as_deref());
+                writeln!(out, "{}", Json::Object(json))?;
+            } else if let Some(value) = &value {
+                out.write_all(value).and_then(|()| out.write_all(if *raw { b"" } else { b"\n" }))?;
+            }
+            return value.map(drop).ok_or_else(absent);
+        }
+        Command::Set {
+            key,
+            value,
+            ttl: None,
+            keep_ttl: false,
+            conditions,
+            acknowledged,
+            progress: false,
+        } if matches!((conditions.get(), acknowledged), (None, Acknowledged { acks: Acks::Quorum })) => {
+            (key, Some(write::input(value)?))
+        }
+        Command::Delete { key: Some(key), conditions, acknowledged, .. }
+            if matches!((conditions.get(), acknowledged), (None, Acknowledged { acks: Acks::Quorum })) =>
+        {
+            (key, None)
+        }
+        _ => {
+            return wrong(
+                "--leaderless works only with `get`, `set` and `delete` of one key, without conditions, deadlines, \
+                 --acks, --progress, --read and --token",
+            );
+        }
+    };
+    let store = connect().await?;
+    let stored = async {
+        Ok(match &value {
+            Some(value) => store.set(key.as_bytes(), &value[..]).await?,
+            None => store.delete(key.as_bytes()).await?,
+        })
+    };
+    let stored = unless_interrupted(stored, write::LOOK).await?;
+    if stored.is_superseded {
+        say("superseded: a member has a write with a later stamp, so this one has no effect");
+    }
+    let line = match is_json {
+        true => json!({ "copies": stored.copies, "superseded": stored.is_superseded }).to_string(),
+        false => format!("acknowledged by {}", count(stored.copies as u64, "member")),
+    };
+    printed(writeln!(out, "{line}"), out)
+}
+
+/// Asks all addresses at once who the members are. They belong to several clusters, and any of those may be down.
+async fn roster(access: &Access, servers: &[String]) -> Result<Roster, Failure> {
+    let mut clients: Vec<_> = servers.chunks(1).map(|server| access.client(None, server)).collect();
+    for its in access.directories()? {
+        let Some(file) = file(&its, SERVERS) else { continue };
+        let servers = text::read(&file, SERVERS_BYTES_MAX);
+        let servers =
+            servers.map_err(|why| Failure::new(Exit::WrongUse, format!("{}: {why}", file.display())))?;
+        clients.push(Ok(access.client(Some(&its), &[servers])?));
+    }
+    let (found, first) = smol::channel::bounded(1);
+    let ask = async |client: Result<Client, Error>| {
+        _ = found.try_send(client?.regions().roster().await?.ok_or_else(no_region)?);
+        pending().await
+    };
+    let all_fail = async { join_all(clients.into_iter().map(ask).collect()).await.swap_remove(0) };
+    Ok(all_fail.or(async { first.recv().await.or(Err(Error::Deadline)) }).await?)
+}

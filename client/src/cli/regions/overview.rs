@@ -1,0 +1,104 @@
+//! Prints how each region is, and what to do about it.
+
+use std::io::Write;
+use std::time::SystemTime;
+
+use quorate_protocol::region::{AHEAD_MAX, Stage};
+use serde_json::{Map, Value as Json, json};
+
+use super::super::arguments::Format;
+use super::super::exit::Failure;
+use super::super::lines::{escaped, insert_bytes};
+use super::super::output::table;
+use super::super::safety::count;
+use super::super::status::wrapped;
+use crate::{RegionReport, Regions};
+
+/// An exchange sends a page each second, so a lag above this is a problem. The alert has the same limit.
+const LAG_MS_MAX: u64 = 10_000;
+
+pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write) -> Result<(), Failure> {
+    let Some(roster) = regions.roster().await? else {
+        let text = "the cluster is no region: `quorate regions add --help` says how to share keys";
+        return Ok(writeln!(out, "{}", if format == Format::Json { r#"{"regions":[]}"# } else { text })?);
+    };
+    let (reports, mut problems) = (regions.reports().await?, Vec::new());
+    let mut table = table(["region", "state", "lag behind", "clock", "tombstones", "conflicts"]);
+    let row = |its: &RegionReport| {
+        let (name, (state, problem)) = (&its.region.name, state(its, &reports));
+        problems.extend(problem);
+        let mut json = json!({ "region": name, "servers": its.region.addresses, "state": state,
+            "lag_ms": null, "clock_ahead_ms": null, "tombstones": null, "conflicts": null });
+        let mut cells = vec![name.clone(), state.into()];
+        if let Ok(report) = &its.report
+            && let Some(own) = report.state.as_ref().filter(|own| own.stage != Stage::Left)
+        {
+            let mut lags = Vec::new();
+            for (other, peer) in own.others() {
+                let (other, lag) = (&other.name, peer.caught_up_at.map(|at| report.now.saturating_sub(at)));
+                let words = lag.map_or("nothing yet".into(), |ms| format!("{:.1} s", ms as f64 / 1e3));
+                lags.push(format!("{other}: {words}"));
+                json["lag_ms"][other] = lag.into();
+                if state == "serving" && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
+                    problems.push(format!(
+                        "{name} lags behind {other}: does `quorate regions exchange` run there?"
+                    ));
+                }
+            }
+            let asked_at = its.asked_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            let ahead_ms = report.now as i64 - asked_at.as_millis() as i64;
+            if ahead_ms.unsigned_abs() > AHEAD_MAX / 1000 {
+                problems
+                    .push(format!("the clocks of {name} and of this machine differ: set them, as by NTP"));
+            }
+            json["clock_ahead_ms"] = ahead_ms.into();
+            (json["tombstones"], json["conflicts"]) = (own.tombstones.into(), own.conflicts.into());
+            cells.extend([lags.join("\n"), format!("{ahead_ms:+} ms")]);
+            cells.extend([own.tombstones, own.conflicts].map(|count| count.to_string()));
+        }
+        cells.resize(6, String::new());
+        table.add_row(cells);
+        json
+    };
+    let rows: Json = reports.iter().map(row).collect();
+    if format == Format::Json {
+        let mut json = Map::from_iter([("regions".into(), rows), ("problems".into(), problems.into())]);
+        json.insert("keep_tombstones_ms".into(), roster.keep_ms.into());
+        insert_bytes(&mut json, "prefix", Some(&roster.prefix));
+        return Ok(writeln!(out, "{}", Json::Object(json))?);
+    }
+    let verdict = if problems.is_empty() { "well" } else { "has problems" };
+    let (prefix, regions) = (escaped(&roster.prefix), count(reports.len() as u64, "region"));
+    writeln!(out, "{verdict}: the keys that begin with \"{prefix}\" are shared by {regions}\n{table}")?;
+    Ok(problems
+        .iter()
+        .try_for_each(|problem| write!(out, "{}", wrapped("- ", &escaped(problem.as_bytes()))))?)
+}
+
+/// The state of a region, and what is wrong with it.
+fn state(its: &RegionReport, all: &[RegionReport]) -> (&'static str, Option<String>) {
+    let (name, servers) = (&its.region.name, its.region.addresses.join(","));
+    let report = match &its.report {
+        Ok(report) => report,
+        Err(error) if error.kind() == crate::ErrorKind::Refused => {
+            return ("refuses", Some(format!("{name} refuses: {error}; see --credentials")));
+        }
+        Err(error) => return ("not reached", Some(format!("{name} at {servers}: {error}"))),
+    };
+    let mut rosters =
+        all.iter().filter_map(|other| Some(&other.report.as_ref().ok()?.state.as_ref()?.roster));
+    let is_out = rosters.any(|roster| roster.turns()[usize::from(its.occupant.seat)] > its.occupant.turn);
+    let (state, what, command) = match report.state.as_ref().map(|own| own.stage) {
+        _ if report.cluster.0 != its.region.cluster => {
+            ("replaced", "was replaced by another cluster", format!("regions remove {name}"))
+        }
+        Some(Stage::Serving) if !is_out => return ("serving", None),
+        Some(Stage::Copying) if !is_out => {
+            ("copying", "is being added", format!("regions add {name}={servers}"))
+        }
+        None if !is_out => ("not added", "is being added", format!("regions add {name}={servers}")),
+        None | Some(Stage::Left) => ("removed", "has left", format!("regions remove {name}")),
+        _ => ("leaving", "is being removed", format!("--servers {servers} regions remove {name}")),
+    };
+    (state, Some(format!("{name} {what}: `quorate {command}` completes that")))
+}

@@ -1,0 +1,179 @@
+//! Tests of `quorate regions` and `--leaderless` with real processes. `transcripts/regions` has their messages.
+
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+use quorate_client::blocking::Wait;
+use quorate_client::leaderless::{Leaderless, Mode};
+use quorate_server::testing::TestCluster;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value as Json;
+use tempfile::NamedTempFile;
+
+use super::node;
+use crate::command_line_shards::waits;
+use crate::commands::{ended, quorate_fed};
+use crate::programs::{Program, quorate, servers, wait_for};
+use crate::shards::{builder, connect};
+
+/// A running `quorate regions exchange`. Dropping it kills it.
+pub(super) struct Exchange {
+    child: Child,
+    log: NamedTempFile,
+}
+
+impl Exchange {
+    pub(super) fn start(mut command: Command) -> Self {
+        let log = NamedTempFile::new().unwrap();
+        Self { child: command.stdin(Stdio::null()).stderr(log.reopen().unwrap()).spawn().unwrap(), log }
+    }
+
+    fn of(servers: &str) -> Self {
+        Self::start(command(servers, "regions exchange"))
+    }
+
+    /// Waits until it has said this, and returns all that it has said.
+    pub(super) fn says(&self, words: &str) -> String {
+        wait_for(words, || fs::read_to_string(self.log.path()).ok().filter(|said| said.contains(words)))
+    }
+
+    fn stop(&mut self, signal: Signal) -> Option<i32> {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.child.wait().unwrap().code()
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+fn command(servers: &str, line: &str) -> Command {
+    quorate(servers, &line.split(' ').collect::<Vec<_>>())
+}
+
+fn run(servers: &str, line: &str) -> String {
+    command(servers, line).printed()
+}
+
+fn json(servers: &str, line: &str) -> Json {
+    serde_json::from_str(&run(servers, &format!("{line} --format json"))).unwrap()
+}
+
+/// Regions of one node each, without exchanges, and their addresses.
+fn regions<const COUNT: usize>(names: [&str; COUNT]) -> ([TestCluster; COUNT], [String; COUNT]) {
+    let clusters = names.map(|_| builder(1).start().unwrap());
+    let addresses = clusters.each_ref().map(servers);
+    let named: Vec<_> = names.iter().zip(&addresses).map(|(name, at)| format!("{name}={at}")).collect();
+    run(&addresses[0], &format!("regions add {} --prefix s/ --keep-tombstones 1ms", named.join(" ")));
+    (clusters, addresses)
+}
+
+fn wait_for_keys(servers: &str, keys: &str) {
+    wait_for(keys, || (run(servers, "scan s/") == keys).then_some(()));
+}
+
+#[test]
+fn an_exchange_goes_on_where_a_killed_one_has_stopped_and_ends_at_a_signal_or_with_its_region() {
+    let (_clusters, [eu, us]) = &regions(["eu", "us"]);
+    let (mut from_eu, mut from_us) = (Exchange::of(eu), Exchange::of(us));
+    _ = ["set s/gone 1", "set s/kept 1"].map(|line| run(eu, line));
+    wait_for_keys(us, "s/gone\t1\ns/kept\t1\n");
+    assert_eq!(from_eu.stop(Signal::KILL), None);
+    _ = ["delete s/gone", "set s/new 2"].map(|line| run(eu, line));
+    assert_eq!(json(us, "regions")["regions"][0]["tombstones"], 1);
+
+    for signal in [Signal::TERM, Signal::INT] {
+        from_eu = Exchange::of(eu);
+        wait_for_keys(us, "s/kept\t1\ns/new\t2\n");
+        wait_for("all is well, and the tombstones are gone", || {
+            let shown = json(us, "regions");
+            let is_tidy = [0, 1].map(|at| shown["regions"][at]["tombstones"] == 0) == [true; 2];
+            (is_tidy && shown["problems"][0].is_null()).then_some(())
+        });
+        assert_eq!(from_eu.says("sending"), "quorate: sending from eu to us\n");
+        assert_eq!(from_eu.stop(signal), Some(0));
+    }
+
+    run(eu, "regions remove us");
+    from_us.says("this cluster is no region");
+    assert_eq!(from_us.child.wait().unwrap().code(), Some(1));
+}
+
+#[test]
+fn a_conflict_is_shown_once_as_harmless_text_and_its_value_can_be_got_back() {
+    let (_clusters, [eu, us]) = &regions(["eu", "us"]);
+    let (short, long) = (&b"\x1b[2J\xff"[..], &[b'x'; 5000][..]);
+    for (key, value) in [("s/short", short), ("s/long", long)] {
+        quorate_fed(eu, &["set", key, "-"], value).success();
+    }
+    _ = ["set s/short later", "delete s/long"].map(|line| run(us, line));
+    let exchanges = [Exchange::of(eu), Exchange::of(us)];
+    _ = [eu, us].map(|servers| wait_for_keys(servers, "s/short\tlater\n"));
+
+    let table = wait_for("both are found", || {
+        Some(run(eu, "regions conflicts"))
+            .filter(|table| table.contains("s/long") && table.contains("s/short"))
+    });
+    assert!(table.contains(r"┆ us  ┆ eu   ┆ \x1b[2J\xff") && table.contains("(4.9 KiB)"), "{table}");
+    assert!(table.lines().all(|line| line.chars().count() <= 80 && !line.contains('\x1b')), "{table}");
+    let found = json(us, "regions conflicts s/short");
+    let fields = ["won", "lost", "value_hex"].map(|field| found[field].as_str().unwrap());
+    assert_eq!(fields, ["us", "eu", "1b5b324aff"]);
+    assert_eq!(command(eu, "regions conflicts s/short --raw").ended().stdout, short);
+    let (code, kept, said) = ended(command(eu, "regions conflicts s/long --raw").ended());
+    assert_eq!((code, kept.as_bytes()), (Some(0), &long[..4096]));
+    assert_eq!(said, "quorate: only the first 4096 of its 5000 bytes are kept\n");
+    drop(exchanges);
+    wait_for("each region lists as many as it counts", || {
+        let here = [eu, us].map(|its| run(its, "regions conflicts --here --format json").lines().count());
+        let shown = json(eu, "regions");
+        (0..2).all(|at| shown["regions"][at]["conflicts"] == here[at]).then_some(())
+    });
+}
+
+#[test]
+fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor() {
+    let ([_eu, mut lost], [eu, us]) = regions(["eu", "us"]);
+    lost.kill(node()).unwrap();
+    waits("", &eu, "regions", 0, &["has problems", "┆ serving", "┆ not reached"]);
+    waits("", &eu, "regions conflicts", 4, &["region us", "its conflicts are missing"]);
+    run(&eu, "regions remove us --force");
+    let successor = builder(1).start().unwrap();
+    run(&eu, &format!("regions add us={}", servers(&successor)));
+
+    lost.restart(node()).unwrap();
+    let shown = json(&us, "regions");
+    assert_eq!(shown["regions"][1]["state"], "leaving", "{shown}");
+    let advice = format!("quorate --servers {us} regions remove us");
+    assert!(shown["problems"].to_string().contains(&advice), "{shown}");
+    run(&us, "regions remove us");
+    assert!(run(&us, "regions").contains("no region"));
+    assert_eq!(json(&eu, "regions")["regions"][1]["state"], "serving");
+}
+
+#[test]
+fn leaderless_commands_need_no_single_member_and_say_if_a_write_is_superseded() {
+    let (mut clusters, addresses) = regions(["a", "b", "c"]);
+    let all = &addresses.join(",");
+    let members = clusters.iter().map(connect).collect();
+    let ahead = Leaderless::new(members, 3, 3, Mode::OneRound).unwrap().clock_offset(900_000);
+    let (_, _, said) = wait_for("a write follows one from a faster clock soon enough", || {
+        ahead.set("s/raced", "first").wait().unwrap();
+        let ended =
+            ended(command(all, "set s/raced second --leaderless 2,2 --rounds 1 --format json").ended());
+        ended.1.contains(r#""superseded":true"#).then_some(ended)
+    });
+    assert!(said.starts_with("quorate: superseded: "), "{said}");
+    assert_eq!(run(all, "get s/raced --leaderless 2,2"), "first\n");
+    assert_eq!(json(all, "set s/raced third --leaderless 2,2")["superseded"], false);
+
+    clusters[0].pause(node()).unwrap();
+    assert_eq!(run(all, "get s/raced --leaderless 2,2 --raw"), "third");
+    clusters[0].resume(node()).unwrap();
+    clusters[0].kill(node()).unwrap();
+    assert_eq!(run(all, "delete s/raced --leaderless 2,2"), "acknowledged by 2 members\n");
+    assert_eq!(command(all, "get s/raced --leaderless 2,2").ended().status.code(), Some(3));
+    waits("", all, "set s/raced fourth --leaderless 3,1", 5, &["too few members"]);
+}
