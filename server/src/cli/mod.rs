@@ -126,7 +126,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 pub fn run_with_disk(arguments: impl IntoIterator<Item = OsString>, disk: Arc<dyn Disk>) -> ExitCode {
     message::exit_on_panic(PROGRAM);
     #[cfg(any(feature = "tools", not(feature = "replica-only")))]
-    local::end_with_parent();
+    quorate_command_line::parent::end_with_parent();
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let (command, configuration, mut remarks) = match read(&arguments) {
         Ok(read) => read,

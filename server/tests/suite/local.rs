@@ -156,6 +156,24 @@ fn a_local_cluster_that_cannot_start_says_why_and_leaves_no_process() {
     assert_eq!((alone.wait_end().code(), processes_in(directory)), (Some(0), 0));
 }
 
+/// `.ci/run regions` runs them, as that needs the program `quorate`.
+#[test]
+fn local_regions_refuse_wrong_counts_and_shards_and_say_which_program_they_need() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    for wrong in ["--port 0 --regions 1", "--port 0 --regions 9"] {
+        assert_refused(local(directory, wrong), 2, "use 2 to 8");
+    }
+    // A link, unlike a copy, is never open for writing in a process that another test has just forked.
+    let elsewhere = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    fs::hard_link(PROGRAM, elsewhere.path().join("quorate-server")).unwrap();
+    let mut alone = command(elsewhere.path().join("quorate-server").to_str().unwrap());
+    alone.args(["local", "--port=0", "--regions=2"]).env("PATH", elsewhere.path()).current_dir(directory);
+    assert_refused(alone, 1, "regions need the program 'quorate'");
+    stop(start(local(directory, "--port 0 --shards 2 --replicas 1"), directory).0, directory);
+    assert_refused(local(directory, "--port 0 --regions 2"), 3, "cannot have both shards and regions");
+}
+
 fn stop(mut local: Server, directory: &Path) {
     local.signal(Signal::INT);
     assert_eq!((local.wait_end().code(), processes_in(directory)), (Some(0), 0), "{}", local.log());

@@ -3,7 +3,8 @@
 //! This file decides which cluster to run, and where.
 //!
 //! - `supervisor`: starts the nodes, and tells what happens to them.
-//! - `process`: one node's process, with its files.
+//! - `process`: one process, with its files.
+//! - `regions`: makes the clusters regions, and runs their exchanges.
 //! - `shards`: brings the shards together, if there are several.
 //!
 //! # Invariants
@@ -12,6 +13,7 @@
 //! - No node outlives this process, however it ends.
 
 mod process;
+mod regions;
 mod shards;
 mod supervisor;
 
@@ -21,6 +23,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory};
 use quorate_command_line::arguments;
+use quorate_protocol::region::REGIONS_MAX;
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Index, NodeId, Quorums, limits};
 
@@ -31,10 +34,8 @@ use crate::directory::DirectoryErrorKind::NotForUs;
 use crate::directory::{self, DirectoryLock, IDENTITY, Identity};
 use crate::disk::RealDisk;
 use crate::net::port::Port;
-use process::NodeProcess;
-use supervisor::Shard;
-
-pub(super) use process::end_with_parent;
+use process::{Group, Node};
+use supervisor::Cluster;
 
 const REPLICAS: u8 = 3;
 
@@ -48,7 +49,8 @@ processes run, node-1.pid, leader.pid and local.pid have their ids:
   kill -9 $(cat cluster/leader.pid)     kills the leader
   kill -USR1 $(cat cluster/local.pid)   starts the dead nodes again
 
-The files of shard 2 begin with shard-2-, as in shard-2-leader.pid.
+The files of shard 2 begin with shard-2-, as in shard-2-leader.pid, and those
+of region r2 with r2-. Each region also has exchange.pid and exchange.log.
 If no node is dead, SIGUSR1 applies to one that ends within 5 seconds.
 The nodes take no settings from QUORATE_ variables, and share the memory that
 one node would use by default.
@@ -66,6 +68,10 @@ pub(super) struct Local {
     /// add' [default: as in the kept data, or 1]
     #[arg(long, value_name = "COUNT")]
     shards: Option<Number<ShardId>>,
+    /// The number of regions, from 2 to 8, each with M nodes and an exchange. They share the keys that begin with
+    /// shared/. This needs the program 'quorate' [default: as in the kept data, or none]
+    #[arg(long, value_name = "COUNT", conflicts_with = "shards")]
+    regions: Option<Number<u16>>,
     /// The number of nodes, from 1 to 15 [default: as in the kept data, or 3]
     #[arg(long, value_name = "M")]
     replicas: Option<Number<u8>>,
@@ -138,18 +144,33 @@ impl Local {
 
     /// The size of a shard whose data was kept.
     fn kept(&self, shard: ShardId) -> Option<Size> {
+        let group = self.group(shard);
         // A node that was removed, or was down, has not stored the latest changes.
-        let stored = ids(limits::REPLICAS_MAX).filter_map(|node| kept_size(&self.data_of(shard, node)));
+        let stored = ids(limits::REPLICAS_MAX).filter_map(|node| kept_size(&self.data_of(group, node)));
         stored.max_by_key(|(changed_at, _)| *changed_at).map(|(_, size)| size)
     }
 
-    /// The number of shards to run, and whether none of them has data yet. `first` is the size of shard 1.
+    /// The number of shards or regions to run, and whether none of them has data yet. `first` is the size of shard 1.
     fn shards(&self, first: Size) -> Result<(ShardId, bool), Failure> {
         let count_max = PEER_PORT_OFFSET / u16::from(first.founded.replicas());
-        let has_data = |shard| ids(limits::REPLICAS_MAX).any(|node| self.has_data(shard, node));
-        let kept = (1..=PEER_PORT_OFFSET).rfind(|shard| has_data(*shard)).unwrap_or(0);
-        let count = self.shards.map_or(kept.max(1), |given| given.0);
-        let why = if !(1..=count_max).contains(&count) {
+        let [shards, regions] = [Group::Shard, Group::Region].map(|kind| self.kept_count(kind));
+        let kept = shards.max(regions);
+        let count = self.shards.or(self.regions).map_or(kept.max(1), |given| given.0);
+        let why = if let Group::Region(_) = self.group(1) {
+            let count_max = count_max.min(REGIONS_MAX as u16);
+            if shards > 1 || self.shards.is_some() {
+                "cannot have both shards and regions: give --data another directory".into()
+            } else if !(2..=count_max).contains(&count) {
+                return Err((format!("--regions is {count}: use 2 to {count_max}"), EXIT_WRONG_SETTING));
+            } else if count < kept {
+                format!(
+                    "has a cluster with --regions {kept}: leave out the flag to go on with it. For fewer regions, run \
+                     'quorate regions remove r{kept}', stop the cluster, and delete the files r{kept}-*"
+                )
+            } else {
+                return Ok((count, kept == 0));
+            }
+        } else if !(1..=count_max).contains(&count) {
             let why =
                 format!("--shards is {count}: use 1 to {count_max}, for at most {PEER_PORT_OFFSET} nodes");
             return Err((why, EXIT_WRONG_SETTING));
@@ -158,7 +179,7 @@ impl Local {
                 "has a cluster with --shards {kept}: leave out the flag to go on with it. For fewer shards, run \
                  'quorate shards remove {kept}', stop the cluster, and delete the files shard-{kept}-*"
             )
-        } else if kept > 1 && !has_data(1) {
+        } else if kept > 1 && !self.has_any_data(Group::Shard(1)) {
             // An empty shard 1 would answer for the keys of all others.
             "has other shards, but no data of shard 1: put it back, or restore it from a backup".into()
         } else {
@@ -167,8 +188,19 @@ impl Local {
         Err((format!("the directory '{}' {why}", self.data.display()), NotForUs.exit_code()))
     }
 
-    /// The nodes of each shard, with their ports and settings. They do not run yet.
-    fn nodes(&self, sizes: &[Size]) -> Result<Vec<Shard>, Failure> {
+    /// The shard or the region with this number, whichever the cluster has.
+    fn group(&self, number: u16) -> Group {
+        let has_regions = self.regions.is_some() || self.kept_count(Group::Region) > 1;
+        if has_regions { Group::Region(number) } else { Group::Shard(number) }
+    }
+
+    /// The last shard or region that has data; 0 if none has.
+    fn kept_count(&self, kind: fn(u16) -> Group) -> u16 {
+        (1..=PEER_PORT_OFFSET).rfind(|number| self.has_any_data(kind(*number))).unwrap_or(0)
+    }
+
+    /// The nodes of each group, with their ports and settings. They do not run yet.
+    fn nodes(&self, sizes: &[Size]) -> Result<Vec<Cluster>, Failure> {
         // The path is taken only once. After an upgrade, a node that starts again runs the new program.
         let program = env::current_exe();
         let program =
@@ -181,13 +213,13 @@ impl Local {
             let mut shared = vec![
                 format!("--quorum={}", size.founded.quorum()),
                 format!("--memory-mib={}", memory_mib.clamp(1, u32::MAX.into())),
-                format!("--shard={shard}"),
             ];
+            let group = self.group(shard);
+            shared.extend(matches!(group, Group::Shard(_)).then(|| format!("--shard={shard}")));
             shared.extend(nodes.iter().map(|(id, (_, port))| format!("--replica={id}={}", port.address)));
-            let process = |(id, ports)| {
-                NodeProcess::new(&program, (shard, id), &self.data_of(shard, id), ports, &shared)
-            };
-            Shard::new(shard, nodes.into_iter().map(process).collect(), size.current, &self.data)
+            let process =
+                |(id, ports)| Node::new(&program, (group, id), &self.data_of(group, id), ports, &shared);
+            Cluster::new(group, nodes.into_iter().map(process).collect(), size.current, &self.data)
         };
         Ok((1..).zip(sizes).map(shard).collect())
     }
@@ -208,23 +240,31 @@ impl Local {
 
     /// Names the nodes that start without data in a cluster that has some.
     fn remark_on_lost_data(&self, shard: ShardId, founded: Quorums, log: &LogOutput) {
-        let nodes = ids(founded.replicas());
+        let (nodes, group) = (ids(founded.replicas()), self.group(shard));
         let has_formed =
-            |node| Identity::load(&RealDisk, &self.data_of(shard, node)).is_ok_and(|its| its.formed);
+            |node| Identity::load(&RealDisk, &self.data_of(group, node)).is_ok_and(|its| its.formed);
         let has_formed = nodes.clone().any(has_formed);
-        let flag = if shard == 1 { String::new() } else { format!(" --shard {shard}") };
-        for node in nodes.filter(|node| has_formed && !self.has_data(shard, *node)) {
-            let name = process::name(shard, node);
+        let flag = match group {
+            Group::Shard(2..) => format!(" --shard {shard}"),
+            Group::Region(2..) => " --servers …".into(),
+            _ => String::new(),
+        };
+        for node in nodes.filter(|node| has_formed && !self.has_data(group, *node)) {
+            let name = group.name(node);
             log.say(&format!("{name} has lost its data, and has no vote until 'quorate{flag} admit {node}'"));
         }
     }
 
-    fn has_data(&self, shard: ShardId, node: NodeId) -> bool {
-        self.data_of(shard, node).join(IDENTITY).exists()
+    fn has_any_data(&self, group: Group) -> bool {
+        ids(limits::REPLICAS_MAX).any(|node| self.has_data(group, node))
     }
 
-    fn data_of(&self, shard: ShardId, node: NodeId) -> PathBuf {
-        process::path(&self.data, shard, &format!("node-{node}"))
+    fn has_data(&self, group: Group, node: NodeId) -> bool {
+        self.data_of(group, node).join(IDENTITY).exists()
+    }
+
+    fn data_of(&self, group: Group, node: NodeId) -> PathBuf {
+        group.path(&self.data, &format!("node-{node}"))
     }
 }
 

@@ -9,11 +9,12 @@ use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt, future};
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::request::Consistency;
-use quorate_protocol::shard::{ShardId, unmark};
+use quorate_protocol::shard::unmark;
 use quorate_protocol::{NodeId, Quorums};
 use smol::Timer;
 
-use super::process::{NodeProcess, PidFile, name, path};
+use super::process::{Group, Node, PidFile, Process};
+use super::regions::Regions;
 use super::shards::arrange;
 use crate::cli::EXIT_FAILURE;
 use crate::cli::log_output::{Failure, LogOutput};
@@ -36,14 +37,15 @@ const STOP_DEADLINE: Duration = Duration::from_secs(10);
 const RESTART_PATIENCE: Duration = Duration::from_secs(5);
 
 struct Supervisor<'a> {
-    shards: Vec<Shard>,
+    clusters: Vec<Cluster>,
+    regions: Option<Regions>,
     log: &'a LogOutput,
 }
 
-/// The nodes that have one leader. A cluster without shards is shard 1.
-pub(super) struct Shard {
-    id: ShardId,
-    nodes: Vec<NodeProcess>,
+/// The nodes of one group.
+pub(super) struct Cluster {
+    pub(super) group: Group,
+    nodes: Vec<Node>,
     quorums: Quorums,
     /// The leader that the user was last told.
     told: NodeId,
@@ -53,19 +55,22 @@ pub(super) struct Shard {
 }
 
 /// Runs the nodes until this process is told to stop. Fails only before the cluster serves.
-pub(super) fn run(shards: Vec<Shard>, is_new: bool, data: &Path, log: &LogOutput) -> Result<(), Failure> {
+pub(super) fn run(clusters: Vec<Cluster>, is_new: bool, data: &Path, log: &LogOutput) -> Result<(), Failure> {
     let no_signals = |error| (format!("cannot wait for signals: {error}"), EXIT_FAILURE);
     let stop = stop_request(log, "acknowledged writes are kept").map_err(no_signals)?;
     let restarts = Signals::new([Signal::Usr1]).map_err(no_signals)?;
     let own_file = PidFile(data.join("local.pid"));
     own_file.write(process::id())?;
-    let mut supervisor = Supervisor { shards, log };
+    let mut supervisor = Supervisor { regions: Regions::new(&clusters, data)?, clusters, log };
     let stopped = async {
         stop.await;
         Ok(())
     };
     let running = async {
-        let advice = supervisor.start(is_new).await?;
+        let mut advice = supervisor.start(is_new).await?;
+        if let Some(regions) = &mut supervisor.regions {
+            advice = regions.start(log).await?;
+        }
         let mut out = io::stdout();
         let printed = out.write_all(supervisor.overview(&advice).as_bytes()).and_then(|()| out.flush());
         printed.map_err(|error| (format!("cannot print how to reach the cluster: {error}"), EXIT_FAILURE))?;
@@ -79,17 +84,22 @@ pub(super) fn run(shards: Vec<Shard>, is_new: bool, data: &Path, log: &LogOutput
 impl Supervisor<'_> {
     /// Starts all nodes, and waits until each shard takes writes. Returns what to do about the shards.
     async fn start(&mut self, is_new: bool) -> Result<String, Failure> {
-        self.nodes().try_for_each(|node| node.start().map(drop))?;
+        self.clusters
+            .iter_mut()
+            .flat_map(|its| &mut its.nodes)
+            .try_for_each(|node| node.process.start().map(drop))?;
         let (began, mut has_told) = (Instant::now(), false);
         loop {
             Timer::after(PAUSE).await;
             let serving = self.serving(is_new).await;
-            if let Some(failure) = self.nodes().find_map(NodeProcess::ended) {
+            if let Some(failure) = self.processes().find_map(Process::ended) {
                 return Err(failure);
             }
             let why = match serving {
                 Ok(advice) => return Ok(advice),
-                Err((why, at)) => format!("({why}): see {}", self.shards[at].nodes[0].log.display()),
+                Err((why, at)) => {
+                    format!("({why}): see {}", self.clusters[at].nodes[0].process.log.display())
+                }
             };
             if began.elapsed() >= START_DEADLINE {
                 let seconds = START_DEADLINE.as_secs();
@@ -103,8 +113,8 @@ impl Supervisor<'_> {
 
     /// What to do about the shards, if all of them serve. An error has the position of its shard.
     async fn serving(&mut self, is_new: bool) -> Result<String, (String, usize)> {
-        let (mut leaders, mut has_shards) = (Vec::new(), self.shards.len() > 1);
-        for (at, shard) in self.shards.iter_mut().enumerate() {
+        let (mut leaders, mut has_shards) = (Vec::new(), self.clusters.len() > 1 && self.regions.is_none());
+        for (at, shard) in self.clusters.iter_mut().enumerate() {
             has_shards |= shard.serving().await.map_err(|why| (why, at))?;
             shard.record(Some(shard.told), self.log);
             leaders.push(shard.leading().address());
@@ -120,7 +130,7 @@ impl Supervisor<'_> {
         let (mut restart_until, log) = (Instant::now(), self.log);
         loop {
             Timer::after(PAUSE).await;
-            for (how, _) in self.nodes().filter_map(NodeProcess::ended) {
+            for (how, _) in self.processes().filter_map(Process::ended) {
                 log.say(&format!("{how}: 'kill -USR1 {}' starts it again", process::id()));
             }
             if future::poll_once(restarts.next()).await.is_some() {
@@ -129,11 +139,11 @@ impl Supervisor<'_> {
             if Instant::now() < restart_until && self.restart() {
                 restart_until = Instant::now();
             }
-            for shard in &mut self.shards {
+            for shard in &mut self.clusters {
                 let leader = shard.leader().await;
                 shard.record(leader, log);
                 if let Some(leader) = leader.filter(|leader| *leader != shard.told) {
-                    log.say(&format!("{} leads", name(shard.id, leader)));
+                    log.say(&format!("{} leads", shard.group.name(leader)));
                     shard.told = leader;
                 }
             }
@@ -143,53 +153,60 @@ impl Supervisor<'_> {
     /// Starts the nodes that have ended. Returns whether there were any.
     fn restart(&mut self) -> bool {
         let log = self.log;
-        let start = |node: &mut NodeProcess| match node.start() {
-            Ok(pid) => log.say(&format!("{} starts again, as process {pid}", node.name())),
+        let start = |node: &mut Process| match node.start() {
+            Ok(pid) => log.say(&format!("{} starts again, as process {pid}", node.name)),
             Err((why, _)) => log.say(&why),
         };
-        self.nodes().filter(|node| node.pid().is_none()).map(start).count() > 0
+        self.processes().filter(|node| node.pid().is_none()).map(start).count() > 0
     }
 
     /// Gives the nodes time to stop cleanly. Those that still run afterwards are killed when they are dropped.
     async fn stop(&mut self) {
-        self.nodes().for_each(|node| node.ask_to_stop());
+        self.processes().for_each(|node| node.ask_to_stop());
         let deadline = Instant::now() + STOP_DEADLINE;
-        while self.nodes().any(|node| node.ended().is_none() && node.pid().is_some())
+        while self.processes().any(|node| node.ended().is_none() && node.pid().is_some())
             && Instant::now() < deadline
         {
             Timer::after(PAUSE).await;
         }
     }
 
-    fn nodes(&mut self) -> impl Iterator<Item = &mut NodeProcess> {
-        self.shards.iter_mut().flat_map(|shard| &mut shard.nodes)
+    fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
+        let nodes = self.clusters.iter_mut().flat_map(|its| &mut its.nodes).map(|node| &mut node.process);
+        nodes.chain(self.regions.iter_mut().flat_map(|regions| &mut regions.exchanges))
     }
 
     /// How to reach the cluster, and what to try with it.
     fn overview(&self, advice: &str) -> String {
-        let title = |shard: &Shard| {
-            if self.shards.len() > 1 { format!("Shard {}\n", shard.id) } else { String::new() }
+        let title = |cluster: &Cluster| match cluster.group {
+            _ if self.clusters.len() == 1 => String::new(),
+            Group::Shard(number) => format!("Shard {number}\n"),
+            Group::Region(number) => format!("Region r{number}\n"),
         };
-        let tables: String = self.shards.iter().map(|shard| title(shard) + &shard.table()).collect();
-        let servers: Vec<_> = self.shards[0].nodes.iter().map(|node| node.address().to_string()).collect();
-        let victim = self.shards[0].leading();
+        let tables: String = self.clusters.iter().map(|shard| title(shard) + &shard.table()).collect();
+        let victim = self.clusters[0].leading();
         format!(
             "{tables}export QUORATE_SERVERS={servers}\n\n\
              For Redis libraries, run this in another terminal:\n  quorate redis --servers {servers}\n\n\
              {advice}'kill -9 {victim_pid}' kills node {victim}, and 'kill -USR1 {own_pid}' starts it again.\n\
              Ctrl-C stops all nodes. Their data stays for the next start.\n",
-            servers = servers.join(","),
-            victim_pid = victim.pid().unwrap_or_default(),
+            servers = self.clusters[0].servers(),
+            victim_pid = victim.process.pid().unwrap_or_default(),
             victim = victim.id,
             own_pid = process::id(),
         )
     }
 }
 
-impl Shard {
-    pub(super) fn new(id: ShardId, nodes: Vec<NodeProcess>, quorums: Quorums, data: &Path) -> Self {
-        let leader_file = PidFile(path(data, id, "leader.pid"));
-        Self { id, told: nodes[0].id, nodes, quorums, leader_file, recorded: None }
+impl Cluster {
+    pub(super) fn new(group: Group, nodes: Vec<Node>, quorums: Quorums, data: &Path) -> Self {
+        let leader_file = PidFile(group.path(data, "leader.pid"));
+        Self { group, told: nodes[0].id, nodes, quorums, leader_file, recorded: None }
+    }
+
+    /// The addresses for clients, with commas between them.
+    pub(super) fn servers(&self) -> String {
+        self.nodes.iter().map(|node| node.address().to_string()).collect::<Vec<_>>().join(",")
     }
 
     /// Finds the leader, if all nodes answer and it has committed an entry. Returns whether it knows that other shards
@@ -197,13 +214,13 @@ impl Shard {
     async fn serving(&mut self) -> Result<bool, String> {
         for node in &self.nodes {
             let answer = Probe::connect(node.address(), None, LOCAL_PATIENCE).await;
-            answer.map_err(|error| format!("{}: {error}", node.name()))?;
+            answer.map_err(|error| format!("{}: {error}", node.process.name))?;
         }
         self.told = self.leader().await.ok_or("no node leads")?;
         // A member that was added by hand may lead, too. This process connects only to its own nodes.
         let Some(node) = self.node(self.told) else { return Ok(false) };
         let answer = probe::read(node.address(), None, Consistency::Linearizable).await;
-        Ok(unmark(answer.map_err(|error| format!("{}: {error}", node.name()))?.term).1.is_some())
+        Ok(unmark(answer.map_err(|error| format!("{}: {error}", node.process.name))?.term).1.is_some())
     }
 
     /// The leader, according to the first node that knows one. No request is sent, so metrics count none.
@@ -220,7 +237,7 @@ impl Shard {
 
     /// Keeps the leader's process id in its file, which is absent while none of these processes leads.
     fn record(&mut self, leader: Option<NodeId>, log: &LogOutput) {
-        let pid = leader.and_then(|leader| self.node(leader)?.pid());
+        let pid = leader.and_then(|leader| self.node(leader)?.process.pid());
         if std::mem::replace(&mut self.recorded, pid) != pid {
             self.leader_file.remove();
             if let Some(Err((why, _))) = pid.map(|pid| self.leader_file.write(pid)) {
@@ -229,19 +246,19 @@ impl Shard {
         }
     }
 
-    fn node(&self, id: NodeId) -> Option<&NodeProcess> {
+    fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
     /// The leader, or the first node if the leader is none of these processes.
-    fn leading(&self) -> &NodeProcess {
+    fn leading(&self) -> &Node {
         self.node(self.told).unwrap_or(&self.nodes[0])
     }
 
     fn table(&self) -> String {
-        let row = |node: &NodeProcess| {
-            let pid = node.pid().unwrap_or_default();
-            format!("{:<6}{:<17}{pid:<9}{}\n", node.id.get(), node.address(), node.log.display())
+        let row = |node: &Node| {
+            let pid = node.process.pid().unwrap_or_default();
+            format!("{:<6}{:<17}{pid:<9}{}\n", node.id.get(), node.address(), node.process.log.display())
         };
         let rows: String = self.nodes.iter().map(row).collect();
         let (leader, n, m) = (self.told, self.quorums.quorum(), self.quorums.replicas());
