@@ -168,3 +168,31 @@ groups:
         annotations:
           summary: "{{ $labels.job }} was restored from a backup, and serves no key"
           action: "Run 'quorate shards repair HOST:PORT': docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateRegionLags
+        # The node with the newest data counts, as a follower may be behind.
+        expr: min by (job, from) (quorate_region_lag_seconds) > 10
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} does not get the changes of region {{ $labels.from }}"
+          action: "That region or its exchange is down or cut off: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateTombstonesGrow
+        # "resets" counts how often the number fell. By default it does within 20 minutes after a delete.
+        expr: max by (job) (delta(quorate_region_tombstones[1h]) > 1000 and resets(quorate_region_tombstones[1h]) == 0)
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has got {{ $value | humanize }} tombstones in an hour, and has removed none"
+          action: "Bring back the region that is away, or remove it: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateRegionConflicts
+        # All nodes have the same count, but one that starts again is behind for a moment. So this is no "increase".
+        expr: |
+          max by (job) (quorate_region_conflicts_total)
+            - min_over_time((max by (job) (quorate_region_conflicts_total))[15m:]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has found {{ $value }} writes that lost a conflict in 15 minutes"
+          action: "'quorate regions conflicts' shows their values: docs/operating/monitoring.md#alerts"

@@ -137,6 +137,35 @@ tests:
           - { labels: '{alertname="QuorateMoveStalled", job="quorate-1"}', value: 1 }
           - { labels: '{alertname="QuorateShardWaitsForRepair", job="quorate-2"}', value: 1 }
 
+  - name: regions that delete all the time raise no alarm, nor does a node that starts again or a short cut
+    interval: 1m
+    input_series:
+      - { series: 'quorate_region_lag_seconds{job="quorate-eu", instance="a", from="us"}', values: "1x20 60 1x40" }
+      - { series: 'quorate_region_lag_seconds{job="quorate-eu", instance="b", from="us"}', values: "0+60x62" }
+      - { series: 'quorate_region_tombstones{job="quorate-eu", instance="a"}', values: "0+900x20 9000+900x10 9000+900x30" }
+      - { series: 'quorate_region_conflicts_total{job="quorate-eu", instance="a"}', values: "7x62" }
+      - { series: 'quorate_region_conflicts_total{job="quorate-eu", instance="b"}', values: "7x30 2 7x30" }
+    promql_expr_test:
+      - expr: 'count(count_over_time(ALERTS{alertstate="firing"}[1h])) or vector(0)'
+        eval_time: 1h
+        exp_samples: [{ labels: "{}", value: 0 }]
+
+  - name: an exchange is dead, another has never run, tombstones grow, and a write has lost
+    interval: 1m
+    input_series:
+      - { series: 'quorate_region_lag_seconds{job="quorate-eu", instance="a", from="us"}', values: "0+60x60" }
+      - { series: 'quorate_region_lag_seconds{job="quorate-eu", instance="a", from="ap"}', values: "_x55 Inf Inf Inf Inf Inf Inf" }
+      - { series: 'quorate_region_tombstones{job="quorate-eu", instance="a"}', values: "0+100x60" }
+      - { series: 'quorate_region_conflicts_total{job="quorate-eu", instance="a"}', values: "7x50 8x9" }
+    promql_expr_test:
+      - expr: 'count by (alertname, from) (ALERTS{alertstate="firing"})'
+        eval_time: 1h
+        exp_samples:
+          - { labels: '{alertname="QuorateRegionLags", from="us"}', value: 1 }
+          - { labels: '{alertname="QuorateRegionLags", from="ap"}', value: 1 }
+          - { labels: '{alertname="QuorateTombstonesGrow"}', value: 1 }
+          - { labels: '{alertname="QuorateRegionConflicts"}', value: 1 }
+
   - name: only the Redis faces that are down, keep failing or need a certificate raise an alarm
     interval: 15s
     input_series:

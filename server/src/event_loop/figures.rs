@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::Health;
 use quorate_protocol::response::Status;
-use quorate_protocol::{NodeSet, frame, parse};
+use quorate_protocol::{NodeSet, frame, parse, region};
 
 use super::EventLoop;
-use crate::node::{CallFigures, ShardFigures};
+use crate::node::{CallFigures, Effects, ShardFigures};
 
 /// The status and the request metrics of a node at one moment.
 pub(crate) struct Figures {
@@ -21,6 +22,8 @@ pub(crate) struct Figures {
     /// The number of keys that have a deadline, and of those that have expired.
     pub(crate) expiry: (u64, u64),
     pub(crate) shard: Option<ShardFigures>,
+    /// The state of the node's region, and the time of its clock.
+    pub(crate) region: Option<(region::State, Timestamp)>,
     /// How far the node is behind its leader; `None` if it has not caught up since it started.
     pub(crate) behind: Option<Duration>,
     /// Whether the node refuses requests because it is about to stop.
@@ -46,7 +49,7 @@ impl Figures {
         frame::encode(status, &mut encoded);
         let calls = crate::node::Calls::new(Duration::ZERO).figures().clone();
         let health = Health::new(quorate_protocol::Incarnation(1), Vec::new(), Vec::new());
-        let (needed_links, clients, expiry, shard) = Default::default();
+        let (needed_links, clients, expiry, shard, region) = Default::default();
         Self {
             status: encoded,
             health,
@@ -55,6 +58,7 @@ impl Figures {
             clients,
             expiry,
             shard,
+            region,
             behind,
             is_stopping: false,
         }
@@ -83,6 +87,7 @@ impl EventLoop {
             clients: ClientFigures { connections, connections_max, certificate_expiry },
             expiry: node.expiry_figures(),
             shard: node.shard_figures(now),
+            region: node.region().map(|state| (state, effects.wall_clock())),
             behind: node.behind(now),
             is_stopping: node.is_stopping(),
         }

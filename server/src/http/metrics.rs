@@ -6,7 +6,9 @@
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use quorate_protocol::NodeSet;
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::{Health, ProblemKind};
+use quorate_protocol::region::{Stage, State};
 use quorate_protocol::response::{FollowerStatus, MessageCounts, Obstacle, Role, Status};
 
 use super::exposition::{Exposition, seconds};
@@ -30,6 +32,9 @@ pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> Str
     store(&mut text, status, figures.expiry);
     if let Some(its) = &figures.shard {
         shard(&mut text, its, calls);
+    }
+    if let Some((state, now)) = &figures.region {
+        region(&mut text, state, *now);
     }
     followers(&mut text, status);
     text.into_text()
@@ -248,6 +253,24 @@ fn shard(text: &mut Exposition, shard: &ShardFigures, calls: &CallFigures) {
     let mut batches = text.counter("quorate_shard_batches_across_slots_total", "Batches with several slots.");
     batches.labelled(&[("outcome", "accepted")], shard.batches_across_slots);
     batches.labelled(&[("outcome", "refused")], calls.across_slots);
+}
+
+fn region(text: &mut Exposition, own: &State, now: Timestamp) {
+    let mut stages = text.gauge("quorate_region_stage", "Whether the region is in this stage.");
+    for (name, stage) in
+        [("copying", Stage::Copying), ("serving", Stage::Serving), ("leaving", Stage::Closed)]
+    {
+        stages.labelled(&[("stage", name)], u8::from(own.stage == stage));
+    }
+    let mut lags = text
+        .gauge("quorate_region_lag_seconds", "The time since the region last had all changes of another.");
+    for (other, peer) in own.others() {
+        let lag = peer.caught_up_at.map(|at| seconds(now.saturating_sub(at) * 1000).to_string());
+        lags.labelled(&[("from", &other.name)], lag.as_deref().unwrap_or("+Inf"));
+    }
+    text.gauge("quorate_region_tombstones", "Deleted keys that the region remembers.").value(own.tombstones);
+    text.counter("quorate_region_conflicts_total", "Conflicts that the region has found since it was added.")
+        .value(own.conflicts);
 }
 
 /// What the leader knows of its followers. Other nodes have no values here.

@@ -209,6 +209,11 @@ impl Node {
         self.phase.running()?.moves.figures(&self.base, now)
     }
 
+    /// What the log says about this node's region; none if its cluster is no region.
+    pub(crate) fn region(&self) -> Option<quorate_protocol::region::State> {
+        self.base.storage.store.region().map(|own| own.state())
+    }
+
     /// Requests that take at least this time are logged as slow; zero if none are logged.
     pub(crate) fn slow_call(&self) -> Time {
         self.base.settings.slow_call

@@ -9,6 +9,7 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Serializer, V2Serializer};
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::health::{Problem, ProblemKind};
+use quorate_protocol::region::{Roster, Stage, State};
 use quorate_protocol::response::{
     DiskStatus, ElectionStatus, FollowerStatus, MessageCounts, Obstacle, Role, Status,
 };
@@ -152,10 +153,22 @@ fn metrics_of_leader() -> String {
         move_pages: 43,
         batches_across_slots: 44,
     });
+    let mut roster = Roster::new(1, b"shared/".into(), 0);
+    let [own, us, _] = [(1, "eu"), (2, "us"), (3, "ap")]
+        .map(|(id, name)| roster.add(quorate_protocol::ClusterId([id; 16]), name, &[]).unwrap());
+    let (stage, peers) = (Stage::Serving, Default::default());
+    let mut region = State { roster, own, stage, last: 0, tombstones: 45, conflicts: 46, peers };
+    region.peers[usize::from(us.seat)].caught_up_at = Some(1000);
+    figures.region = Some((region, 1250));
     figures.clients =
         ClientFigures { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
     let tls = CertificateFigures { expiry: Some(1_800_000_000), are_files_wrong: true };
     metrics(&figures, Some(tls))
+}
+
+#[test]
+fn a_cluster_without_regions_has_no_metric_of_them() {
+    assert!(!metrics(&Figures::of(&follower(), None), None).contains("region"));
 }
 
 #[test]
