@@ -85,6 +85,12 @@ impl Callers {
         self.shared.generation.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Waits until this many more calls were answered.
+    pub(super) fn wait_for_calls(&self, count: u64) {
+        let wanted = self.recorder().acknowledged() + count;
+        wait_for("more answers", || (self.recorder().acknowledged() >= wanted).then_some(()));
+    }
+
     /// Waits until each client has got the answer to a new call.
     pub(super) fn wait_for_answers(&self, when: &str) {
         let Shared { answered, since, recorder, clients, .. } = &*self.shared;

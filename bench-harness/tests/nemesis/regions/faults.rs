@@ -14,6 +14,9 @@ use crate::clients::CALL;
 pub(super) enum Fault {
     /// Some directions of some links are cut, then others, and so on. Writes reach only some members, or come late.
     Cuts,
+    /// Writes from one place stay at one member for a while. Readers at the second place ask that member, and those
+    /// at the third do not. Only the write-back of a read keeps them in agreement.
+    HalfWrites,
     /// Each direction has a delay of its own.
     SlowLinks,
     /// No client and no exchange reaches one member.
@@ -29,9 +32,9 @@ pub(super) enum Fault {
     StoppedExchanges,
 }
 
-const ROUND: [Fault; 8] = {
+const ROUND: [Fault; 9] = {
     use Fault::*;
-    [Cuts, SlowLinks, Isolation, Pause, Kill, KillOfAll, LostDisk, Replacement]
+    [Cuts, HalfWrites, SlowLinks, Isolation, Pause, Kill, KillOfAll, LostDisk, Replacement]
 };
 
 pub(super) struct Nemesis {
@@ -49,7 +52,7 @@ impl Nemesis {
         let mut faults = ROUND;
         self.random.shuffle(&mut faults);
         for (at, fault) in faults.into_iter().enumerate() {
-            if at % 2 == 1 {
+            if at % 2 == 1 || fault == Fault::HalfWrites {
                 REGIONS.into_iter().for_each(|region| assert_eq!(scene.stop_exchange(region), None));
                 *self.tally.entry(Fault::StoppedExchanges).or_default() += 1;
             }
@@ -73,6 +76,18 @@ impl Nemesis {
                     self.rest(2 * CALL);
                     scene.proxy().heal_all();
                 }
+            }
+            Fault::HalfWrites => {
+                let (others, proxy) = ([member % 3 + 1, (member + 1) % 3 + 1], scene.proxy());
+                proxy.cut(PLACES[1], others[0]).unwrap();
+                proxy.cut(PLACES[2], member).unwrap();
+                for _ in 0..20 {
+                    others.into_iter().for_each(|other| proxy.cut(PLACES[0], other).unwrap());
+                    callers.wait_for_calls(20);
+                    others.into_iter().for_each(|other| proxy.heal(PLACES[0], other).unwrap());
+                    callers.wait_for_calls(20);
+                }
+                proxy.heal_all();
             }
             Fault::SlowLinks => {
                 for (from, to) in directions() {

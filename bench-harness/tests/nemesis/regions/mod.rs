@@ -97,7 +97,7 @@ fn the_clients_of_the_nemesis_are_not_linearizable_with_one_round() {
     let mut scene = Scene::start(1);
     scene.start_exchanges();
     let callers = Callers::start(&scene, 12, Mode::OneRound, seed());
-    wait_for("500 answers", || (callers.recorder().acknowledged() >= 500).then_some(()));
+    callers.wait_for_calls(500);
     let violation = order::check(callers.stop().1.take()).expect_err("late clocks have done no harm");
     assert!(violation.contains("which had returned"), "{violation}");
 }
