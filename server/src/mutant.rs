@@ -201,6 +201,25 @@ pub(crate) enum Mutant {
     /// A watch follows slots to the present position of their target, instead of that before their first change.
     #[cfg(test)]
     WatchResumesAtNow,
+    /// A region removes a tombstone once all others have it, although it lacks earlier pages of theirs.
+    TombstoneGoesOnceAllHaveIt,
+    /// A region merges the versions of a page although it has merged a later page.
+    LatePageMerged,
+    /// A region takes a client's value although it may be older than a tombstone that was removed.
+    NoFloor,
+    /// A write is stamped with its leader's clock, although its region has seen a later stamp.
+    StampFromWallClock,
+    /// Of two versions with the same time, a region keeps the one that it had first.
+    NoWriterInOrder,
+    /// A new region answers leaderless clients and takes writes before it has copied from the others.
+    EmptyMemberCounts,
+    /// An exchange has its position stored before the page. The simulation plants this bug and the next around the
+    /// client's code.
+    #[cfg(test)]
+    PositionBeforePage,
+    /// A read with two rounds answers before W members hold what it has found.
+    #[cfg(test)]
+    NoWriteBack,
 }
 
 #[cfg(not(test))]

@@ -91,7 +91,9 @@ async fn stream(
             }
             Event::Read(
                 match network.ask(from, Request::Read { to: receiver, after, waits }, PATIENCE).await {
-                    Ok(Answer::Page(page)) => Ok(page),
+                    Ok(Answer::Page(page)) if page.from == sender => Ok(page),
+                    // The positions of its successor begin again.
+                    Ok(Answer::Page(_)) => Err(Error::bad_request("the sender was removed and added again")),
                     answer => answer.and(Err(Error::BadAnswer)),
                 },
             )

@@ -47,7 +47,10 @@ pub async fn add(
         let Some(own) = roster.add(report.cluster, name, addresses) else {
             return refuse(format!("there can be at most {REGIONS_MAX} regions: remove one first"));
         };
-        if state(report).is_some_and(|its| its.stage == Stage::Closed || its.own != own) {
+        // A cluster that has left must not get its old seat again, as the others have positions of it.
+        let mut peers = reports.iter().filter_map(|other| state(other)?.peer(own));
+        let has_left = state(report).is_none() && peers.any(|peer| peer.merged > 0);
+        if has_left || state(report).is_some_and(|its| its.stage == Stage::Closed || its.own != own) {
             return refuse(format!(
                 "{name} is being removed: complete that with 'quorate --servers {} regions remove {name}'",
                 addresses.join(",")
@@ -100,12 +103,15 @@ pub async fn remove(
     // A region that has missed its removal may have the name of its successor, which must stay.
     let is_it = |own: &_| reports[leaving].iter().filter_map(state).all(|its| its.own == *own);
     if let Some(own) = seated.filter(is_it) {
+        if others.is_empty() && roster.regions().count() > 1 {
+            return refuse(
+                "no other region can be reached: remove those that are gone for good first".into(),
+            );
+        }
         let hands_over = async {
             // A cluster that has never joined has no writes. One that has replaced a lost disk has none either.
             if reports[leaving].as_ref().map(state).map_err(Error::clone)?.is_none() {
                 return Ok(());
-            } else if others.is_empty() && roster.regions().count() > 1 {
-                return refuse("no other region can be reached".into());
             }
             step(network, leaving, Step::Close, PATIENCE).await?;
             let pairs = others.iter().map(|to| catch_up(network, clusters, (leaving, *to), progress));

@@ -57,9 +57,6 @@ pub async fn report(network: &dyn Network, at: Place, within: Duration) -> Resul
 
 async fn step(network: &dyn Network, at: Place, step: Step, within: Duration) -> Result<Outcome, Error> {
     match network.ask(at, Request::Step(step), within).await? {
-        Answer::Stepped { outcome: Outcome::Unfit, .. } => {
-            Err(Error::bad_request("the regions have changed meanwhile: see 'quorate regions'"))
-        }
         Answer::Stepped { outcome, .. } => Ok(outcome),
         _ => Err(Error::BadAnswer),
     }

@@ -179,12 +179,6 @@ impl Quorum {
         let (stamp, mut may_be_stored) = (version.stamp, false);
         let stored = |_, answer| {
             let stored = match answer {
-                Ok(Answer::Stepped { outcome: Outcome::BelowFloor, .. }) => Err(Error::bad_request(
-                    "the write is older than deletes that a member has forgotten: set this machine's clock",
-                )),
-                Ok(Answer::Stepped { outcome: Outcome::Unfit, .. }) => {
-                    Err(Error::bad_request("a member is leaving"))
-                }
                 Ok(Answer::Stepped { outcome, view: Some(view) }) => {
                     Ok((view, outcome == Outcome::Superseded))
                 }

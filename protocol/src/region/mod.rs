@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::extension::Timestamp;
 use crate::message::bounded;
 use crate::request::check_key;
+use crate::response::Refusal;
 use crate::{ClusterId, limits, user};
 
 pub use roster::{NAME_BYTES_MAX, Occupant, REGIONS_MAX, Region, Roster, Seat, Turns};
@@ -133,7 +134,7 @@ pub enum Answer {
     },
     /// The step is applied.
     Stepped {
-        /// What it did.
+        /// What it did. It has no [refusal](Outcome::refusal).
         outcome: Outcome,
         /// Who answers; none if the cluster is no region.
         view: Option<View>,
@@ -266,6 +267,21 @@ impl Step {
                 }
                 Self::Close | Self::Put(_) | Self::Tidy(_) => true,
             }
+    }
+}
+
+impl Outcome {
+    /// The refusal with which a leader answers if the step has done nothing. It speaks of this try alone, so a client
+    /// that has lost the answer to an earlier one still calls the outcome unknown.
+    pub fn refusal(self) -> Option<Refusal> {
+        let why = match self {
+            Self::Unfit => "the regions have changed meanwhile: see 'quorate regions'",
+            Self::BelowFloor => {
+                "the write is older than deletes that a member has forgotten: set this machine's clock"
+            }
+            Self::Done | Self::Merged(_) | Self::Superseded => return None,
+        };
+        Some(Refusal::BadRequest(why.into()))
     }
 }
 

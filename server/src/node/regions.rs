@@ -100,7 +100,12 @@ impl Regions {
 
     /// Answers the client whose step is now applied.
     pub(super) fn applied(store: &Store, requester: Requester, outcome: Outcome, effects: &mut impl Effects) {
-        tell(requester, Answer::Stepped { outcome, view: store.region().map(Region::view) }, effects);
+        match outcome.refusal() {
+            Some(refusal) => requester.refuse(refusal, effects),
+            None => {
+                tell(requester, Answer::Stepped { outcome, view: store.region().map(Region::view) }, effects)
+            }
+        }
     }
 
     /// Sends pages to the exchanges for which something has changed, or which have waited long enough. Any applied

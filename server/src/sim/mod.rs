@@ -12,7 +12,8 @@
 //! - `installs`: cuts the power while a follower installs a checkpoint from its leader.
 //! - `io_errors`: makes every call to the disk fail.
 //! - `cluster`: runs all nodes of a cluster, with network, disks, clocks, clients and faults.
-//! - `shards`: runs several clusters as shards, with the client's router and mover.
+//! - `world`: runs several clusters together. In `shards` they are shards, with the client's router and mover. In
+//!   `regions` they are regions, with the client's exchange and its leaderless calls.
 //! - `mutants`: switches on known bugs, each of which one of these tests must find.
 //!
 //! A seed determines everything. By default the tests try a sample. `QUORATE_EXHAUSTIVE=1` makes them try
@@ -30,10 +31,12 @@ mod keys;
 mod mutants;
 mod node;
 pub(crate) mod process;
+mod regions;
 mod script;
 mod sessions;
 mod shards;
 mod vanished;
+mod world;
 
 /// Whether the tests must try everything, not only a sample.
 pub(crate) fn is_exhaustive() -> bool {

@@ -4,11 +4,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use quorate_protocol::extension::Operation;
-use quorate_protocol::region::{Answer, Micros, Outcome, Request, Step};
+use quorate_protocol::region::{Answer, Micros, Request, Step};
 
 use crate::api::client::of_older_server;
 use crate::cluster::call::{Call, Policy, Target};
-use crate::model::error::{Unknown, Why};
 use crate::model::reply::Reply;
 use crate::regions::{Network, Place};
 use crate::shards::Boxed;
@@ -36,17 +35,10 @@ impl Network for Clients {
                 _ => Policy::Harmless(Target::Leader),
             };
             let open_call = shared.calls.enter(within)?;
-            let mut call = Call::new(shared, open_call.deadline, policy);
-            match call.run(&Operation::Region(request.into())).await.map_err(of_older_server)? {
-                Reply::Region(answer) => match *answer {
-                    Answer::Stepped { outcome: Outcome::BelowFloor | Outcome::Unfit, .. }
-                        if call.is_unknown() =>
-                    {
-                        let why = Why::Refused("the member no longer takes this write".into());
-                        Err(Error::OutcomeUnknown(Unknown { why, appended: None }))
-                    }
-                    answer => Ok(answer),
-                },
+            let reply =
+                Call::new(shared, open_call.deadline, policy).run(&Operation::Region(request.into())).await;
+            match reply.map_err(of_older_server)? {
+                Reply::Region(answer) => Ok(*answer),
                 _ => Err(Error::BadAnswer),
             }
         })

@@ -146,11 +146,6 @@ impl<'a> Call<'a> {
         self.tries::<O, _>(move |_| operation)
     }
 
-    /// Whether a try without an answer may have been carried out.
-    pub(crate) fn is_unknown(&self) -> bool {
-        self.attempts.is_unknown()
-    }
-
     /// Runs a write. `operation` makes it for each try, with its number in a session.
     pub(crate) async fn write<O: Outgoing>(
         &mut self,

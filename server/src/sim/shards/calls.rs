@@ -1,28 +1,25 @@
 //! A client's calls to one shard, with their retries, its session there and its token.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_client::retry::{Attempts, RetryDecision, RetryPolicy, Sequences, TryFailure};
+use quorate_client::retry::{RetryPolicy, Sequences};
 use quorate_client::shards::{self, Boxed, HOME};
-use quorate_client::{Appended, Consistency, Error};
+use quorate_client::{Consistency, Error};
 use quorate_protocol::extension::{self, Write, WriteResult};
-use quorate_protocol::parse;
 use quorate_protocol::request::{self, Operation, Token, WriteOptions};
-use quorate_protocol::response::{Outcome, Receipt, Refusal, Response};
+use quorate_protocol::response::{Outcome, Receipt};
 use quorate_protocol::shard::{Answer, Location, Request, ShardId, Step};
 
-use super::network::{Answers, Kind};
 use super::oracle::Call;
-use super::seed::{MILLISECOND, Moment, SECOND, among, below, count, count_if, instant, note, now, one_in};
-use super::tasks::{sleep, within};
-use super::world;
+use super::{Shards, world};
 use crate::mutant::{Mutant, is_on};
-use crate::sim::effects::encoded;
-
-/// How long a node may take for one try. The client waits a little longer.
-const TRY_MS: u32 = 250;
+use crate::sim::world::calls::{Sending, call, extended, extended_outcome, outcome, plain};
+use crate::sim::world::network::{Answers, Kind};
+use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, below, count, count_if, instant, now, one_in};
+use crate::sim::world::tasks::sleep;
 
 /// Calls the shards for one client.
 #[derive(Clone)]
@@ -37,35 +34,9 @@ pub(super) struct Caller {
 #[derive(Default)]
 struct Known {
     /// The replica that probably leads.
-    leader: usize,
+    leader: Arc<AtomicUsize>,
     seen: Token,
     sequences: Sequences,
-}
-
-/// One call to one shard.
-pub(super) struct Sending {
-    pub(super) shard: ShardId,
-    pub(super) is_for_leader: bool,
-    pub(super) request: Vec<u8>,
-    pub(super) until: Moment,
-}
-
-pub(super) fn plain(operation: Operation<'_>) -> Vec<u8> {
-    encoded(&request::Request { id: 1, deadline_ms: TRY_MS, operation })
-}
-
-pub(super) fn extended(operation: extension::Operation<'_>) -> Vec<u8> {
-    let mut request = extension::Request::new(operation);
-    (request.id, request.deadline_ms) = (1, TRY_MS);
-    encoded(&request)
-}
-
-pub(super) fn outcome(answer: &[u8]) -> Option<Outcome<'_>> {
-    parse::<Response<'_>>(answer).ok().map(|response| response.outcome)
-}
-
-pub(super) fn extended_outcome(answer: &[u8]) -> extension::Outcome<'_> {
-    parse::<extension::Response<'_>>(answer).unwrap().outcome
 }
 
 impl Caller {
@@ -103,7 +74,7 @@ impl Caller {
             Consistency::Local => request::Consistency::Local,
         });
         let is_for_leader = consistency == Consistency::Linearizable;
-        Ok(self.harmless(&Sending { shard, is_for_leader, request, until }).await?.0)
+        Ok(self.harmless(&Sending { cluster: shard, is_for_leader, request, until }).await?.0)
     }
 
     pub(super) async fn harmless(&self, sending: &Sending) -> Result<(Vec<u8>, Answers), Error> {
@@ -120,7 +91,7 @@ impl Caller {
         write: &Write<'_>,
     ) -> Result<(Receipt, Option<WriteResult>), Error> {
         let shard = self.resolve(shard);
-        let to_leader = |request| Sending { shard, is_for_leader: true, request, until };
+        let to_leader = |request| Sending { cluster: shard, is_for_leader: true, request, until };
         if self.known(shard, |known| known.sequences.session()).is_none() {
             let (answer, _) = self.harmless(&to_leader(plain(Operation::OpenSession))).await?;
             let Some(Outcome::Written { receipt, .. }) = outcome(&answer) else {
@@ -151,7 +122,7 @@ impl Caller {
         });
         if answered.as_ref().is_err_and(Error::is_moved) {
             count("writes that are sent on");
-            world(|world| world.network.note_sent_on(shard, &sending.request));
+            world(|world| world.sent_on.entry(shard).or_default().push(sending.request[..].into()));
         }
         let (answer, _) = answered?;
         let (receipt, result) = match outcome(&answer) {
@@ -177,9 +148,9 @@ impl Caller {
         request: Request,
         time: Moment,
     ) -> Result<Answer, Error> {
-        let kind = if request == Request::Report { Kind::Read } else { Kind::OfMove };
+        let kind = if request == Request::Report { Kind::Read } else { Kind::Step };
         let request = extended(extension::Operation::Shard(request));
-        let sending = Sending { shard, is_for_leader: true, request, until: now() + time };
+        let sending = Sending { cluster: shard, is_for_leader: true, request, until: now() + time };
         let (answer, _) = self.run(&sending, kind, RetryPolicy::Harmless, |_| {}).await?;
         match extended_outcome(&answer) {
             extension::Outcome::Shard(answer) => Ok(answer),
@@ -187,77 +158,16 @@ impl Caller {
         }
     }
 
-    /// Tries a call until it has an answer, and returns that and those that follow.
     async fn run(
         &self,
-        Sending { shard, is_for_leader, request, until }: &Sending,
+        sending: &Sending,
         kind: Kind,
         policy: RetryPolicy,
         progress: impl Fn(Receipt),
     ) -> Result<(Vec<u8>, Answers), Error> {
-        let (shard, mut attempts, mut pause) = (self.resolve(*shard), Attempts::new(policy), MILLISECOND);
-        while now() < *until {
-            let replica = if *is_for_leader { self.known(shard, |known| known.leader) } else { among(6) };
-            let failure = match world(|world| world.request(shard, replica, kind, request)) {
-                None => TryFailure::Unsent("the node is down".into()),
-                Some(answers) => match answer(&answers, *until, &progress).await {
-                    Ok(answer) => {
-                        count_if(attempts.is_unknown(), "writes that get their result after a lost try");
-                        return Ok((answer, answers));
-                    }
-                    Err(failure) => failure,
-                },
-            };
-            note(|| {
-                format!("a try at replica {replica} of shard {shard} fails: {:.60}", format!("{failure:?}"))
-            });
-            let next = match &failure {
-                TryFailure::Refused(Refusal::NotLeader { leader: Some(its) }) => {
-                    usize::from(its.node.get()) - 1
-                }
-                TryFailure::Refused(refusal) if refusal.is_moved() => replica,
-                TryFailure::Refused(refusal @ (Refusal::BadRequest(_) | Refusal::TokenLost)) => {
-                    panic!("shard {shard} refuses a good request: {refusal}")
-                }
-                TryFailure::Lost(_) => replica,
-                _ => replica + 1,
-            };
-            if *is_for_leader {
-                self.known(shard, |known| known.leader = next);
-            }
-            match attempts.failed(failure) {
-                RetryDecision::Fail(error) => return Err(error),
-                RetryDecision::Retry => sleep(below(pause)).await,
-                RetryDecision::RetryInNewSession => panic!("a session with shard {shard} has ended"),
-            }
-            pause = (3 * pause).min(150 * MILLISECOND);
-        }
-        Err(attempts.out_of_time())
-    }
-}
-
-/// Waits for the answer to one try.
-async fn answer(
-    answers: &Answers,
-    until: Moment,
-    progress: &impl Fn(Receipt),
-) -> Result<Vec<u8>, TryFailure> {
-    let until = until.min(now() + Moment::from(TRY_MS + 50) * MILLISECOND);
-    loop {
-        let answer = within(until.saturating_sub(now()), answers.recv()).await.ok_or(TryFailure::Late)?;
-        let answer = answer.map_err(|_| TryFailure::Lost("the connection has ended".into()))?;
-        match outcome(&answer) {
-            Some(Outcome::Refused(refusal)) => return Err(TryFailure::Refused(refusal)),
-            Some(Outcome::Unknown { index, copies }) => {
-                return Err(TryFailure::Uncommitted(Appended { index, copies }));
-            }
-            Some(Outcome::Progress { receipt }) => {
-                progress(receipt);
-                continue;
-            }
-            _ => {}
-        }
-        return Ok(answer);
+        let shard = self.resolve(sending.cluster);
+        let leader = self.known(shard, |known| known.leader.clone());
+        call::<Shards>((shard, shard), &leader, sending, kind, policy, progress).await
     }
 }
 
@@ -278,7 +188,7 @@ impl shards::Network for Caller {
             if let Request::Step(Step::Abort(id)) = request
                 && is_on(Mutant::TargetAbortsFirst)
             {
-                for other in world(|world| world.plan.shards()).filter(|other| *other != shard) {
+                for other in world(|world| world.plan.clusters()).filter(|other| *other != shard) {
                     self.ask_shard(other, Request::Step(Step::Cancel(id)), time).await?;
                 }
             }

@@ -14,14 +14,15 @@ use quorate_protocol::request::{self, Acks, Expected, Mutation, Operation, Range
 use quorate_protocol::response::Outcome;
 use quorate_protocol::shard::{ShardId, Slots, shard_of, unmark};
 
-use super::calls::{Caller, extended, extended_outcome, outcome, plain};
+use super::calls::Caller;
 use super::plan::{KEYS, Revisions, TAGS, key, number_of, slot, tag_of, tags_in};
-use super::seed::{
-    MILLISECOND, Moment, among, any, below, count, count_if, instant, note, now, one_in, one_of,
-};
-use super::tasks::sleep;
 use super::world;
 use crate::mutant::{Mutant, is_on};
+use crate::sim::world::calls::{extended, extended_outcome, outcome, plain};
+use crate::sim::world::seed::{
+    MILLISECOND, Moment, among, any, below, count, count_if, instant, note, now, one_in, one_of,
+};
+use crate::sim::world::tasks::sleep;
 
 const DEADLINE: Moment = 1500 * MILLISECOND;
 

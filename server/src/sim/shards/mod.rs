@@ -1,10 +1,7 @@
 //! Runs two or three shards in one thread, from one seed: real nodes, and the client's own router, mover, legs,
 //! merge and retries. Only time, links, disks and the applications are simulated.
 //!
-//! - `seed`: the time, the random numbers and the counts of a run. `plan`: what is fixed at its start.
-//! - `tasks`: runs futures in simulated time.
-//! - `nodes`: the processes of all shards. `faults`: what happens to them. `network`: the connections of clients,
-//!   with requests that are lost, late or sent twice.
+//! - `plan`: the keys. `faults`: what happens to moves, besides the faults of each [world](super::world).
 //! - `calls`: a client's calls to one shard. `clients` and `watchers`: what applications do with them.
 //! - `operator`: adds the shards, runs movers and drops them, and checks that all is well in the end.
 //! - `oracle`: follows the logs, and knows who owns each slot and what each key holds.
@@ -20,94 +17,84 @@ mod calls;
 mod campaign;
 mod clients;
 mod faults;
-mod network;
-mod nodes;
 mod operator;
 mod oracle;
 mod plan;
-mod seed;
-mod tasks;
 mod watchers;
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use network::Network;
-use nodes::{Link, Machine, Place};
+use quorate_protocol::Index;
+use quorate_protocol::entry::Entry;
+use quorate_protocol::shard::{ShardId, Step};
+
+use super::world::seed::{MILLISECOND, Moment, note, one_in, one_of};
+use super::world::{Notice, Plan, Scenario};
+use crate::store::Store;
 use oracle::Oracle;
-use plan::Plan;
-use seed::{Moment, SECOND, now};
-use tasks::Tasks;
 
-/// How long a run may take besides its faults.
-const HEALING_MAX: Moment = 30 * SECOND;
+type World = super::world::World<Shards>;
 
-type Happening = Box<dyn FnOnce(&mut World)>;
-
-/// Everything outside the clients.
-struct World {
-    plan: Plan,
-    /// What is scheduled, by its time and then in the order of scheduling.
-    due: BTreeMap<(Moment, u64), Happening>,
-    scheduled: u64,
-    machines: Vec<Machine>,
-    /// The connections between nodes, by sender and receiver.
-    links: BTreeMap<(Place, Place), Link>,
-    network: Network,
+struct Shards {
+    /// Whether the shards share the slots from the start. Otherwise the first one has keys before it is a shard.
+    begins_divided: bool,
+    movers: usize,
+    /// One in so many requests of a move comes with a fault of a leader.
+    strikes: u64,
     oracle: Oracle,
-    is_faulty: bool,
-    /// What the operator waits for, for the error of a run that does not end.
-    awaited: &'static str,
+    /// The writes that each shard has refused as moved.
+    sent_on: BTreeMap<ShardId, Vec<Rc<[u8]>>>,
 }
 
-thread_local! {
-    /// The futures of the client's crate must be `Send`, so they cannot hold a reference to the world.
-    static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
+impl Scenario for Shards {
+    const HAS_SHARDS: bool = true;
+
+    fn applied(world: &mut World, shard: ShardId, entry: &Entry<'_>) -> bool {
+        if let Some(change) = world.oracle.applied(shard, entry) {
+            world.owner_changed(change);
+        }
+        entry.shard_step().is_some_and(|step| !matches!(step, Step::Load(_)))
+    }
+
+    fn check_store(&self, shard: ShardId, applied: Index, store: &Store) {
+        self.oracle.check_store(shard, applied, store);
+    }
+
+    fn notice(world: &mut World, notice: Notice) {
+        world.count_or_strike(notice);
+    }
 }
 
 /// Lets a task act on the world.
 fn world<T>(act: impl FnOnce(&mut World) -> T) -> T {
-    WORLD.with_borrow_mut(|world| act(world.as_mut().expect("a run has begun")))
+    super::world::with(act)
 }
 
-impl World {
-    fn after(&mut self, delay: Moment, happening: impl FnOnce(&mut Self) + 'static) {
-        self.scheduled += 1;
-        self.due.insert((now() + delay, self.scheduled), Box::new(happening));
-    }
-
-    /// Advances the time to the next happening, and lets it happen.
-    fn advance(&mut self) {
-        let ((at, _), happening) = self.due.pop_first().expect("the clocks of the nodes tick");
-        assert!(at < self.plan.faulty + HEALING_MAX, "this does not happen: {}", self.awaited);
-        seed::advance_to(at);
-        happening(self);
-    }
-}
-
-/// Runs the seed that has [begun](seed::begin), with faults for this time.
+/// Runs the seed that has begun, with faults for this time.
 fn run(faulty: Moment) {
-    let plan = Plan::new(faulty);
-    seed::note(|| format!("{plan:?}"));
-    WORLD.set(Some(World {
-        due: BTreeMap::new(),
-        scheduled: 0,
-        machines: Machine::all(&plan),
-        links: BTreeMap::new(),
-        network: Network::default(),
-        oracle: Oracle::new(plan.shards()),
-        is_faulty: false,
-        awaited: "the shards are added",
+    let replicas = (0..one_of(&[2, 3, 3])).map(|_| one_of(&[1, 1, 2, 3, 3, 3])).collect();
+    let (begins_divided, has_lease) = (one_in(2), one_in(4));
+    let (checkpoint_bytes, movers) = (one_of(&[2, 4, 64]) << 10, one_of(&[1, 2]));
+    let (delay, skew_ms) = (one_of(&[1, 2, 5]) * MILLISECOND, one_of(&[1, 100, 2000]));
+    let (losses, strikes) = (one_of(&[15, 40, 200]), one_of(&[15, 40, 200]));
+    let fault_pause = one_of(&[600, 1500, 4000]) * MILLISECOND;
+    let plan = Plan {
+        replicas,
+        has_lease,
+        checkpoint_bytes,
+        delay,
+        distance: 0,
+        skew_ms,
+        losses,
+        fault_pause,
+        faulty,
+    };
+    note(|| format!("begins divided: {begins_divided}, movers: {movers}, strikes: {strikes}"));
+    let oracle = Oracle::new(plan.clusters());
+    World::run(
         plan,
-    }));
-    world(|world| (0..world.machines.len()).for_each(|place| world.start(place)));
-    let mut tasks = Tasks::new();
-    let operator = tasks::spawn(operator::run());
-    loop {
-        tasks.run_ready();
-        if operator.has_ended() {
-            return;
-        }
-        world(World::advance);
-    }
+        Shards { begins_divided, movers, strikes, oracle, sent_on: BTreeMap::new() },
+        operator::run(),
+    );
 }

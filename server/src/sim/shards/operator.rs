@@ -12,39 +12,42 @@ use quorate_client::{Consistency, Error};
 use quorate_protocol::request::{Mutation, Operation, Write, WriteOptions};
 use quorate_protocol::shard::{Answer, Location, Map, Report, Request, SLOTS, ShardId, Slots, Step};
 
-use super::calls::{Caller, plain};
+use super::calls::Caller;
 use super::clients::Client;
-use super::nodes::Arrived;
 use super::plan::{KEYS, TAGS, key, slot};
-use super::seed::{MILLISECOND, Moment, SECOND, among, any, below, count, note, now, one_in, one_of};
-use super::tasks::{Task, sleep, spawn, within};
 use super::{World, watchers, world};
+use crate::sim::world::calls::plain;
+use crate::sim::world::nodes::Arrived;
+use crate::sim::world::seed::{
+    MILLISECOND, Moment, SECOND, among, any, below, count, note, now, one_in, one_of,
+};
+use crate::sim::world::tasks::{Task, sleep, spawn, spawn_until, within};
 
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) async fn run() {
-    let plan = world(|world| world.plan.clone());
+    let (plan, begins_divided) = world(|world| (world.plan.clone(), world.begins_divided));
     let mut locations = Vec::new();
-    for shard in plan.shards() {
+    for shard in plan.clusters() {
         // The step changes nothing, and is answered once the shard has a leader.
         let report = step(shard, Step::Sweep).await;
         locations.push(Location::new(report.cluster, report.addresses));
     }
-    if plan.begins_divided {
-        for shard in plan.shards() {
+    if begins_divided {
+        for shard in plan.clusters() {
             step(shard, Step::Join { shard, map: Map::new(locations.clone()), replaces: false }).await;
         }
     }
     serve_all(&Client::new(1, false)).await;
     let end = now() + plan.faulty;
     let watchers = start_clients(end);
-    if !plan.begins_divided {
+    if !begins_divided {
         sleep(50 * MILLISECOND).await;
         add(&locations).await;
     }
     world(|world| world.lengthen_log(some_shard(world), one_of(&[0, 300])));
     world(World::begin_faults);
-    for _ in 0..plan.movers {
+    for _ in 0..world(|world| world.movers) {
         spawn_until(end, run_movers());
     }
     sleep(end - now()).await;
@@ -54,10 +57,6 @@ pub(super) async fn run() {
 
 fn some_shard(world: &World) -> ShardId {
     1 + among(world.plan.replicas.len()) as ShardId
-}
-
-fn spawn_until(end: Moment, future: impl Future<Output = ()> + 'static) {
-    spawn(async move { _ = within(end - now(), future).await });
 }
 
 /// Appends a step while there are no faults.
@@ -95,8 +94,7 @@ pub(super) async fn spread(from: ShardId, to: ShardId) {
 
 /// Starts the applications. Returns the tasks of their watches.
 fn start_clients(end: Moment) -> [Task; 2] {
-    let home =
-        || world(|world| if world.is_faulty || world.plan.begins_divided { some_shard(world) } else { 1 });
+    let home = || world(|world| if world.is_faulty || world.begins_divided { some_shard(world) } else { 1 });
     // A new process has no map, and an old one may have an old map.
     for is_released in [false, false, true] {
         spawn_until(end, async move {
@@ -158,7 +156,7 @@ async fn move_some() -> Result<(), Error> {
         _ => (0..1 + below(5)).map(|_| slot(among(TAGS))).collect(),
     };
     let others: Vec<_> =
-        world(|world| world.plan.shards().filter(|its| !world.oracle.owned(*its).covers(&slots)).collect());
+        world(|world| world.plan.clusters().filter(|its| !world.oracle.owned(*its).covers(&slots)).collect());
     mover(&router).move_slots(&slots, one_of(&others)).await
 }
 
@@ -175,7 +173,7 @@ async fn serve_all(client: &Client) {
 }
 
 async fn check_end(watchers: &[Task]) {
-    let (home, shards) = world(|world| (some_shard(world), world.plan.shards()));
+    let (home, shards) = world(|world| (some_shard(world), world.plan.clusters()));
     if world(|world| world.machines.iter().any(|machine| machine.is_in_move())) {
         count("moves that are open after the faults");
     }
@@ -220,13 +218,12 @@ impl World {
     /// Whether all replicas have applied everything, and none takes part in a move or sweeps.
     fn is_settled(&self) -> bool {
         let is_settled = self.machines.iter().all(|machine| {
-            let applied = machine.life.as_ref().and_then(|life| Some(life.process.node.replica()?.applied()));
             let shard = machine.store().and_then(|store| store.shard());
-            applied == Some(self.oracle.last(machine.shard))
+            machine.applied() == Some(self.oracle.last(machine.cluster))
                 && shard.is_some_and(|shard| shard.moving().is_none() && !shard.is_sweeping())
         });
         for machine in self.machines.iter().filter(|_| is_settled) {
-            let (shard, store) = (machine.shard, machine.store().expect("it runs"));
+            let (shard, store) = (machine.cluster, machine.store().expect("it runs"));
             let is_foreign = |number: &usize| !self.oracle.owned(shard).contains(slot(number % TAGS));
             let left = (0..KEYS).filter(is_foreign).find(|number| store.get(&key(*number)).is_some());
             assert_eq!(left, None, "shard {shard} keeps a key of another");

@@ -20,8 +20,8 @@ use quorate_protocol::shard::{ShardId, Slots, Step, shard_of, unmark};
 use quorate_protocol::{Index, SequenceNumber, SessionId, Term, parse};
 
 use super::plan::{KEYS, Revisions, TAGS, key, slot, tag_of, tags_in};
-use super::seed::{count, count_if, note};
 use crate::sim::keys::Keys;
+use crate::sim::world::seed::{count, count_if, note};
 use crate::store::Store;
 
 /// The number of an application's write. It may be sent to several shards.

@@ -17,15 +17,17 @@ use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::shard::{Departure, Request, ShardId, Slots, shard_of};
 use quorate_protocol::{Index, parse};
 
-use super::calls::{Sending, extended, extended_outcome, outcome};
 use super::clients::Client;
-use super::network::Answers;
 use super::oracle::Oracle;
 use super::plan::{KEYS, key, tag_of, tags_in};
-use super::seed::{MILLISECOND, Moment, SECOND, among, below, count, count_if, instant, note, now, one_in};
-use super::tasks::{Local, sleep, spawn, within};
 use super::world;
 use crate::mutant::{Mutant, is_on};
+use crate::sim::world::calls::{Sending, extended, extended_outcome, outcome};
+use crate::sim::world::network::Answers;
+use crate::sim::world::seed::{
+    MILLISECOND, Moment, SECOND, among, below, count, count_if, instant, note, now, one_in,
+};
+use crate::sim::world::tasks::{Local, sleep, spawn, within};
 
 /// A feed that has heard nothing for this time goes to another replica.
 const SILENCE: Moment = 400 * MILLISECOND;
@@ -304,8 +306,12 @@ impl Watch {
             Some(owned) => Operation::WatchShard { range, after, owned },
             None => Operation::Watch { range, after },
         });
-        let sending =
-            Sending { shard: feed.shard, is_for_leader: feed.is_for_leader, request, until: now() + SECOND };
+        let sending = Sending {
+            cluster: feed.shard,
+            is_for_leader: feed.is_for_leader,
+            request,
+            until: now() + SECOND,
+        };
         let mut begun = self.client.caller.harmless(&sending).await;
         // Another replica may still have the history.
         for _ in 0..8 {

@@ -6,6 +6,7 @@ use quorate_protocol::region::{
 };
 
 use super::{COUNTS_KEY, Change, Counts, Region};
+use crate::mutant::{Mutant, is_on};
 use crate::store::Store;
 use crate::store::mutation::Target;
 
@@ -26,7 +27,8 @@ impl Store {
     #[cold]
     pub(in crate::store) fn stamp_write(&mut self, key: &[u8], now: Timestamp) {
         self.restamp(key, |own, old| {
-            let (time, seat) = (own.next_time(now), own.standing.own.seat);
+            let time = if is_on(Mutant::StampFromWallClock) { now * 1000 } else { own.next_time(now) };
+            let seat = own.standing.own.seat;
             let mut stamp = Stamp { time, writer: seat.into(), ..old.unwrap_or_default() };
             stamp.seen[usize::from(seat)] = time;
             Some(stamp.including(&own.standing.floor))
@@ -58,7 +60,7 @@ impl Store {
         // A tombstone that is left may be older than one that was removed, so only a value proves that none was.
         let may_be_deleted = self.get(&version.key).is_none() && version.stamp.time <= own.floor();
         let Merged { stamp, wins, .. } = self.compare(version);
-        if wins && version.content.is_some() && may_be_deleted {
+        if wins && version.content.is_some() && may_be_deleted && !is_on(Mutant::NoFloor) {
             return Outcome::BelowFloor;
         }
         self.merge(&mut own.counts, version, None, now);
@@ -96,7 +98,10 @@ impl Store {
         let Some((_, Change { stamp: old, is_tombstone, .. })) = self.change_of(&version.key) else {
             return Merged { stamp: version.stamp, wins: true, is_conflict: false, has_effect: true };
         };
-        let wins = version.rank() > old.rank(is_tombstone);
+        let is_tie = is_on(Mutant::NoWriterInOrder)
+            && version.stamp.time == old.time
+            && version.stamp.writer != old.writer;
+        let wins = version.rank() > old.rank(is_tombstone) && !is_tie;
         let (winner, loser) = if wins { (version.stamp, old) } else { (old, version.stamp) };
         let stamp = winner.including(&loser);
         Merged { stamp, wins, is_conflict: !winner.includes(&loser), has_effect: wins || stamp != old }

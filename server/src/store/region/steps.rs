@@ -5,6 +5,7 @@ use quorate_protocol::region::{Outcome, Page, Peer, Position, Roster, Stage, Sta
 use quorate_protocol::request::{Range, RangeEnd};
 
 use super::{ALL, COUNTS_KEY, Counts, Region, STANDING_KEY, Standing, twin_key};
+use crate::mutant::{Mutant, is_on};
 use crate::store::stored::ATTRIBUTES_BYTES;
 use crate::store::{Growth, History, Key, Store};
 
@@ -90,7 +91,11 @@ impl Store {
         let standing = Standing {
             roster: roster.clone(),
             own: roster.occupant(*own)?,
-            stage: if *is_first { Stage::Serving } else { Stage::Copying },
+            stage: if *is_first || is_on(Mutant::EmptyMemberCounts) {
+                Stage::Serving
+            } else {
+                Stage::Copying
+            },
             peers: Default::default(),
             unstamped: has_keys.then(Vec::new),
             tidied: 0,
@@ -118,6 +123,10 @@ impl Store {
                     counts.time = counts.time.max(floor.time);
                 }
             }
+        } else if is_on(Mutant::LatePageMerged) && page.through < peer.merged {
+            page.versions.iter().for_each(|version| self.merge(counts, version, Some(page.from), now));
+        } else if is_on(Mutant::TombstoneGoesOnceAllHaveIt) {
+            peer.confirmed = peer.confirmed.max(page.end.map_or(0, |end| end.merged));
         }
         Outcome::Merged(peer.merged)
     }

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use quorate_protocol::ClusterId;
 use quorate_protocol::entry::{self, Entry};
-use quorate_protocol::extension::{Payload, WriteResult};
+use quorate_protocol::extension::{Payload, Record, WriteResult};
 use quorate_protocol::request::{self, Mutation, SessionSequence};
 use quorate_protocol::shard::{Location, MoveId, Page, Step, Ticket};
 use tempfile::TempDir;

@@ -1,15 +1,13 @@
-//! The nodes of all shards: their processes, the work of their threads, and the links between them.
+//! The nodes of all clusters: their processes, the work of their threads, and the links between them.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_protocol::entry::Entry;
-use quorate_protocol::shard::{ShardId, Step};
-use quorate_protocol::{Durability, Incarnation, Leadership, Member, Quorums, REPLICA_VERSION, parse};
+use quorate_protocol::{Durability, Incarnation, Index, Leadership, Member, Quorums, REPLICA_VERSION, parse};
 
-use super::World;
-use super::plan::Plan;
-use super::seed::{MILLISECOND, Moment, any, below, count, count_if, instant, now};
+use super::seed::{MILLISECOND, Moment, any, below, instant, now, wall_clock};
+use super::{Cluster, Notice, Plan, Scenario, World};
 use crate::checkpoint::CheckpointEvent;
 use crate::directory::DirectorySettings;
 use crate::disk::simulated::{Kept, SimDisk};
@@ -22,53 +20,53 @@ use crate::store::Store;
 
 const TICK: Moment = 25 * MILLISECOND;
 
-/// A node's place among those of all shards.
-pub(super) type Place = usize;
+/// A node's place among those of all clusters.
+pub(crate) type Place = usize;
 
-pub(super) struct Machine {
-    pub(super) shard: ShardId,
+pub(crate) struct Machine {
+    pub(crate) cluster: Cluster,
     member: Member,
     disk: SimDisk,
     /// The number of processes that have ended.
     lives: u32,
-    pub(super) life: Option<Life>,
-    pub(super) paused_until: Moment,
+    pub(crate) life: Option<Life>,
+    pub(crate) paused_until: Moment,
     /// Until then, its messages to other nodes and theirs to it are lost. Clients still reach it.
-    pub(super) isolated_until: Moment,
-    skew_ms: u64,
+    pub(crate) isolated_until: Moment,
+    pub(crate) skew_ms: u64,
 }
 
 /// One run of a node's process.
-pub(super) struct Life {
-    pub(super) process: Process,
+pub(crate) struct Life {
+    pub(crate) process: Process,
     began: Moment,
-    pub(super) inbox: Vec<Arrived>,
+    pub(crate) inbox: Vec<Arrived>,
     /// The commands that the log has not carried out yet.
     asked: Vec<LogCommand>,
     is_checkpoint_due: bool,
 }
 
 /// What waits for a node's next turn.
-pub(super) enum Arrived {
+pub(crate) enum Arrived {
     Event(Event<'static>),
     Message(Member, Vec<u8>),
     Request(ClientId, Rc<[u8]>),
 }
 
 /// A connection from one node to another.
-pub(super) struct Link {
+pub(crate) struct Link {
     number: u64,
     /// When its last message arrives.
     busy_until: Moment,
 }
 
 impl Machine {
-    pub(super) fn all(plan: &Plan) -> Vec<Self> {
-        let machine = |shard: ShardId, id: u8| Self {
-            shard,
+    pub(crate) fn all(plan: &Plan) -> Vec<Self> {
+        let machine = |cluster: Cluster, id: u8| Self {
+            cluster,
             member: Member {
                 node: node_id(id),
-                incarnation: Incarnation(u64::from(shard * 10) + u64::from(id)),
+                incarnation: Incarnation(u64::from(cluster * 10) + u64::from(id)),
             },
             disk: SimDisk::default(),
             lives: 0,
@@ -77,37 +75,38 @@ impl Machine {
             isolated_until: 0,
             skew_ms: below(plan.skew_ms),
         };
-        let shards = plan.shards().zip(&plan.replicas);
-        shards.flat_map(|(shard, replicas)| (1..=*replicas).map(move |id| machine(shard, id))).collect()
+        let clusters = plan.clusters().zip(&plan.replicas);
+        clusters.flat_map(|(cluster, replicas)| (1..=*replicas).map(move |id| machine(cluster, id))).collect()
     }
 
-    pub(super) fn store(&self) -> Option<&Store> {
+    pub(crate) fn store(&self) -> Option<&Store> {
         Some(self.life.as_ref()?.process.node.store())
     }
 
-    pub(super) fn is_in_move(&self) -> bool {
-        self.store().and_then(Store::shard).is_some_and(|shard| shard.moving().is_some())
+    /// The last entry that the node has applied; none unless it runs, and its cluster has formed.
+    pub(crate) fn applied(&self) -> Option<Index> {
+        Some(self.life.as_ref()?.process.node.replica()?.applied())
     }
 }
 
-impl World {
-    pub(super) fn places(&self, shard: ShardId) -> std::ops::Range<Place> {
-        let first = self.machines.partition_point(|machine| machine.shard < shard);
-        first..first + usize::from(self.plan.replicas[usize::from(shard) - 1])
+impl<S: Scenario> World<S> {
+    pub(crate) fn places(&self, cluster: Cluster) -> std::ops::Range<Place> {
+        let first = self.machines.partition_point(|machine| machine.cluster < cluster);
+        first..first + usize::from(self.plan.replicas[usize::from(cluster) - 1])
     }
 
     /// The leader of the highest term.
-    pub(super) fn leader(&self, shard: ShardId) -> Option<Place> {
+    pub(crate) fn leader(&self, cluster: Cluster) -> Option<Place> {
         let term = |place: Place| {
             let replica = self.machines[place].life.as_ref()?.process.node.replica()?;
             replica.is_leader().then(|| (replica.term(), place))
         };
-        self.places(shard).filter_map(term).max().map(|(_, place)| place)
+        self.places(cluster).filter_map(term).max().map(|(_, place)| place)
     }
 
-    pub(super) fn start(&mut self, place: Place) {
-        let Machine { shard, member, ref disk, life: None, .. } = self.machines[place] else { return };
-        let replicas = self.places(shard).len() as u8;
+    pub(crate) fn start(&mut self, place: Place) {
+        let Machine { cluster, member, ref disk, life: None, .. } = self.machines[place] else { return };
+        let replicas = self.places(cluster).len() as u8;
         let directory = DirectorySettings {
             cluster: "sim".into(),
             node: member.node,
@@ -116,7 +115,7 @@ impl World {
             durability: Durability::Fsync,
         };
         let settings = NodeSettings {
-            advertise: format!("shard-{shard}:{}", member.node),
+            advertise: format!("nodes-{cluster}:{}", member.node),
             election_timeout: Duration::from_millis(200),
             election_seed: any(),
             lease: self.plan.has_lease.then_some(Duration::from_millis(150)),
@@ -133,18 +132,20 @@ impl World {
         };
         let opened = process::open(disk, &directory, member.incarnation, log, &settings).unwrap();
         let mut process = Process::new(disk, opened, settings, usize::MAX);
-        process.node = process.node.of_shard(shard);
+        if S::HAS_SHARDS {
+            process.node = process.node.of_shard(cluster);
+        }
         let life =
             Life { process, began: now(), inbox: Vec::new(), asked: Vec::new(), is_checkpoint_due: false };
         self.machines[place].life = Some(life);
-        count_if(self.machines[place].is_in_move(), "starts during a move");
+        S::notice(self, Notice::Started(place));
         self.check_store(place);
         self.tick(place);
         self.connect(place);
     }
 
     /// Ends a node's process. If `kept` is given, its machine loses power, too.
-    pub(super) fn kill(&mut self, place: Place, kept: Option<Kept>) {
+    pub(crate) fn kill(&mut self, place: Place, kept: Option<Kept>) {
         let machine = &mut self.machines[place];
         (machine.life, machine.paused_until, machine.lives) = (None, 0, machine.lives + 1);
         let images = machine.disk.images();
@@ -156,7 +157,17 @@ impl World {
         self.disconnect(place);
     }
 
-    pub(super) fn disconnect(&mut self, place: Place) {
+    /// Replaces the disks of all nodes of a cluster by empty ones. They form a new cluster.
+    pub(crate) fn wipe(&mut self, cluster: Cluster) {
+        for place in self.places(cluster) {
+            self.kill(place, None);
+            self.machines[place].disk = SimDisk::default();
+            self.machines[place].member.incarnation = Incarnation(any());
+        }
+        self.places(cluster).for_each(|place| self.start(place));
+    }
+
+    pub(crate) fn disconnect(&mut self, place: Place) {
         let ended: Vec<_> =
             self.links.extract_if(.., |(from, to), _| *from == place || *to == place).collect();
         for ((from, to), _) in ended {
@@ -164,9 +175,9 @@ impl World {
         }
     }
 
-    /// Connects a node that has no links with the others of its shard.
-    pub(super) fn connect(&mut self, place: Place) {
-        for other in self.places(self.machines[place].shard) {
+    /// Connects a node that has no links with the others of its cluster.
+    pub(crate) fn connect(&mut self, place: Place) {
+        for other in self.places(self.machines[place].cluster) {
             if other == place || [place, other].iter().any(|its| self.machines[*its].life.is_none()) {
                 continue;
             }
@@ -181,22 +192,22 @@ impl World {
         }
     }
 
-    pub(super) fn tell(&mut self, place: Place, event: Event<'static>) {
+    pub(crate) fn tell(&mut self, place: Place, event: Event<'static>) {
         self.arrives(place, Arrived::Event(event));
     }
 
-    pub(super) fn arrives(&mut self, place: Place, arrived: Arrived) {
+    pub(crate) fn arrives(&mut self, place: Place, arrived: Arrived) {
         if let Some(life) = &mut self.machines[place].life {
             life.inbox.push(arrived);
             self.turn(place);
         }
     }
 
-    pub(super) fn check_store(&self, place: Place) {
-        let (machine, shard) = (&self.machines[place], self.machines[place].shard);
+    pub(crate) fn check_store(&self, place: Place) {
+        let (machine, cluster) = (&self.machines[place], self.machines[place].cluster);
         let node = &machine.life.as_ref().expect("it runs").process.node;
         if let Some(replica) = node.replica() {
-            self.oracle.check_store(shard, replica.applied(), node.store());
+            self.scenario.check_store(cluster, replica.applied(), node.store());
         }
     }
 
@@ -225,7 +236,7 @@ impl World {
         let machine = &mut self.machines[place];
         let Some(life) = machine.life.as_mut().filter(|_| machine.paused_until <= now()) else { return };
         let (process, time) = (&mut life.process, Duration::from_micros(now() - life.began));
-        process.effects.wall_clock = 1_000_000_000_000 + now() / MILLISECOND + machine.skew_ms;
+        process.effects.wall_clock = wall_clock(machine.skew_ms);
         for arrived in std::mem::take(&mut life.inbox) {
             match arrived {
                 Arrived::Event(event) => process.handle(time, event),
@@ -252,12 +263,12 @@ impl World {
         }
     }
 
-    /// Returns whether the node's slots or its whole store may have changed.
+    /// Returns whether the node's store is to be checked.
     fn carry_out(&mut self, place: Place, effect: Effect) -> bool {
-        let shard = self.machines[place].shard;
+        let cluster = self.machines[place].cluster;
         match effect {
             Effect::Send { to, message } => {
-                self.send(place, self.places(shard).start + usize::from(to.get()) - 1, message);
+                self.send(place, self.places(cluster).start + usize::from(to.get()) - 1, message);
             }
             Effect::Respond { client, message } => self.respond(place, client, message),
             Effect::Log(command) => {
@@ -277,11 +288,7 @@ impl World {
                 }
             }
             Effect::Applied { bytes, .. } => {
-                let entry = Entry::parse(&bytes).unwrap();
-                if let Some(change) = self.oracle.applied(shard, &entry) {
-                    self.owner_changed(change);
-                }
-                return entry.shard_step().is_some_and(|step| !matches!(step, Step::Load(_)));
+                return S::applied(self, cluster, &Entry::parse(&bytes).unwrap());
             }
             Effect::Discard { .. } => return true,
             Effect::Store { .. } | Effect::Checksums(_) | Effect::ConnectTo(_) => {}
@@ -290,7 +297,7 @@ impl World {
     }
 
     /// The time of a message, or of a write to a disk.
-    pub(super) fn delay(&self) -> Moment {
+    pub(crate) fn delay(&self) -> Moment {
         20 + below(self.plan.delay)
     }
 
@@ -324,15 +331,17 @@ impl World {
         };
         let installs = matches!(event, TransferEvent::Installed(_));
         self.tell(place, Event::Transfer(event));
-        count_if(installs && self.machines[place].is_in_move(), "installs during a move");
+        if installs {
+            S::notice(self, Notice::Installed(place));
+        }
     }
 
     fn work_checkpoint(&mut self, place: Place) {
         self.life(place).is_checkpoint_due = false;
         while self.life(place).process.takes_checkpoint() {
             if let Some(event) = self.life(place).process.work_checkpoint() {
-                if matches!(event, CheckpointEvent::Written(_)) && self.machines[place].is_in_move() {
-                    count("checkpoints during a move");
+                if matches!(event, CheckpointEvent::Written(_)) {
+                    S::notice(self, Notice::Checkpointed(place));
                 }
                 return self.tell(place, Event::Checkpoint(event));
             }

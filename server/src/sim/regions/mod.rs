@@ -1,0 +1,127 @@
+//! Runs three regions in one thread, from one seed: real nodes, and the client's own exchange, membership and
+//! leaderless calls. Only time, links, disks and the applications are simulated, by [`world`](super::world).
+//!
+//! - `site`: how the client's code reaches the regions. `clients`: what applications do.
+//! - `operator`: adds the regions, runs exchanges and drops them, cuts links, replaces regions, and waits for the end.
+//! - `oracle`: follows the logs, and knows each write and what its writer had seen. `register`: the order of ABD's calls.
+//! - `campaign`: many seeds, and the known bugs.
+//! - `log`: one store without a node. `merges` and `schedules` use it for tests that need no lucky seed.
+//!
+//! # Omissions
+//!
+//! - Disks that fail, changes of a cluster's members, and sessions. `cluster` has these.
+//! - Two regions that are replaced at once, and a `Join` or a `Close` that arrives long after its command has ended.
+//! - The client's connections. `site` and `operator` join its pure parts as `client/src/api/regions` does.
+
+mod campaign;
+mod clients;
+mod log;
+mod merges;
+mod operator;
+mod oracle;
+mod register;
+mod schedules;
+mod site;
+
+use std::ops::Range;
+
+use quorate_protocol::Index;
+use quorate_protocol::entry::Entry;
+
+use super::world::seed::{MILLISECOND, Moment, count, note, one_in, one_of};
+use super::world::{Cluster, Notice, Plan, Scenario};
+use crate::store::Store;
+use oracle::Oracle;
+
+type World = super::world::World<Regions>;
+
+const REGIONS: usize = 3;
+
+const PREFIX: &[u8] = b"s/";
+
+/// The numbers of the keys that get plain writes, calls of one round, and calls of two rounds.
+const PLAIN_KEYS: Range<usize> = 0..6;
+const ONE_ROUND_KEYS: Range<usize> = 4..6;
+const TWO_ROUNDS_KEYS: Range<usize> = 6..KEYS;
+const KEYS: usize = 8;
+
+struct Regions {
+    habits: Habits,
+    oracle: Oracle,
+}
+
+/// What the applications and the operator do in one run.
+#[derive(Clone, Copy, Debug)]
+struct Habits {
+    /// How long tombstones stay after all regions have them. Calls and late requests often take longer.
+    keep_ms: u64,
+    /// W and R of the calls with two rounds.
+    quorums: (usize, usize),
+    /// The longest pause of an application between two calls.
+    pause: Moment,
+    replaces_regions: bool,
+}
+
+impl Scenario for Regions {
+    const HAS_SHARDS: bool = false;
+
+    fn applied(world: &mut World, cluster: Cluster, entry: &Entry<'_>) -> bool {
+        world.oracle.applied(cluster, entry);
+        false
+    }
+
+    fn check_store(&self, cluster: Cluster, applied: Index, store: &Store) {
+        self.oracle.check_store(cluster, applied, store);
+    }
+
+    fn notice(world: &mut World, notice: Notice) {
+        let (place, what) = match notice {
+            Notice::Started(place) => (place, "starts of a region's node"),
+            Notice::Installed(place) => (place, "installs in a region"),
+            Notice::Checkpointed(place) => (place, "checkpoints in a region"),
+            Notice::Struck(_) | Notice::StepSent(_) => return,
+        };
+        if world.machines[place].store().and_then(Store::region).is_some() {
+            count(what);
+        }
+    }
+}
+
+/// Lets a task act on the world.
+fn world<T>(act: impl FnOnce(&mut World) -> T) -> T {
+    super::world::with(act)
+}
+
+fn key(number: usize) -> Vec<u8> {
+    [PREFIX, &[b'0' + number as u8]].concat()
+}
+
+/// The number of a [`key`].
+fn number_of(key: &[u8]) -> usize {
+    usize::from(key[PREFIX.len()] - b'0')
+}
+
+/// Runs the seed that has begun, with faults for this time.
+fn run(faulty: Moment) {
+    let plan = Plan {
+        replicas: one_of(&[[1, 1, 1], [1, 1, 1], [1, 3, 1], [3, 3, 3]]).into(),
+        has_lease: one_in(4),
+        checkpoint_bytes: one_of(&[4, 16, 64]) << 10,
+        delay: one_of(&[1, 2, 5]) * MILLISECOND,
+        distance: one_of(&[0, 5, 30]) * MILLISECOND,
+        skew_ms: one_of(&[1, 100, 100, 1500]),
+        losses: one_of(&[15, 40, 200]),
+        fault_pause: one_of(&[600, 1500, 4000]) * MILLISECOND,
+        faulty,
+    };
+    let quorums = one_of(&[(2, 2), (2, 2), (2, 2), (2, 2), (3, 1), (1, 3)]);
+    let habits = Habits {
+        keep_ms: one_of(&[0, 0, 50, 600]),
+        quorums,
+        pause: one_of(&[80, 200, 500]) * MILLISECOND,
+        // A write with W = 1 does not outlive its only disk.
+        replaces_regions: quorums.0 > 1 && !one_in(3),
+    };
+    note(|| format!("{habits:?}"));
+    World::run(plan, Regions { habits, oracle: Oracle::default() }, operator::run());
+}

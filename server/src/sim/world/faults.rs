@@ -1,0 +1,99 @@
+//! Kills, pauses and isolates nodes.
+
+use super::nodes::{Machine, Place};
+use super::seed::{MILLISECOND, SECOND, among, any, below, count, note, now, one_in, one_of};
+use super::{Notice, Scenario, World};
+use crate::disk::simulated::Kept;
+
+impl Machine {
+    fn is_well(&self) -> bool {
+        self.life.is_some() && self.paused_until.max(self.isolated_until) <= now()
+    }
+}
+
+impl<S: Scenario> World<S> {
+    pub(crate) fn begin_faults(&mut self) {
+        self.is_faulty = true;
+        self.after(below(self.plan.fault_pause), Self::fault);
+        self.repeat_old_steps();
+    }
+
+    pub(crate) fn heal(&mut self) {
+        self.is_faulty = false;
+        self.network.cuts.clear();
+        for place in 0..self.machines.len() {
+            self.machines[place].paused_until = 0;
+            self.end_isolation(place);
+            self.start(place);
+        }
+    }
+
+    fn fault(&mut self) {
+        if !self.is_faulty {
+            return;
+        }
+        self.after(below(self.plan.fault_pause), Self::fault);
+        let place = among(self.machines.len());
+        let cluster = self.machines[place].cluster;
+        match below(8) {
+            0 => {
+                count("power cuts of a whole cluster");
+                self.places(cluster).for_each(|place| self.crash(place, Some(Kept::Random(any()))));
+            }
+            // A follower that stays behind for long, while its cluster goes on.
+            1..4 if self.places(cluster).len() == 3 && self.leader(cluster) != Some(place) => {
+                count("stale followers");
+                self.isolate(place, below(3 * SECOND));
+            }
+            _ => self.strike(place),
+        }
+    }
+
+    pub(crate) fn strike(&mut self, place: Place) {
+        let (machine, cluster) = (&self.machines[place], self.machines[place].cluster);
+        let is_cluster_well = self.places(cluster).all(|its| self.machines[its].is_well());
+        if !self.is_faulty || !machine.is_well() || !(is_cluster_well || one_in(4)) {
+            return;
+        }
+        S::notice(self, Notice::Struck(place));
+        let time = below(800 * MILLISECOND);
+        match below(4) {
+            0 => self.crash(place, None),
+            1 => self.crash(place, Some(one_of(&[Kept::Nothing, Kept::Random(any())]))),
+            2 => self.isolate(place, time),
+            _ => {
+                note(|| format!("node {place} of cluster {cluster} pauses for {time} µs"));
+                count("pauses");
+                self.machines[place].paused_until = now() + time;
+            }
+        }
+    }
+
+    fn crash(&mut self, place: Place, kept: Option<Kept>) {
+        note(|| format!("node {place} of cluster {} dies ({kept:?})", self.machines[place].cluster));
+        count(if kept.is_some() { "power cuts" } else { "kills" });
+        self.kill(place, kept);
+        self.after(below(one_of(&[20, 500]) * MILLISECOND), move |world| world.start(place));
+    }
+
+    fn isolate(&mut self, place: Place, time: u64) {
+        note(|| {
+            format!("node {place} of cluster {} is isolated for {time} µs", self.machines[place].cluster)
+        });
+        count("isolations");
+        self.machines[place].isolated_until = now() + time;
+        self.after(time, move |world| {
+            if world.machines[place].isolated_until <= now() {
+                world.end_isolation(place);
+            }
+        });
+    }
+
+    /// Messages were lost, so the node needs new connections.
+    fn end_isolation(&mut self, place: Place) {
+        if std::mem::take(&mut self.machines[place].isolated_until) > 0 {
+            self.disconnect(place);
+            self.connect(place);
+        }
+    }
+}
