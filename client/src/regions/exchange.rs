@@ -62,7 +62,7 @@ pub async fn exchange(
     Ok(())
 }
 
-async fn state(network: &dyn Network, at: Place) -> Result<State, Error> {
+pub(super) async fn state(network: &dyn Network, at: Place) -> Result<State, Error> {
     let state = report(network, at, PATIENCE).await?.state;
     state.ok_or_else(|| Error::bad_request("it is no region: add it with 'quorate regions add'"))
 }

@@ -1,9 +1,10 @@
 //! Adds and removes regions. Each function can be dropped at any time, and be called again.
 
 use quorate_protocol::region::{Position, REGIONS_MAX, Report, Request, Roster, Stage, State, Step};
+use quorate_protocol::response::Refusal;
 
-use super::exchange::PATIENCE;
-use super::{Network, Place, Until, exchange, report, step};
+use super::exchange::{self, PATIENCE};
+use super::{Network, Place, Until, report, step};
 use crate::model::error::Error;
 use crate::shards::join_all;
 
@@ -66,6 +67,8 @@ pub async fn add(
                    most 256 bytes";
         return refuse(why.into());
     }
+    // The present regions first. Once a new one can get a page, all must keep their tombstones for it (R38).
+    joins.sort_by_key(|(at, _)| state(&reports[*at]).is_none());
     // Nothing changes unless all can join. Otherwise the others would wait for a region that never comes.
     let join = |(at, own)| Step::Join { roster: roster.clone(), own, is_first: is_new && at == 0 };
     for &(at, own) in &joins {
@@ -92,7 +95,10 @@ pub async fn remove(
     progress: Progress<'_>,
 ) -> Result<(), Error> {
     let name = &clusters[leaving].0;
-    let reports = reports(network, clusters).await;
+    let mut reports = reports(network, clusters).await;
+    // A cluster that shares keys with other regions by now has left those of the first.
+    let id = reports.iter().flatten().find_map(state).map(|its| its.roster.id);
+    reports.iter_mut().flatten().for_each(|report| _ = report.state.take_if(|its| Some(its.roster.id) != id));
     let Some(mut roster) = merged(reports.iter().flatten())? else {
         return reports.into_iter().try_for_each(|report| report.map(drop));
     };
@@ -114,8 +120,17 @@ pub async fn remove(
                 return Ok(());
             }
             step(network, leaving, Step::Close, PATIENCE).await?;
-            let pairs = others.iter().map(|to| catch_up(network, clusters, (leaving, *to), progress));
-            join_all(pairs.collect()).await.into_iter().collect()
+            let closed = exchange::state(network, leaving).await?;
+            let hand_over = async |to: &Place| {
+                catch_up(network, clusters, (leaving, *to), progress).await?;
+                // A leader that is deposed, and does not know it yet, answers without the last writes.
+                let merged = exchange::state(network, *to).await?.peer(own).map_or(0, |peer| peer.merged);
+                let is_whole = closed.stage == Stage::Closed && merged >= closed.last;
+                is_whole
+                    .then_some(())
+                    .ok_or(Error::Refused(Refusal::NotReady("its leader has changed".into())))
+            };
+            join_all(others.iter().map(hand_over).collect()).await.into_iter().collect()
         };
         hands_over.await.or_else(|error| if is_forced { Ok(()) } else { Err(error.of_region(name)) })?;
         roster.remove(own);
@@ -157,8 +172,10 @@ async fn catch_up(
     progress: Progress<'_>,
 ) -> Result<(), Error> {
     let (sender, receiver) = (&clusters[from].0, &clusters[to].0);
-    let copied =
-        exchange(network, (from, to), Until::CaughtUp, &|merged| progress(sender, receiver, merged)).await;
+    let copied = exchange::exchange(network, (from, to), Until::CaughtUp, &|merged| {
+        progress(sender, receiver, merged)
+    })
+    .await;
     copied.map_err(|error| error.of_region(&format!("{sender} to {receiver}")))
 }
 

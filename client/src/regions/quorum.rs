@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future::poll_once;
 use quorate_protocol::extension::ValueKind;
 use quorate_protocol::region::{
-    Answer, Content, Micros, Outcome, REGIONS_MAX, Request, Stamp, Step, Turns, Version, View,
+    AHEAD_MAX, Answer, Content, Micros, Outcome, REGIONS_MAX, Request, Stamp, Step, Turns, Version, View,
 };
 
 use super::{Calls, Network, Place};
@@ -67,8 +67,9 @@ pub struct Quorum {
     w: usize,
     r: usize,
     mode: Mode,
-    writer: u64,
-    /// The time in the latest stamp. No two writes get the same.
+    /// The writer in the next stamp. Each write has its own, so writes with the same time keep their order.
+    writer: AtomicU64,
+    /// The latest time that a write in one round has got.
     time: AtomicU64,
 }
 
@@ -86,14 +87,14 @@ impl Held {
 }
 
 impl Quorum {
-    /// Creates a client of the first `members` places of a network. No other client may have the number `random`.
+    /// Creates a client of the first `members` places of a network. Its writers count up from `random`.
     pub fn new(members: usize, (w, r): (usize, usize), mode: Mode, random: u64) -> Result<Self, Error> {
         if members > REGIONS_MAX || !(1..=members).contains(&w) || !(1..=members).contains(&r) {
             let why =
                 format!("W and R must be from 1 to the number of members, which is {members} of at most 8");
             return Err(Error::bad_request(why));
         }
-        let writer = random.max(REGIONS_MAX as u64);
+        let writer = AtomicU64::new((random % (1 << 63)).max(REGIONS_MAX as u64));
         let quorum = Self { members, w, r, mode, writer, time: AtomicU64::new(0) };
         quorum.check_overlap(members).map(|()| quorum)
     }
@@ -112,7 +113,7 @@ impl Quorum {
             let may_be_deleted =
                 latest.content.is_some() && behind.clone().any(|held| held.floor >= latest.stamp.time);
             let put = || Request::Step(Step::Put(latest.clone()));
-            if self.mode == Mode::OneRound {
+            if self.mode == Mode::OneRound && !may_be_deleted {
                 for held in behind {
                     poll_once(network.ask(held.at, put(), within)).await;
                 }
@@ -146,19 +147,15 @@ impl Quorum {
             for Held { version, floor, .. } in self.read(network, key, deadline).await? {
                 time = time.max(version.map_or(0, |its| its.stamp.time).max(floor) + 1);
             }
+        } else {
+            // A clock that is set back a little keeps the order. After a larger step, members would refuse the time.
+            let next = |last: Micros| if last > time + AHEAD_MAX { time } else { time.max(last) };
+            time = next(self.time.update(Ordering::Relaxed, Ordering::Relaxed, next));
         }
-        let next = |last: Micros| time.max(last + 1);
-        let last = self.time.update(Ordering::Relaxed, Ordering::Relaxed, next);
-        let time = next(last);
-        let stamp = Stamp { time, writer: self.writer, ..Stamp::default() };
+        let stamp = Stamp { time, writer: self.writer.fetch_add(1, Ordering::Relaxed), ..Stamp::default() };
         let content =
             value.map(|value| Content { kind: ValueKind::STRING, deadline: None, value: value.into() });
-        let stored = self.write(network, Version { key: key.into(), stamp, content }, deadline).await;
-        if stored.as_ref().is_err_and(|error| error.kind() == ErrorKind::Refused) {
-            // No member has this time. If it is from a clock that has jumped, later writes must not be above it.
-            _ = self.time.compare_exchange(time, last, Ordering::Relaxed, Ordering::Relaxed);
-        }
-        stored
+        self.write(network, Version { key: key.into(), stamp, content }, deadline).await
     }
 
     /// What R members have.

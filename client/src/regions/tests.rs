@@ -112,3 +112,20 @@ fn the_exchange_of_a_region_that_the_others_have_removed_says_so() {
     let error = block_on(exchange(&regions, (0, 1), Until::Dropped, &|_| {})).unwrap_err();
     assert!(error.to_string().contains("have removed this region"), "{error}");
 }
+
+#[test]
+fn writes_in_two_rounds_take_the_very_next_time_if_the_members_are_ahead_of_the_clock() {
+    const FLOOR: Micros = 1 << 40;
+    let members = Scripted(Mutex::new(|at, request| {
+        let view = View { id: 1, own: at as u8, turns: roster().turns() };
+        Some(match request {
+            Request::Get(_) => Answer::Found { version: None, floor: FLOOR, view },
+            _ => Answer::Stepped { outcome: Outcome::Done, view: Some(view) },
+        })
+    }));
+    let quorum = Quorum::new(3, (2, 2), Mode::TwoRounds, 99).unwrap();
+    let [one, other] =
+        [(); 2].map(|()| block_on(quorum.put(&members, (b"key", None), Duration::MAX)).unwrap().stamp);
+    assert_eq!([one.time, other.time], [FLOOR + 1; 2]);
+    assert!(one.writer < other.writer);
+}

@@ -17,7 +17,7 @@ pub struct Stamp {
     /// The writer's clock, or just above the latest time that the writer has seen. It is 0 for a key from before
     /// there were regions.
     pub time: Micros,
-    /// The seat of a region, or a higher random number for a leaderless client.
+    /// The seat of a region, or a higher number that only this write of a leaderless client has.
     pub writer: u64,
     /// For each seat, the time of its latest write that this version includes.
     pub seen: [Micros; REGIONS_MAX],

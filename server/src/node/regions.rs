@@ -122,7 +122,7 @@ impl Regions {
                 }
                 Some(_) => {
                     let why =
-                        "it lacks changes that it has sent, so its data is an older copy: replace the region";
+                        "it lacks changes that it has sent; if this lasts, its data is an older copy: replace it";
                     requester.refuse(Refusal::BadRequest(why.into()), effects);
                 }
                 None => {

@@ -174,9 +174,12 @@ impl Regions {
     /// Takes a region out, after the others have got its last writes. It keeps its keys, as an ordinary cluster.
     /// With `force`, a region that is out of reach is removed, too, and its last writes may be lost.
     pub async fn remove(&self, name: &str, force: bool) -> Result<(), Error> {
-        let roster = self.roster().await?.ok_or_else(no_region)?;
+        let report = self.own().await?;
+        let home = state(&report).ok_or_else(no_region)?;
+        let mut seats: Vec<_> = home.roster.regions().collect();
+        seats.sort_by_key(|(its, _)| *its != home.own);
         let clusters: Vec<_> =
-            roster.regions().map(|(_, its)| (its.name.clone(), its.addresses.clone())).collect();
+            seats.iter().map(|(_, its)| (its.name.clone(), its.addresses.clone())).collect();
         let Some(leaving) = clusters.iter().position(|(its, _)| its == name) else {
             return Err(Error::bad_request(format!(
                 "there is no region {name:?} here: see 'quorate regions'; if its removal was interrupted, run this \
@@ -184,7 +187,10 @@ impl Regions {
             )));
         };
         let progress = |from: &str, to: &str, at| self.tell(from, to, Ok(at));
-        regions::remove(&self.network(&clusters)?, &clusters, (leaving, force), &progress).await
+        let mut network = self.network(&clusters[1..])?;
+        // If this region has missed its removal, its addresses may lead to its successor.
+        network.all.insert(0, self.home.clone());
+        regions::remove(&network, &clusters, (leaving, force), &progress).await
     }
 
     /// Sends the changes of this region to all others, also to those that are added later. It tries again after

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_client::leaderless::{Leaderless, Mode};
 use quorate_client::{Client, Error};
 use smol::block_on;
+use smol::future::zip;
 
 use super::{add, arrives, clusters, exchange, is_refused, node, regions, tombstones_go};
 
@@ -110,7 +111,9 @@ fn a_client_uses_the_member_that_has_replaced_another_at_its_address() {
 fn a_clock_that_was_ahead_once_blocks_no_later_write() {
     let (_clusters, members) = regions::<3>();
     let store = store(&members, Mode::OneRound).with_deadline(Duration::MAX);
-    is_refused(block_on(store.clone().clock_offset(HOUR_MICROS).set("shared/a", "1")), "ms ahead");
+    let ahead = store.clone().clock_offset(HOUR_MICROS);
+    let (one, other) = block_on(zip(ahead.set("shared/a", "1"), ahead.set("shared/b", "1")));
+    [one, other].into_iter().for_each(|write| is_refused(write, "ms ahead"));
     block_on(store.set("shared/a", "2")).unwrap();
 }
 

@@ -212,3 +212,22 @@ fn old_keys_get_their_stamps_only_within_the_memory_limit() {
     assert!(error.to_string().contains("memory"), "{error}");
     assert!(block_on(eu.status(false)).unwrap().view().memory_bytes <= LIMIT);
 }
+
+#[test]
+fn a_region_that_has_missed_its_removal_can_leave_whatever_answers_at_the_old_addresses() {
+    let (mut clusters, [eu, ..]) = regions::<2>();
+    clusters[1].stop(node()).unwrap();
+    block_on(eu.with_deadline(Duration::from_secs(5)).regions().remove("us", true)).unwrap();
+    block_on(eu.regions().remove("eu", false)).unwrap();
+    let successor = builder(1).start().unwrap();
+    add(&[&clusters[0], &successor]).unwrap();
+    clusters[1].restart(node()).unwrap();
+    let old = connect(&clusters[1]).regions();
+    let successor_addresses = successor.addresses();
+    let old = old.connect_with(move |name, _| {
+        (name == "us").then(|| Client::builder().servers(&successor_addresses).connect()).transpose()
+    });
+    ["eu", "us"].into_iter().for_each(|name| block_on(old.remove(name, false)).unwrap());
+    assert_eq!(block_on(old.roster()).unwrap(), None);
+    assert_eq!(states(&connect(&successor)).len(), 2);
+}

@@ -18,6 +18,11 @@ pub(super) fn some_value() -> Vec<u8> {
     format!("{:.<1$}", any(), among(50)).into()
 }
 
+/// The first writer of the leaderless client that has this one.
+pub(super) fn client_of(writer: u64) -> u64 {
+    writer >> 20 << 20
+}
+
 async fn pause() {
     sleep(below(world(|world| world.habits.pause))).await;
 }
@@ -49,7 +54,7 @@ pub(super) async fn call_members(home: Place, mode: Mode) {
         Mode::TwoRounds => (TWO_ROUNDS_KEYS, world(|world| world.habits.quorums)),
         _ => (ONE_ROUND_KEYS, (1 + among(REGIONS), 1 + among(REGIONS))),
     };
-    let (site, writer) = (Site::new(home), any());
+    let (site, writer) = (Site::new(home), client_of(any() >> 1));
     let quorum = Quorum::new(REGIONS, quorums, mode, writer).unwrap();
     loop {
         pause().await;

@@ -15,6 +15,7 @@ use quorate_protocol::region::{
 use quorate_protocol::request::{Range, RangeEnd};
 use quorate_protocol::{Index, parse, user};
 
+use super::clients::client_of;
 use super::register::Register;
 use super::{KEYS, REGIONS, TWO_ROUNDS_KEYS, key, number_of};
 use crate::sim::world::Cluster;
@@ -332,7 +333,7 @@ impl Oracle {
 
     /// Takes a version that a leaderless client sends. It is a new write, or one that a read has found.
     pub(super) fn offered(&mut self, version: &Version) {
-        let (number, client) = (number_of(&version.key), version.stamp.writer);
+        let (number, client) = (number_of(&version.key), client_of(version.stamp.writer));
         let history = &mut self.keys[number];
         if !history.writes.contains_key(&id(&version.stamp)) {
             history.add(version, BTreeSet::new());
@@ -352,7 +353,6 @@ impl Oracle {
     pub(super) fn refused(&mut self, client: u64, number: usize) {
         if let Some(&rank) = self.offers.get(&client) {
             count("refused leaderless writes");
-            // The client may use the time again.
             let write = self.keys[number].writes.remove(&(rank.0, rank.1)).expect("it was offered");
             assert!(!write.is_stored, "the write {rank:?} of key {number} is refused, but has happened");
         }

@@ -1,5 +1,6 @@
 //! The schedules that break a simpler design, step by step, with real stores and the client's own code.
 
+use std::mem::swap;
 use std::pin::{Pin, pin};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -218,8 +219,9 @@ fn the_answer_of_a_replaced_member_does_not_count_with_one_from_after_the_copy()
 
 #[test]
 fn a_slow_read_does_not_find_a_value_whose_tombstone_has_gone_meanwhile() {
-    for quorums in [(2, 2), (1, 3)] {
-        let (mut logs, (quorum, network)) = (regions::<3>(), abd(quorums));
+    for (quorums, mode) in [((2, 2), Mode::TwoRounds), ((1, 3), Mode::TwoRounds), ((2, 2), Mode::OneRound)] {
+        let (mut logs, network) = (regions::<3>(), Waiting::default());
+        let quorum = Quorum::new(3, quorums, mode, 77).unwrap();
         logs.iter_mut().for_each(|log| _ = log.step(of_client(5, Some("old"))));
         logs[3 - quorums.0..].iter_mut().for_each(|log| _ = log.step(of_client(6, None)));
         let mut read = pin!(quorum.get(&network, KEY, WITHIN));
@@ -279,4 +281,30 @@ fn an_exchange_ends_if_its_sender_is_replaced_as_positions_begin_again() {
     (0..5).for_each(|_| assert_eq!(network.answer(&mut exchange, &mut logs, &[0, 1]), None));
     replace_first(&mut logs);
     network.finish(exchange, &mut logs, &[0, 1]).unwrap_err();
+}
+
+#[test]
+fn a_new_region_joins_only_once_all_others_keep_their_tombstones_for_it() {
+    let ([first, second], network) = (regions(), Waiting::default());
+    let mut logs = [Log::new(2), first, second];
+    let named = ["r2", "r0", "r1"].map(|name| (name.to_owned(), vec!["host:1".to_owned()]));
+    let mut addition = pin!(add(&network, &named, None, &|_, _, _| {}));
+    while logs[0].store.region().is_none() {
+        assert_eq!(network.answer(&mut addition, &mut logs, &[0, 1, 2]), None);
+    }
+    assert_eq!(logs.each_ref().map(|log| log.state().roster.regions().count()), [3; 3]);
+}
+
+#[test]
+fn a_region_is_not_removed_on_the_pages_of_a_deposed_leader() {
+    let (mut logs, network, named) = (regions::<2>(), Waiting::default(), two_names());
+    let [mut deposed, _] = regions();
+    logs[0].write(Some("last"));
+    let mut removal = pin!(remove(&network, &named, (0, false), &|_, _, _| {}));
+    while logs[0].state().stage != Stage::Closed {
+        assert_eq!(network.answer(&mut removal, &mut logs, &[0, 1]), None);
+    }
+    swap(&mut logs[0], &mut deposed);
+    network.finish(removal, &mut logs, &[0, 1]).unwrap_err();
+    assert_eq!(logs[1].state().roster.regions().count(), 2);
 }
