@@ -149,8 +149,10 @@ impl Quorum {
             }
         } else {
             // A clock that is set back a little keeps the order. After a larger step, members would refuse the time.
-            let next = |last: Micros| if last > time + AHEAD_MAX { time } else { time.max(last) };
-            time = next(self.time.update(Ordering::Relaxed, Ordering::Relaxed, next));
+            match self.time.fetch_max(time, Ordering::Relaxed) {
+                last if last > time + AHEAD_MAX => self.time.store(time, Ordering::Relaxed),
+                last => time = time.max(last),
+            }
         }
         let stamp = Stamp { time, writer: self.writer.fetch_add(1, Ordering::Relaxed), ..Stamp::default() };
         let content =
