@@ -23,9 +23,11 @@ use crate::sim::world::seed::instant;
 
 const WITHIN: Duration = Duration::from_secs(1);
 
+type Asked = (Place, Request, Sender<Result<Answer, Refusal>>);
+
 /// A network whose requests wait until the test lets a region answer.
 #[derive(Default)]
-struct Waiting(Mutex<Vec<(Place, Request, Sender<Result<Answer, Refusal>>)>>);
+struct Waiting(Mutex<Vec<Asked>>);
 
 impl Network for Waiting {
     fn ask(&self, to: Place, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
