@@ -40,10 +40,12 @@ pub(crate) fn settings_of(cases: &[&Case]) -> Vec<String> {
 /// Returns the positions of the properties (aspects), such as the number of clients, that are needed to tell
 /// the cases apart. Goes through the properties in order, and picks each one that separates two cases which
 /// the properties picked so far do not. So if two properties always change together, only the first is
-/// picked.
+/// picked. Those that are usual in all cases come last, as names leave them out.
 fn telling(cases: &[Vec<Aspect>]) -> Vec<usize> {
     let mut telling: Vec<usize> = Vec::new();
-    for number in 0..cases.first().map_or(0, Vec::len) {
+    let mut numbers: Vec<_> = (0..cases.first().map_or(0, Vec::len)).collect();
+    numbers.sort_by_key(|number| cases.iter().all(|case| case[*number].is_usual));
+    for number in numbers {
         let text = |case: &[Aspect], number: usize| case[number].text.clone();
         let mut seen: BTreeMap<Vec<String>, String> = BTreeMap::new();
         let differs = cases.iter().any(|case| {

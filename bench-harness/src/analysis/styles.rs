@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::rows::{Row, rows};
-use crate::model::plan::{PLACES, Replication, System};
+use crate::model::plan::{PLACES, Replication, Style, System};
 use crate::model::report::{Distribution, PlaceCalls, Report, StyleFigures};
 
 /// The positions of all places, and of those that stay connected in the cut.
@@ -52,15 +52,22 @@ impl Column<'_> {
     }
 
     pub(crate) fn stale_share(&self) -> Option<f64> {
-        self.figure(|its| share(its.stale_reads, its.places.iter().map(|place| place.read_us.count).sum()))
+        self.fault_share(|its| share(its.stale_reads, its.places.iter().map(|its| its.read_us.count).sum()))
     }
 
     pub(crate) fn lost_share(&self) -> Option<f64> {
-        self.figure(|its| share(its.lost_writes, writes(&its.places)))
+        self.fault_share(|its| share(its.lost_writes, writes(&its.places)))
     }
 
+    /// None for leaderless writes in one round, whose conflicts no node can see.
     pub(crate) fn conflict_share(&self) -> Option<f64> {
-        self.figure(|its| share(its.conflicts, writes(&its.places)))
+        let share = self.fault_share(|its| share(its.conflicts, writes(&its.places)));
+        share.filter(|_| self.replication.name != Style::Leaderless)
+    }
+
+    /// None for nodes that share nothing, as they are not meant to agree.
+    fn fault_share(&self, of: impl Fn(&StyleFigures) -> Option<f64>) -> Option<f64> {
+        self.figure(of).filter(|_| self.replication.name != Style::Unshared)
     }
 
     /// The share of the writes of some places that were acknowledged during the cut.

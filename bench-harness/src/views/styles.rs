@@ -51,9 +51,9 @@ pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<
     columns.iter().filter_map(|its| cost_of_regions(its, report)).for_each(|text| document.text(text));
     let skew = format_duration(columns[0].replication.clock_skew);
     document.note(format!(
-        "Times are medians from the start of a call; in brackets are the writes of the slowest place. The one leader is \
-         in place 1. The clock of the client in place 3 is {skew} late, and only leaderless writes use it. Multi-leader \
-         uses the clocks of the nodes, and none of those is late."
+        "Times are medians from the start of a call; in brackets are the writes of the slowest place, without a cut. The \
+         one leader is in place 1. The clock of the client in place 3 is {skew} late, and only leaderless writes use it. \
+         Multi-leader uses the clocks of the nodes, and none of those is late."
     ));
     document.note(versus::conditions(report));
 }
@@ -85,8 +85,10 @@ pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
     let lines = [
         line("the fastest write in the slowest place", &|its| Some(its.slowest_us()? <= slowest(styles[0]))),
         line("a second copy at the acknowledgement", &|its| Some(its.figure(|its| its.copies)? >= 2.0)),
+        // The other styles may have none in a short run, but do not promise that.
         line("no stale read, lost write or conflict", &|its| {
-            Some(its.stale_share()? + its.lost_share()? + its.conflict_share()? == 0.0)
+            let is_linearizable = matches!(its.replication.name, Style::Leader | Style::Abd);
+            Some(is_linearizable && its.stale_share()? + its.lost_share()? + its.conflict_share()? == 0.0)
         }),
         line("writes in a place that is cut off", &|its| Some(its.went_on(0..1)? >= WENT_ON)),
         line("writes that go on when another place is lost", &|its| Some(its.went_on(CONNECTED)? >= WENT_ON)),
@@ -102,7 +104,7 @@ fn cost_of_regions(column: &Column<'_>, report: &Report) -> Option<String> {
     Some(format!(
         "A write in a region takes {} as long as with {baseline} ({:.2} to {:.2} in {} pairs of turns).",
         versus::times(ratio.amount),
-        ratio.low,
+        ratio.low.max(0.0),
         ratio.high,
         cost.p50_us.pairs
     ))

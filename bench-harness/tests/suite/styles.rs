@@ -85,6 +85,16 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
     );
     let page = std::fs::read_to_string(directory.path().join("out/report.html")).unwrap();
     assert!(page.contains("<h1>Styles of replication") && page.contains("one leader: 0 % stale, 0 % lost"));
+    assert!(page.contains("one leader, node 1 cut off"), "the details name the cut");
+
+    // A run that happens to see no fault must not recommend a style that has them.
+    let mut lucky = report.clone();
+    for figures in lucky.runs.iter_mut().filter_map(|run| run.style.as_mut()) {
+        (figures.lost_writes, figures.stale_reads, figures.conflicts) = (0, 0, 0);
+    }
+    let page = bench_harness::views::page(&lucky);
+    let safe = page.lines().find(|line| line.contains("For no stale read")).unwrap();
+    assert!(safe.contains("ABD") && !safe.contains("leaderless (") && !safe.contains("multi"), "{safe}");
 }
 
 #[test]

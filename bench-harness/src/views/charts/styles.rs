@@ -16,19 +16,21 @@ pub(in crate::views) fn svg(columns: &[Column<'_>]) -> String {
         let times = ALL.map(|at| (its.write_us(at), write)).chain(ALL.map(|at| (its.read_us(at), read)));
         let bar =
             |(us, class): (Option<f64>, _)| Bar { parts: vec![(us.unwrap_or(0.0), class)], ..Bar::default() };
-        let [stale, lost, conflicts] =
-            [its.stale_share(), its.lost_share(), its.conflict_share()].map(show_share);
+        let shares =
+            [(its.stale_share(), "stale"), (its.lost_share(), "lost"), (its.conflict_share(), "conflicts")];
+        let known = shares.iter().filter(|(share, _)| share.is_some());
+        let shares: Vec<_> = known.map(|(share, what)| format!("{} {what}", show_share(*share))).collect();
         Group {
-            text: format!("{}: {stale} stale, {lost} lost, {conflicts} conflicts", its.replication.name),
+            text: format!("{}: {}", its.replication.name, shares.join(", ")),
             bars: times.chain([(its.visible_us(), visible)]).map(bar).collect(),
         }
     };
     let groups: Vec<_> =
         columns.iter().filter(|its| its.replication.name != Style::Unshared).map(group).collect();
     let chart = BarChart {
-        title: "Three places, with emulated links".to_owned(),
+        title: "Writes and reads in 3 places, and time until visible".to_owned(),
         description: described(groups.iter().map(|group| group.text.clone())),
-        label: "median",
+        label: "median, with emulated links",
         unit: |micros| us(Some(micros)),
         thickness: 4.0,
         has_heading: true,
