@@ -45,6 +45,9 @@ pub async fn add(
     }
     let mut joins = Vec::new();
     for (at, ((name, addresses), report)) in clusters.iter().zip(&reports).enumerate() {
+        if let Some((_, its)) = roster.find(report.cluster).filter(|(_, its)| its.name != *name) {
+            return refuse(format!("the addresses of {name} lead to region {}", its.name));
+        }
         let Some(own) = roster.add(report.cluster, name, addresses) else {
             return refuse(format!("there can be at most {REGIONS_MAX} regions: remove one first"));
         };
@@ -56,9 +59,8 @@ pub async fn add(
                 "{name} is being removed: complete that with 'quorate --servers {} regions remove {name}'",
                 addresses.join(",")
             ));
-        } else if (0..at).any(|other| clusters[other].0 == *name || reports[other].cluster == report.cluster)
-        {
-            return refuse(format!("{name} is named twice, or has the nodes of another region"));
+        } else if clusters[..at].iter().any(|(other, _)| other == name) {
+            return refuse(format!("{name} is named twice, or another cluster has that name already"));
         }
         joins.push((at, own.seat));
     }

@@ -92,12 +92,12 @@ impl Roster {
         self.regions().find(|(_, region)| region.cluster == cluster.0)
     }
 
-    /// Gives a cluster a seat, or a new name and addresses if it has one. Returns none if no seat is free.
+    /// Gives a cluster a seat, or new addresses if it has one. Returns none if no seat is free.
     pub fn add(&mut self, cluster: ClusterId, name: &str, addresses: &[String]) -> Option<Occupant> {
         let new = Region { version: 0, name: name.into(), addresses: addresses.into(), cluster: cluster.0 };
         if let Some((own, old)) = self.find(cluster) {
-            let version = old.version + u32::from((&old.name, &old.addresses) != (&new.name, &new.addresses));
-            self.regions[usize::from(own.seat)] = Some(Region { version, ..new });
+            let version = old.version + u32::from(old.addresses != new.addresses);
+            self.regions[usize::from(own.seat)] = Some(Region { version, name: old.name.clone(), ..new });
             return Some(own);
         }
         // A seat that was used least keeps the writers of old stamps apart for longest.

@@ -156,10 +156,9 @@ impl Regions {
         for ((name, _), report) in clusters.iter().zip(join_all(asked.collect()).await) {
             reports.push(report.map_err(|error| error.of_region(name))?);
         }
-        let roster = match merged(reports.iter())? {
-            None if prefix.is_none() || clusters.len() == 1 => self.roster().await?,
-            roster => roster,
-        };
+        // Only the first regions can be added without one of them as this client's cluster.
+        let home = if prefix.is_none() || clusters.len() == 1 { Some(self.own().await?) } else { None };
+        let roster = merged(reports.iter().chain(&home))?;
         for (_, region) in roster.iter().flat_map(Roster::regions) {
             if reports.iter().all(|report| report.cluster.0 != region.cluster) {
                 clusters.push((region.name.clone(), region.addresses.clone()));

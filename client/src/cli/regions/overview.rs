@@ -24,6 +24,8 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
     };
     let (reports, mut problems) = (regions.reports().await?, Vec::new());
     let mut table = table(["region", "state", "lag behind", "clock", "tombstones", "conflicts"]);
+    let is_serving =
+        |name: &str| reports.iter().any(|its| its.region.name == name && state(its, &reports).1.is_none());
     let row = |its: &RegionReport| {
         let (name, (state, problem)) = (&its.region.name, state(its, &reports));
         problems.extend(problem);
@@ -39,7 +41,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
                 let words = lag.map_or("nothing yet".into(), |ms| format!("{:.1} s", ms as f64 / 1e3));
                 lags.push(format!("{other}: {words}"));
                 json["lag_ms"][other] = lag.into();
-                if state == "serving" && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
+                if is_serving(name) && is_serving(other) && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
                     problems.push(format!(
                         "{name} lags behind {other}: does `quorate regions exchange` run there?"
                     ));
@@ -90,7 +92,9 @@ fn state(its: &RegionReport, all: &[RegionReport]) -> (&'static str, Option<Stri
     let is_out = rosters.any(|roster| roster.turns()[usize::from(its.occupant.seat)] > its.occupant.turn);
     let (state, what, command) = match report.state.as_ref().map(|own| own.stage) {
         _ if report.cluster.0 != its.region.cluster => {
-            ("replaced", "was replaced by another cluster", format!("regions remove {name}"))
+            let problem =
+                format!("another cluster is in the place of {name}: run `quorate regions remove {name}`");
+            return ("replaced", Some(problem));
         }
         Some(Stage::Serving) if !is_out => return ("serving", None),
         Some(Stage::Copying) if !is_out => {
@@ -98,7 +102,13 @@ fn state(its: &RegionReport, all: &[RegionReport]) -> (&'static str, Option<Stri
         }
         None if !is_out => ("not added", "is being added", format!("regions add {name}={servers}")),
         None | Some(Stage::Left) => ("removed", "has left", format!("regions remove {name}")),
-        _ => ("leaving", "is being removed", format!("--servers {servers} regions remove {name}")),
+        Some(stage) => {
+            let what = match stage {
+                Stage::Serving => "has missed its removal, and takes writes that reach no other region",
+                _ => "is being removed",
+            };
+            ("leaving", what, format!("--servers {servers} regions remove {name}"))
+        }
     };
-    (state, Some(format!("{name} {what}: `quorate {command}` completes that")))
+    (state, Some(format!("{name} {what}: run `quorate {command}`")))
 }

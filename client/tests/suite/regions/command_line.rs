@@ -134,10 +134,27 @@ fn a_conflict_is_shown_once_as_harmless_text_and_its_value_can_be_got_back() {
 }
 
 #[test]
+fn a_mistaken_address_renames_no_region_and_changes_no_other_regions() {
+    let ((_ours, [eu, us]), (_theirs, [ap])) = (&regions(["eu", "us"]), &regions(["ap"]));
+    for (named, why) in [
+        (format!("new={us}"), "the addresses of new lead to region us"),
+        (format!("eu={us}"), "the addresses of eu lead to region us"),
+        (format!("us={ap}"), "share their keys with other regions"),
+        (format!("ap={ap} --prefix s/"), "share their keys with other regions"),
+    ] {
+        let (code, _, said) = ended(command(eu, &format!("regions add {named}")).ended());
+        assert!(code == Some(1) && said.contains(why), "{named}: {said}");
+    }
+    assert_eq!(json(eu, "regions")["regions"][1]["region"], "us");
+    assert_eq!(json(ap, "regions")["regions"][0]["region"], "ap");
+}
+
+#[test]
 fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor() {
     let ([_eu, mut lost], [eu, us]) = regions(["eu", "us"]);
     lost.kill(node()).unwrap();
-    waits("", &eu, "regions", 0, &["has problems", "┆ serving", "┆ not reached"]);
+    let shown = waits("", &eu, "regions", 0, &["has problems", "┆ serving", "┆ not reached"]);
+    assert!(!shown.contains("exchange"), "{shown}");
     waits("", &eu, "regions conflicts", 4, &["region us", "its conflicts are missing"]);
     run(&eu, "regions remove us --force");
     let successor = builder(1).start().unwrap();
@@ -147,7 +164,8 @@ fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor()
     let shown = json(&us, "regions");
     assert_eq!(shown["regions"][1]["state"], "leaving", "{shown}");
     let advice = format!("quorate --servers {us} regions remove us");
-    assert!(shown["problems"].to_string().contains(&advice), "{shown}");
+    let problems = shown["problems"].to_string();
+    assert!(problems.contains(&advice) && problems.contains("writes that reach no other region"), "{shown}");
     run(&us, "regions remove us");
     assert!(run(&us, "regions").contains("no region"));
     assert_eq!(json(&eu, "regions")["regions"][1]["state"], "serving");
