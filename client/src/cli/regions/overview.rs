@@ -22,13 +22,13 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
         let text = "the cluster is no region: `quorate regions add --help` says how to share keys";
         return Ok(writeln!(out, "{}", if format == Format::Json { r#"{"regions":[]}"# } else { text })?);
     };
-    let (reports, mut problems) = (regions.reports().await?, Vec::new());
+    let reports = regions.reports().await?;
+    let state = |its: &RegionReport| state(its, &reports, roster.id);
+    // These come first, as they cause lag.
+    let mut problems: Vec<_> = reports.iter().filter_map(|its| state(its).1).collect();
     let mut table = table(["region", "state", "lag behind", "clock", "tombstones", "conflicts"]);
-    let is_serving =
-        |name: &str| reports.iter().any(|its| its.region.name == name && state(its, &reports).1.is_none());
     let row = |its: &RegionReport| {
-        let (name, (state, problem)) = (&its.region.name, state(its, &reports));
-        problems.extend(problem);
+        let (name, (state, _)) = (&its.region.name, state(its));
         let mut json = json!({ "region": name, "servers": its.region.addresses, "state": state,
             "lag_ms": null, "clock_ahead_ms": null, "tombstones": null, "conflicts": null });
         let mut cells = vec![name.clone(), state.into()];
@@ -41,7 +41,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
                 let words = lag.map_or("nothing yet".into(), |ms| format!("{:.1} s", ms as f64 / 1e3));
                 lags.push(format!("{other}: {words}"));
                 json["lag_ms"][other] = lag.into();
-                if is_serving(name) && is_serving(other) && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
+                if state == "serving" && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
                     problems.push(format!(
                         "{name} lags behind {other}: does `quorate regions exchange` run there?"
                     ));
@@ -78,7 +78,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
 }
 
 /// The state of a region, and what is wrong with it.
-fn state(its: &RegionReport, all: &[RegionReport]) -> (&'static str, Option<String>) {
+fn state(its: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static str, Option<String>) {
     let (name, servers) = (&its.region.name, its.region.addresses.join(","));
     let report = match &its.report {
         Ok(report) => report,
@@ -87,10 +87,13 @@ fn state(its: &RegionReport, all: &[RegionReport]) -> (&'static str, Option<Stri
         }
         Err(error) => return ("not reached", Some(format!("{name} at {servers}: {error}"))),
     };
-    let mut rosters =
-        all.iter().filter_map(|other| Some(&other.report.as_ref().ok()?.state.as_ref()?.roster));
+    let rosters = all.iter().filter_map(|other| Some(&other.report.as_ref().ok()?.state.as_ref()?.roster));
+    let mut rosters = rosters.filter(|roster| roster.id == roster_id);
     let is_out = rosters.any(|roster| roster.turns()[usize::from(its.occupant.seat)] > its.occupant.turn);
-    let (state, what, command) = match report.state.as_ref().map(|own| own.stage) {
+    // A cluster that shares keys with other regions by now has left these.
+    let stage =
+        report.state.as_ref().map(|own| if own.roster.id == roster_id { own.stage } else { Stage::Left });
+    let (state, what, command) = match stage {
         _ if report.cluster.0 != its.region.cluster => {
             let problem =
                 format!("another cluster is in the place of {name}: run `quorate regions remove {name}`");

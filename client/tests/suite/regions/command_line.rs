@@ -154,7 +154,7 @@ fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor()
     let ([_eu, mut lost], [eu, us]) = regions(["eu", "us"]);
     lost.kill(node()).unwrap();
     let shown = waits("", &eu, "regions", 0, &["has problems", "┆ serving", "┆ not reached"]);
-    assert!(!shown.contains("exchange"), "{shown}");
+    assert!(shown.lines().find(|line| line.starts_with("- ")).unwrap().starts_with("- us at "), "{shown}");
     waits("", &eu, "regions conflicts", 4, &["region us", "its conflicts are missing"]);
     run(&eu, "regions remove us --force");
     let successor = builder(1).start().unwrap();
@@ -169,6 +169,21 @@ fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor()
     run(&us, "regions remove us");
     assert!(run(&us, "regions").contains("no region"));
     assert_eq!(json(&eu, "regions")["regions"][1]["state"], "serving");
+}
+
+#[test]
+fn a_region_that_has_gone_to_other_regions_has_left_and_its_roster_does_not_count() {
+    let ([mut away, _us], [eu, us]) = regions(["eu", "us"]);
+    let third = builder(1).start().unwrap();
+    away.kill(node()).unwrap();
+    // In the new roster, the seat that eu has in the old one is taken and left.
+    let add = format!("regions add ap={} us={us} --prefix t/", servers(&third));
+    _ = ["regions remove eu --force", "regions remove us", &add, "regions remove ap"]
+        .map(|line| run(&us, line));
+
+    away.restart(node()).unwrap();
+    let shown = json(&eu, "regions");
+    assert_eq!([0, 1].map(|at| &shown["regions"][at]["state"]), ["serving", "removed"], "{shown}");
 }
 
 #[test]
