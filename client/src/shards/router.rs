@@ -11,6 +11,7 @@
 //! case is a slow call that a shard serves although the map names another by then: the slot has come back.
 
 use std::collections::BTreeMap;
+use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -43,6 +44,9 @@ pub struct Router {
     epoch: AtomicU64,
     followed: Event,
 }
+
+// A released `Client` may cross `catch_unwind`. The trait object only hides that its network may, too.
+impl RefUnwindSafe for Router {}
 
 #[derive(Default)]
 struct Known {

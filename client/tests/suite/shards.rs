@@ -339,3 +339,15 @@ fn a_move_to_a_shard_without_room_is_given_up_and_blocks_no_other_command() {
     block_on(client.shards().remove(2)).unwrap();
     assert_eq!(scanned(client.scan(..)), keys);
 }
+
+#[test]
+fn a_client_can_still_be_used_inside_catch_unwind() {
+    let cluster = builder(1).start().unwrap();
+    let client = connect(&cluster);
+    let (borrowed, owned) = (&client, client.clone());
+    let read = std::panic::catch_unwind(move || {
+        block_on(owned.set("key", "value").into_future()).unwrap();
+        crate::programs::text_of(borrowed, "key")
+    });
+    assert_eq!(read.unwrap().as_deref(), Some("value"));
+}
