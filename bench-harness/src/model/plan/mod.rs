@@ -19,6 +19,7 @@ mod shards;
 mod style;
 mod turns;
 mod versus;
+mod volume;
 
 use std::fmt;
 use std::str::FromStr;
@@ -37,6 +38,7 @@ pub use place::{Place, SlowDisk};
 pub use scenario::Scenario;
 pub use style::{PLACES, Replication, Style};
 pub use turns::Turns;
+pub use volume::Volume;
 
 use crate::model::units::{counted, format_duration, optional_duration};
 
