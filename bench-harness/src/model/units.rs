@@ -19,6 +19,17 @@ const TIME_UNITS: [(&str, u64); 5] =
 const SIZE_UNITS: [(&str, u64); 6] =
     [("", 1), ("B", 1), ("kB", 1_000), ("KiB", 1 << 10), ("MB", 1_000_000), ("MiB", 1 << 20)];
 
+/// Prefixes of the units of a rate, in lower case, with their factors.
+const RATE_PREFIXES: [(&str, u32); 7] = [
+    ("", 1),
+    ("k", 1_000),
+    ("ki", 1 << 10),
+    ("m", 1_000_000),
+    ("mi", 1 << 20),
+    ("g", 1_000_000_000),
+    ("gi", 1 << 30),
+];
+
 /// Longest accepted duration.
 const DURATION_HOURS_MAX: f64 = 1_000.0;
 
@@ -31,6 +42,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let micros = number * *unit_us as f64;
     if micros > DURATION_HOURS_MAX * 3.6e9 {
         return Err(format!("{text:?} is too long: choose at most {DURATION_HOURS_MAX}h"));
+    }
+    if micros > 0.0 && micros < 0.5 {
+        return Err(format!("{text:?} is too short: choose 0s, or at least 1us"));
     }
     Ok(Duration::from_micros(micros.round() as u64))
 }
@@ -65,6 +79,30 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         return Err(advice());
     }
     Ok(bytes as u64)
+}
+
+/// Whether a text is meant as a rate rather than a duration.
+pub fn is_rate(text: &str) -> bool {
+    text.contains(['/', 'b', 'B'])
+}
+
+/// Parses a rate, in bytes per second. `10MB/s` counts bytes, and `80Mb/s`, `80Mbit/s` and `80Mbps` count bits.
+/// People write `10mb/s` for both, so it is refused. The error tells the user what to write.
+pub fn parse_rate(text: &str) -> Result<u64, String> {
+    let refused = |why| format!("{text:?} {why}: write for example 10MB/s for bytes, or 80Mbit/s for bits");
+    let advice = || refused("is not a rate");
+    let amount = text.strip_suffix("/s").or_else(|| text.strip_suffix("ps"));
+    let (number, unit) = amount.and_then(split).ok_or_else(advice)?;
+    let (prefix, counted) = unit.split_at(unit.find(['b', 'B']).unwrap_or(0));
+    let (_, factor) =
+        RATE_PREFIXES.iter().find(|(name, _)| name.eq_ignore_ascii_case(prefix)).ok_or_else(advice)?;
+    let per_byte = match (prefix, counted) {
+        ("" | "k" | "m" | "g", "b") => return Err(refused("may mean bits or bytes")),
+        (_, "" | "B") | ("ki" | "mi" | "gi", "b") => 1.0,
+        (_, "b" | "bit" | "Bit" | "bits") => 8.0,
+        _ => return Err(advice()),
+    };
+    Ok((number * f64::from(*factor) / per_byte).round() as u64)
 }
 
 /// Formats bytes in the largest unit that needs no fraction.
@@ -307,7 +345,7 @@ mod tests {
 
     #[test]
     fn what_is_no_duration_is_refused_with_an_example() {
-        for text in ["", "10", "s", "-1s", "1.2.3s", "10 parsecs", "1e3s", "2000h", "nan"] {
+        for text in ["", "10", "s", "-1s", "1.2.3s", "10 parsecs", "1e3s", "2000h", "nan", "5M", "0.1us"] {
             let refused = parse_duration(text).unwrap_err();
             assert!(refused.contains(&format!("\"{text}\" is")), "{refused}");
         }
@@ -365,5 +403,23 @@ mod tests {
             [&["a"][..], &["a", "b"], &["a", "b", "c"], &[]].map(listed),
             ["a", "a and b", "a, b and c", ""]
         );
+    }
+
+    #[test]
+    fn a_rate_counts_bits_or_bytes_as_its_unit_says() {
+        for text in
+            ["125MB/s", "125MBps", "125000KB/s", "125000000/s", "1000Mb/s", "1000 mbit/s", "1Gb/s", "1Gbps"]
+        {
+            assert_eq!(parse_rate(text), Ok(125_000_000), "{text}");
+        }
+        for text in ["1MiB/s", "1mib/s", "8Mib/s"] {
+            assert_eq!(parse_rate(text), Ok(1 << 20), "{text}");
+        }
+        for text in ["100mb/s", "100kb/s", "100mbps", "9600b/s"] {
+            assert!(parse_rate(text).unwrap_err().contains("may mean bits or bytes"), "{text}");
+        }
+        for text in ["100M/s", "100MB", "1TB/s", "/s"] {
+            assert!(parse_rate(text).unwrap_err().contains("is not a rate"), "{text}");
+        }
     }
 }

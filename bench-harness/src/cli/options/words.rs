@@ -21,6 +21,14 @@ impl<T: PartialEq> List<T> {
         text: &str,
         parse: impl Fn(&str) -> Result<T, E>,
     ) -> Result<Self, String> {
+        // 1,256 may well be two values, but nobody writes a value as 000 or 050.
+        let is_thousands =
+            |word: &str| word.starts_with('0') && word.bytes().take_while(u8::is_ascii_digit).count() == 3;
+        if text.split(',').skip(1).any(is_thousands) {
+            return Err(format!(
+                "{text:?} has a comma in a number, but commas separate values: write 1000 for 1,000"
+            ));
+        }
         let mut values = Vec::new();
         for word in text.split(',').map(str::trim) {
             let value = parse(word).map_err(|error| match word {
@@ -98,5 +106,13 @@ mod tests {
         for text in ["120%", "-1%", "half", "nan", "50"] {
             assert!(parse_percent(text).unwrap_err().contains("50%"), "{text}");
         }
+    }
+
+    #[test]
+    fn a_number_with_a_comma_is_not_taken_for_a_list() {
+        for text in ["1,000", "1,024", "1,500,000", "16,000B"] {
+            assert!(text.parse::<List<String>>().unwrap_err().contains("comma in a number"), "{text}");
+        }
+        assert_eq!("1,256,0.5,0".parse(), Ok(List(vec![1.0, 256.0, 0.5, 0.0])));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::model::units::{format_bytes, format_duration, parse_bytes, parse_duration, text};
+use crate::model::units::{format_bytes, format_duration, is_rate, parse_duration, parse_rate, text};
 
 /// Longest accepted delay.
 const DELAY_MAX: Duration = Duration::from_secs(60);
@@ -54,9 +54,7 @@ impl FromStr for Capacity {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bytes = text.strip_suffix("/s").and_then(|bytes| parse_bytes(bytes).ok());
-        let bytes = bytes.ok_or_else(|| format!("{text:?} is not a rate: write for example 2MB/s"))?;
-        let link = LinkSettings { bytes_per_second: Some(bytes), ..LinkSettings::default() };
+        let link = LinkSettings { bytes_per_second: Some(parse_rate(text)?), ..LinkSettings::default() };
         link.check().map(|()| Self(link))
     }
 }
@@ -112,9 +110,9 @@ impl FromStr for LinkSettings {
         };
         let (mut delay, mut bytes_per_second) = (None, None);
         for part in text.split(',').map(str::trim) {
-            let is_new = match part.strip_suffix("/s") {
-                Some(bytes) => bytes_per_second.replace(parse_bytes(bytes).map_err(advice)?).is_none(),
-                None => delay.replace(parse_delay(part).map_err(advice)?).is_none(),
+            let is_new = match is_rate(part) {
+                true => bytes_per_second.replace(parse_rate(part)?).is_none(),
+                false => delay.replace(parse_delay(part).map_err(advice)?).is_none(),
             };
             if !is_new {
                 return Err(format!("{text:?} gives a delay or a rate twice: write it once"));
@@ -192,7 +190,7 @@ mod tests {
     #[test]
     fn a_link_may_be_typed_on_any_keyboard_and_in_any_order() {
         let settings = Ok(link(5_000, 1_000, Some(10_000_000)));
-        for text in ["5ms±1ms,10MB/s", "5ms+-1ms,10MB/s", "10MB/s, 5ms +- 1ms", "0.005s±1000us,10000kB/s"] {
+        for text in ["5ms±1ms,10MB/s", "5ms+-1ms,80Mb/s", "10MB/s, 5ms +- 1ms", "0.005s±1000us,10000kB/s"] {
             assert_eq!(text.parse(), settings, "{text}");
         }
     }
@@ -204,8 +202,8 @@ mod tests {
             ("5", "\"5\" is not a duration"),
             ("5ms,", "\"\" is not a duration"),
             ("5ms±", "\"\" is not a duration"),
-            ("10MB", "\"10MB\" is not a duration"),
-            ("fast/s", "\"fast\" is not a size"),
+            ("10MB", "\"10MB\" is not a rate"),
+            ("fast/s", "\"fast/s\" is not a rate"),
             ("5ms,6ms", "twice"),
             ("1MB/s,2MB/s", "twice"),
             ("5ms±6ms", "the jitter 6ms is longer than the delay 5ms"),

@@ -75,7 +75,20 @@ impl FromStr for Place {
                 }
             },
         };
+        // The slash of a rate such as 10MB/s does not begin the next link.
+        let delays = delays.replace("/s", "ps");
         let followers = delays.split_terminator('/').map(str::parse).collect::<Result<_, _>>()?;
         Ok(Self { name: name.to_owned(), followers, slow_disk })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_of_a_place_may_have_a_rate() {
+        let place: Place = "x=80Mb/s/5ms".parse().unwrap();
+        assert_eq!(place.followers, ["10MB/s", "5ms"].map(|link| link.parse().unwrap()));
     }
 }
