@@ -6,6 +6,11 @@
 //! SYNC-DELAY is a file that can slow the node's disk. It holds the number of microseconds that are added to
 //! every sync. Without this file, syncs are not slowed. The node reads the file every [`SYNC_DELAY_POLL`], so
 //! it has to be replaced atomically.
+//!
+//! `--volume=LIMITS` among the server's arguments puts the node on an emulated [`Volume`].
+
+mod budget;
+mod volume;
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -16,8 +21,11 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_command_line::message;
-use quorate_server::disk::{DelayedDisk, RealDisk, SyncDelay};
+use quorate_server::disk::{DelayedDisk, Disk, RealDisk, SyncDelay};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+
+use crate::model::plan::Volume;
+use volume::VolumeDisk;
 
 /// Name of the subcommand.
 pub const SUBCOMMAND: &str = "node";
@@ -61,10 +69,33 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    let (volume, arguments) = match split_volume(arguments) {
+        Ok(split) => split,
+        Err(error) => {
+            message::say(SUBCOMMAND, error);
+            return ExitCode::from(2);
+        }
+    };
+    let disk: Arc<dyn Disk> = match volume {
+        Some(volume) => Arc::new(VolumeDisk::new(volume)),
+        None => Arc::new(RealDisk),
+    };
     quorate_server::cli::run_with_disk(
-        std::iter::once("quorate-server".into()).chain(arguments.iter().cloned()),
-        Arc::new(DelayedDisk::new(Arc::new(RealDisk), delay)),
+        std::iter::once("quorate-server".into()).chain(arguments),
+        Arc::new(DelayedDisk::new(disk, delay)),
     )
+}
+
+/// Separates the volume from the arguments that the server knows.
+fn split_volume(arguments: &[OsString]) -> Result<(Option<Volume>, Vec<OsString>), String> {
+    let (mut volume, mut rest) = (None, Vec::new());
+    for argument in arguments {
+        match argument.to_str().and_then(|argument| argument.strip_prefix("--volume=")) {
+            Some(text) => volume = Some(text.parse()?),
+            None => rest.push(argument.clone()),
+        }
+    }
+    Ok((volume, rest))
 }
 
 /// Asks the kernel to send this process a signal when its parent process ends. Fails if the parent has
@@ -130,5 +161,12 @@ mod tests {
         assert_eq!(read_sync_delay(&file).unwrap(), Duration::from_micros(1500));
         std::fs::write(&file, "soon").unwrap();
         assert!(read_sync_delay(&file).is_err());
+    }
+
+    #[test]
+    fn the_server_gets_all_arguments_but_the_volume() {
+        let split = split_volume(&["--id".into(), "1".into(), "--volume=cloud".into()]);
+        assert_eq!(split, Ok((Some(Volume::CLOUD), vec!["--id".into(), "1".into()])));
+        assert!(split_volume(&["--volume=fast".into()]).is_err());
     }
 }

@@ -1,0 +1,158 @@
+//! A disk that is no faster than a [`Volume`]. All files and threads of a node share one [`Budget`].
+//!
+//! A direct write pays at once. Other writes pay when their file is synced or closed, or has too many unwritten
+//! blocks. The real disk works meanwhile, so a call takes as long as the slower of the two.
+//!
+//! Reads are free. So is the journal of the file system, except that the sync of a directory writes one block.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use std::{io, mem, thread};
+
+use quorate_server::disk::{Disk, DiskFile, FileId, RealDisk};
+
+use super::budget::{Blocks, Budget};
+use crate::model::plan::Volume;
+
+const UNPOISONED: &str = "nothing panics while it holds this lock";
+
+/// The real disk, slowed to the limits of a volume.
+#[derive(Clone, Debug)]
+pub(super) struct VolumeDisk {
+    volume: Volume,
+    start: Instant,
+    budget: Arc<Mutex<Budget>>,
+}
+
+impl VolumeDisk {
+    pub(super) fn new(volume: Volume) -> Self {
+        Self { volume, start: Instant::now(), budget: Arc::default() }
+    }
+
+    fn file(&self, file: Arc<dyn DiskFile>, is_direct: bool) -> Arc<dyn DiskFile> {
+        Arc::new(VolumeFile { disk: self.clone(), file, is_direct, unwritten: Mutex::default() })
+    }
+
+    /// Makes the real call, and returns when the blocks are paid for and the latency has passed.
+    fn pay<T>(&self, blocks: &Blocks, latency: Duration, real: impl FnOnce() -> T) -> T {
+        let now = self.start.elapsed();
+        let end = self.budget.lock().expect(UNPOISONED).spend(blocks, self.volume, now).max(now + latency);
+        let result = real();
+        thread::sleep(end.saturating_sub(self.start.elapsed()));
+        result
+    }
+
+    /// The writer waits only for room, because it needs no answer from the volume.
+    fn write_back(&self, blocks: &Blocks) {
+        if blocks.bytes() > 0 {
+            self.pay(blocks, Duration::ZERO, || ());
+        }
+    }
+}
+
+impl Disk for VolumeDisk {
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.file(RealDisk.create(path)?, false))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.file(RealDisk.open(path)?, false))
+    }
+
+    fn open_read(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        RealDisk.open_read(path)
+    }
+
+    fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.file(RealDisk.open_direct(path)?, true))
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.file(RealDisk.lock(path)?, false))
+    }
+
+    fn lock_shared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.file(RealDisk.lock_shared(path)?, false))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        RealDisk.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        RealDisk.remove(path)
+    }
+
+    fn remove_directory(&self, path: &Path) -> io::Result<()> {
+        RealDisk.remove_directory(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
+        RealDisk.list(path)
+    }
+
+    fn create_directory(&self, path: &Path) -> io::Result<()> {
+        RealDisk.create_directory(path)
+    }
+
+    fn file_id(&self, path: &Path) -> io::Result<Option<FileId>> {
+        RealDisk.file_id(path)
+    }
+
+    fn sync_directory(&self, path: &Path) -> io::Result<()> {
+        self.pay(&Blocks::of(0, 1), self.volume.latency, || RealDisk.sync_directory(path))
+    }
+}
+
+struct VolumeFile {
+    disk: VolumeDisk,
+    file: Arc<dyn DiskFile>,
+    is_direct: bool,
+    unwritten: Mutex<Blocks>,
+}
+
+impl VolumeFile {
+    fn take_unwritten(&self) -> Blocks {
+        mem::take(&mut self.unwritten.lock().expect(UNPOISONED))
+    }
+}
+
+impl DiskFile for VolumeFile {
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
+        let (volume, write) = (self.disk.volume, || self.file.write_at(bytes, offset));
+        if self.is_direct {
+            return self.disk.pay(&Blocks::of(offset, bytes.len()), volume.latency, write);
+        }
+        let written = write()?;
+        let due = self.unwritten.lock().expect(UNPOISONED).buffer(Blocks::of(offset, written), volume);
+        self.disk.write_back(&due);
+        Ok(written)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.disk.pay(&self.take_unwritten(), self.disk.volume.latency, || self.file.sync_data())
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.file.read_at(buffer, offset)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        self.file.length()
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.file.set_length(length)
+    }
+
+    fn allocate(&self, length: u64) -> io::Result<()> {
+        self.file.allocate(length)
+    }
+}
+
+impl Drop for VolumeFile {
+    fn drop(&mut self) {
+        self.disk.write_back(&self.take_unwritten());
+    }
+}
