@@ -39,7 +39,7 @@ impl<T: Display> Display for Escaped<T> {
 
 /// Keeps numbers and their units on one line by means of non-breaking spaces.
 fn unbroken(text: &str) -> String {
-    [" µs", " ms", " %", " s ", " →"]
+    [" µs", " ms", " %", " s ", " →", " ±", "± "]
         .iter()
         .fold(text.to_owned(), |text, unit| text.replace(unit, &unit.replacen(' ', "\u{a0}", 1)))
 }

@@ -13,10 +13,14 @@ use super::chart::{BOTTOM, RIGHT, WIDTH, begin, draw_x_axis};
 const LEFT: f64 = 4.0;
 const TOP: f64 = 2.0;
 const TEXT: f64 = 14.0;
-const SPACE: f64 = 3.0;
+const SPACE: f64 = 4.0;
 
-/// Highest number of letters that fit in a line of text. Longer texts are drawn with narrower letters.
+/// Room below a text, so that no stroke of a bar touches it.
+const CLEARANCE: f64 = 4.0;
+
+/// Highest number of letters that fit in a line of text. Longer texts go on in the next line. Bold letters are wider.
 const LETTERS_MAX: usize = 54;
+const HEADING_LETTERS_MAX: usize = 48;
 
 /// If some bars are more than this many times as long as the median bar, the axis may end before them, and
 /// they are cut. Otherwise the other bars would be too short to see.
@@ -89,7 +93,7 @@ impl BarChart {
         let bottom = self.height() - self.below();
         let mut svg = begin(self.height(), id, &self.title, &self.description);
         if self.has_heading {
-            svg += &line_of_text(&self.title, "title", TOP);
+            svg += &draw_text(&self.title, HEADING_LETTERS_MAX, "title", TOP);
         }
         let _ = write!(
             svg,
@@ -99,8 +103,8 @@ impl BarChart {
         draw_x_axis(&mut svg, &axis, (LEFT, WIDTH - RIGHT), (top, bottom));
         let mut y = top;
         for group in &self.groups {
-            svg += &line_of_text(&group.text, "", y);
-            y += TEXT;
+            svg += &draw_text(&group.text, LETTERS_MAX, "label", y);
+            y += text_height(&group.text, LETTERS_MAX);
             for bar in &group.bars {
                 self.draw_bar(&mut svg, &axis, bar, y, id);
                 y += self.pitch();
@@ -113,12 +117,14 @@ impl BarChart {
 
     /// Height of the drawing.
     pub(super) fn height(&self) -> f64 {
-        let heights = self.groups.iter().map(|group| TEXT + group.bars.len() as f64 * self.pitch() + SPACE);
+        let heights = self.groups.iter().map(|group| {
+            text_height(&group.text, LETTERS_MAX) + group.bars.len() as f64 * self.pitch() + SPACE
+        });
         self.top() + heights.sum::<f64>() + self.below()
     }
 
     fn top(&self) -> f64 {
-        if self.has_heading { TOP + TEXT + 2.0 } else { TOP }
+        if self.has_heading { TOP + text_height(&self.title, HEADING_LETTERS_MAX) } else { TOP }
     }
 
     /// Room for the numbers and the label of the axis.
@@ -169,13 +175,30 @@ impl BarChart {
     }
 }
 
-/// Draws a line of text whose upper edge is at `y`.
-fn line_of_text(text: &str, class: &str, y: f64) -> String {
-    let narrower = match text.chars().count() > LETTERS_MAX {
-        true => format!(" textLength=\"{}\" lengthAdjust=\"spacingAndGlyphs\"", WIDTH - 2.0 * LEFT),
-        false => String::new(),
+/// Breaks a text into lines: after a comma if possible, which keeps numbers with their units.
+fn lines(mut text: &str, letters_max: usize) -> Vec<&str> {
+    let mut lines = Vec::new();
+    while let Some((limit, _)) = text.char_indices().nth(letters_max) {
+        let gap = [", ", ": ", " "].iter().find_map(|gap| text[..limit].rfind(gap));
+        let (line, rest) = text.split_at(gap.map_or(limit, |gap| gap + 1));
+        lines.push(line.trim_end());
+        text = rest.trim_start();
+    }
+    lines.push(text);
+    lines
+}
+
+fn text_height(text: &str, letters_max: usize) -> f64 {
+    lines(text, letters_max).len() as f64 * TEXT + CLEARANCE
+}
+
+/// Draws a text whose upper edge is at `top`.
+fn draw_text(text: &str, letters_max: usize, class: &str, top: f64) -> String {
+    let draw = |(number, line)| {
+        let y = top + 11.0 + number as f64 * TEXT;
+        format!("<text class=\"{class}\" x=\"{LEFT}\" y=\"{y:.1}\">{}</text>", Escaped(line))
     };
-    format!("<text class=\"{class}\" x=\"{LEFT}\" y=\"{:.1}\"{narrower}>{}</text>", y + 11.0, Escaped(text))
+    lines(text, letters_max).into_iter().enumerate().map(draw).collect()
 }
 
 /// Returns the length for which the axis must have room: that of the longest bar, unless this bar is much
@@ -261,5 +284,14 @@ mod tests {
             let x = LEFT + axis.position(begin) * (WIDTH - LEFT - RIGHT);
             assert!(svg.contains(&format!("<rect class=\"{class}\" x=\"{x:.1}\"")), "{class}: {svg}");
         }
+    }
+
+    #[test]
+    fn a_long_text_goes_on_in_the_next_line() {
+        assert_eq!(lines("n = 2, lag 50 µs", 14), ["n = 2,", "lag 50 µs"]);
+        assert_eq!(lines("a µµµµµµ", 4), ["a", "µµµµ", "µµ"]);
+        let mut long = chart(&[1.0]);
+        long.groups[0].text = "x".repeat(LETTERS_MAX + 1);
+        assert_eq!(long.height(), chart(&[1.0]).height() + TEXT);
     }
 }

@@ -1,4 +1,4 @@
-//! The picture with which a page opens: for each place, the latency and the lag at each quorum.
+//! The picture at the top of a page: for each place, the latency and the lag at each quorum.
 //!
 //! Places differ by a factor of a hundred, so each has a chart with its own axis. The part of a bar that a
 //! quorum adds has a colour of its own, and its interval is drawn at the end.
@@ -8,7 +8,7 @@ use super::chart::WIDTH;
 use super::{described, short_us};
 use crate::analysis::answer::{Group, Line};
 use crate::model::figures::{LAG_P50, READ_P50, WRITE_P50};
-use crate::views::summary::{added, title};
+use crate::views::summary::added;
 
 /// Highest number of charts, and of cases in each.
 const CHARTS_MAX: usize = 8;
@@ -61,7 +61,7 @@ fn drawings(groups: &[Group<'_>]) -> impl Iterator<Item = BarChart> {
     let chart = |group: &Group<'_>| {
         let groups: Vec<_> =
             group.lines.iter().filter_map(|line| bars(line, group)).take(LINES_MAX).collect();
-        let (title, description) = (title(group), described(groups.iter().map(|group| group.text.clone())));
+        let (title, description) = (heading(group), described(groups.iter().map(|group| group.text.clone())));
         let has_heading = !title.is_empty();
         let title = if has_heading { title } else { "Latency and lag".to_owned() };
         (!groups.is_empty()).then_some(BarChart {
@@ -77,6 +77,15 @@ fn drawings(groups: &[Group<'_>]) -> impl Iterator<Item = BarChart> {
     groups.iter().filter_map(chart).take(CHARTS_MAX)
 }
 
+/// The picture is also shown without the table, so it says itself that a place is emulated.
+fn heading(group: &Group<'_>) -> String {
+    let case = group.lines[0].row.case;
+    match case.place.is_empty() || (case.links.is_empty() && case.slow_disks.is_empty()) {
+        true => group.title.clone(),
+        false => format!("{} (emulated)", group.title),
+    }
+}
+
 /// The bars of a case. None if it has too few calls for a median.
 fn bars(Line { name, row, .. }: &Line<'_>, group: &Group<'_>) -> Option<Bars> {
     let [(_, base), (_, more), (_, lag)] = PARTS;
@@ -89,9 +98,13 @@ fn bars(Line { name, row, .. }: &Line<'_>, group: &Group<'_>) -> Option<Bars> {
         let margin = estimate.high - estimate.amount;
         (latency.parts, latency.interval) =
             (vec![(median - amount, base), (amount, more)], Some((median - margin, median + margin)));
-        let baseline = group.lines.iter().find(|line| line.row.case_number == cost.baseline);
-        let baseline = baseline.map_or("its baseline", |line| &line.name);
-        text += &format!(", adds to {baseline}: {}", added(cost.p50_us));
+        text += &format!(", adds {}", added(cost.p50_us));
+        // A reader takes the bar above for the baseline, so only another one is named.
+        let above = group.lines.iter().take_while(|line| line.row.case_number != row.case_number).last();
+        if above.is_none_or(|line| line.row.case_number != cost.baseline) {
+            let baseline = group.lines.iter().find(|line| line.row.case_number == cost.baseline);
+            text += &format!(" to {}", baseline.map_or("its baseline", |line| &line.name));
+        }
     }
     let lag = row.figure(&LAG_P50).map(|length| Bar { parts: vec![(length, lag)], ..Bar::default() });
     Some(Bars { text, bars: [latency].into_iter().chain(lag).collect() })

@@ -28,7 +28,7 @@ pub(in crate::views) fn svg(columns: &[Column<'_>]) -> String {
     let groups: Vec<_> =
         columns.iter().filter(|its| its.replication.name != Style::Unshared).map(group).collect();
     let chart = BarChart {
-        title: "Writes and reads in 3 places, and time until visible".to_owned(),
+        title: "Time to write, to read, and until visible".to_owned(),
         description: described(groups.iter().map(|group| group.text.clone())),
         label: "median, with emulated links",
         unit: |micros| us(Some(micros)),
