@@ -1,5 +1,6 @@
 //! The command-line arguments of `quorate`.
 
+mod escapes;
 mod import;
 mod keys;
 mod redis;
@@ -19,6 +20,7 @@ use quorate_command_line::reference::Reference;
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::has_token;
 
+pub(super) use self::escapes::ESCAPES_HINT;
 pub(super) use self::import::RedisSource;
 pub(super) use self::keys::{Conditions, LockArguments, TimeToLive};
 use self::keys::{time_to_live, time_to_live_or_none};
@@ -83,6 +85,15 @@ pub(super) struct Arguments {
     /// How results are printed
     #[arg(long, value_enum, default_value_t = Format::Text, global = true, help_heading = EVERYWHERE)]
     pub(super) format: Format,
+
+    /// Read the keys, prefixes and values among the arguments with the escapes that `scan` prints, as in
+    /// 'stock@\x02tea\x00'
+    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    escaped: bool,
+
+    /// Whether `--escaped` is missing, and would change a key.
+    #[arg(skip)]
+    pub(super) looks_escaped: bool,
 
     #[command(flatten)]
     pub(super) regions: RegionOptions,

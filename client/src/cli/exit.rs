@@ -33,7 +33,7 @@ Exit codes:
   101  a fault of quorate itself: please report it
   130  an import was stopped by a signal: it says how to continue
 
-Escapes in text; only `get` prints a value without them:
+Escapes in text, and in arguments with --escaped; `get` prints none:
   \\t \\n \\r \\\\  tab, newline, carriage return, backslash
   \\xNN         other control characters, and bytes that are not UTF-8
 

@@ -27,7 +27,9 @@ pub(super) async fn ttl(
             return if ttl == Ttl::Absent { Err(absent()) } else { Ok(()) };
         }
     };
-    write::run(client, Kind::Retime, call, None, Acknowledged { acks: Acks::Quorum }, format, out).await
+    write::run(client, Kind::Retime, call, None, Acknowledged { acks: Acks::Quorum }, format, out)
+        .await
+        .map(drop)
 }
 
 pub(super) async fn increment(
@@ -51,7 +53,7 @@ pub(super) async fn delete_prefix(
     prefix: &[u8],
     format: Format,
     out: &mut impl Write,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     const AGAIN: &str = "some keys may be deleted already: run the command again";
     if prefix.is_empty() {
         let message = "the prefix is empty, which would delete all keys: is a variable of the shell not set?";
@@ -65,5 +67,5 @@ pub(super) async fn delete_prefix(
         })
     };
     let deleted = unless_interrupted(deleted, AGAIN).await?;
-    printed(output::deleted(out, format, deleted, client.session_token()), out)
+    printed(output::deleted(out, format, deleted, client.session_token()), out).map(|()| deleted)
 }

@@ -117,7 +117,11 @@ fn parse_text(line: &str) -> Result<Pair, String> {
     if value.contains('\t') {
         return Err(r"there is a third column that is neither expires_at_ms=N nor kind=N: write a tab that belongs to the value as \t".into());
     }
-    Ok(Pair { key: unescaped(key.as_bytes())?, value: unescaped(value.as_bytes())?, attributes })
+    Ok(Pair {
+        key: unescaped(key.as_bytes(), escape)?,
+        value: unescaped(value.as_bytes(), escape)?,
+        attributes,
+    })
 }
 
 /// Splits the columns after a key into the value and its attributes. These may have any order, and a spreadsheet
@@ -268,32 +272,34 @@ pub(super) fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-/// Decodes a text that [`escaped`] has encoded.
-fn unescaped(mut text: &[u8]) -> Result<Vec<u8>, String> {
+/// Decodes a text with a function like [`escape`].
+pub(super) fn unescaped(
+    mut text: &[u8],
+    escape: impl Fn(&[u8], &mut Vec<u8>) -> Option<usize>,
+) -> Result<Vec<u8>, String> {
+    let wrong = r"a backslash is not followed by t, n, r, \ or xNN: write a backslash itself as \\";
     let mut bytes = Vec::with_capacity(text.len());
     while let Some(backslash) = text.iter().position(|byte| *byte == b'\\') {
         bytes.extend_from_slice(&text[..backslash]);
-        let (byte, length) = escape(&text[backslash + 1..])?;
-        bytes.push(byte);
+        let length = escape(&text[backslash + 1..], &mut bytes).ok_or(wrong)?;
         text = &text[backslash + 1 + length..];
     }
     bytes.extend_from_slice(text);
     Ok(bytes)
 }
 
-/// Decodes an escape, given without its backslash. Returns the byte, and the length of the escape.
-fn escape(after: &[u8]) -> Result<(u8, usize), String> {
-    let decoded = match after {
-        [b't', ..] => Some((b'\t', 1)),
-        [b'n', ..] => Some((b'\n', 1)),
-        [b'r', ..] => Some((b'\r', 1)),
-        [b'\\', ..] => Some((b'\\', 1)),
-        [b'x', high, low, ..] => byte_from_hex(&[*high, *low]).map(|byte| (byte, 3)),
-        _ => None,
+/// Decodes an escape of [`escaped`], given without its backslash, into `bytes`. Returns the length of the escape.
+pub(super) fn escape(after: &[u8], bytes: &mut Vec<u8>) -> Option<usize> {
+    let (byte, length) = match after {
+        [b't', ..] => (b'\t', 1),
+        [b'n', ..] => (b'\n', 1),
+        [b'r', ..] => (b'\r', 1),
+        [b'\\', ..] => (b'\\', 1),
+        [b'x', high, low, ..] => (byte_from_hex(&[*high, *low])?, 3),
+        _ => return None,
     };
-    decoded.ok_or_else(|| {
-        r"a backslash is not followed by t, n, r, \ or xNN: write a backslash itself as \\".into()
-    })
+    bytes.push(byte);
+    Some(length)
 }
 
 #[cfg(test)]

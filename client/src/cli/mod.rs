@@ -28,9 +28,8 @@ mod watch;
 mod write;
 
 use std::env;
-use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -39,7 +38,7 @@ use quorate_command_line::message;
 use quorate_command_line::reference::Reference;
 use quorate_tls::{Owner, Tls};
 
-use self::arguments::{Arguments, Command, Format, Freshness, ReadConsistency};
+use self::arguments::{Arguments, Command, ESCAPES_HINT, Format, Freshness, ReadConsistency};
 use self::exit::{Exit, Failure, PROGRAM, absent, exit_of, printed, say};
 use self::output::Kind;
 use self::shards::choice;
@@ -75,7 +74,10 @@ pub fn main() -> ExitCode {
     match done {
         Ok(code) => code,
         Err(Failure { exit: Exit::ReaderGone, .. }) => ExitCode::SUCCESS,
-        Err(failure) => {
+        Err(mut failure) => {
+            if failure.exit == Exit::Absent && arguments.looks_escaped {
+                failure.message += &format!("; {ESCAPES_HINT}");
+            }
             // Print the results from before the failure, too.
             let _ = out.flush();
             report(failure)
@@ -94,6 +96,7 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     }
     arguments.tls.as_deref().map(check_tls).transpose()?;
     let token = token::find(arguments.token_file.as_deref())?;
+    arguments.decode()?;
     if arguments.regions.leaderless.is_some() || arguments.regions.rounds.is_some() {
         return regions::leaderless::run(arguments, token.as_deref(), out).await.map(|()| ExitCode::SUCCESS);
     }
@@ -108,10 +111,6 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
                 client.shards().client_of(shard).await?.handle.shared.settings.servers.clone();
         }
         return status::run(arguments, token.as_deref(), verbose, out).await.map(|()| ExitCode::SUCCESS);
-    }
-    // The command may run twice, and standard input can be read only once.
-    if let Command::Set { value, .. } | Command::Cas { value, .. } = &mut arguments.command {
-        *value = OsString::from_vec(write::input(value)?);
     }
     // A session makes it safe to send a write again, but to open and close it takes two more writes. So a
     // command that sets or removes one key has none, and reports an unknown outcome instead.
@@ -137,7 +136,7 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
                 regions::run(arguments, command.as_ref(), (&client, token.as_deref()), out).await?
             }
             Command::Users(users) => users::run(&chosen, users, token.as_deref(), format, out).await?,
-            command => run_with(&chosen, command, format, out).await?,
+            _ => run_with(&chosen, arguments, out).await?,
         }
         choice::spread_members(&chosen, command).await;
         Ok(ExitCode::SUCCESS)
@@ -150,13 +149,9 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     done
 }
 
-async fn run_with(
-    client: &Client,
-    command: &Command,
-    format: Format,
-    out: &mut impl Write,
-) -> Result<(), Failure> {
-    match command {
+async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure> {
+    let format = arguments.format;
+    match &arguments.command {
         Command::Set { key, value, ttl, keep_ttl, conditions, acknowledged, progress } => {
             let call = client.set(key.as_bytes(), value.as_bytes());
             let call = match ttl {
@@ -166,21 +161,27 @@ async fn run_with(
             };
             match progress {
                 true => write::run_with_progress(client, call, format, out).await,
-                false => {
-                    write::run(client, Kind::Set, call, conditions.get(), *acknowledged, format, out).await
-                }
+                false => write::run(client, Kind::Set, call, conditions.get(), *acknowledged, format, out)
+                    .await
+                    .map(drop),
             }
         }
         Command::Delete { prefix: Some(prefix), .. } => {
-            keys::delete_prefix(client, prefix.as_bytes(), format, out).await
+            arguments.hint_if_none(keys::delete_prefix(client, prefix.as_bytes(), format, out).await?);
+            Ok(())
         }
         Command::Delete { key, prefix: None, conditions, acknowledged } => {
             let call = client.delete(key.as_deref().unwrap_or_default().as_bytes());
-            write::run(client, Kind::Delete, call, conditions.get(), *acknowledged, format, out).await
+            let written =
+                write::run(client, Kind::Delete, call, conditions.get(), *acknowledged, format, out).await?;
+            arguments.hint_if_none(written.existed().map_or(1, u64::from));
+            Ok(())
         }
         Command::Cas { key, value, revision, acknowledged } => {
             let call = client.set(key.as_bytes(), value.as_bytes());
-            write::run(client, Kind::Set, call, Some((*revision).into()), *acknowledged, format, out).await
+            write::run(client, Kind::Set, call, Some((*revision).into()), *acknowledged, format, out)
+                .await
+                .map(drop)
         }
         Command::Ttl { key, ttl } => keys::ttl(client, key.as_bytes(), *ttl, format, out).await,
         Command::Increment { key, by, ttl } => {
@@ -199,7 +200,7 @@ async fn run_with(
             let keys = if *reverse { keys.reverse() } else { keys };
             let keys = if *keys_only { keys.keys_only() } else { keys };
             let show = |out: &mut _, entry: &_, token| output::scanned(out, format, entry, !keys_only, token);
-            scan(keys, *limit, out, show).await.map(drop)
+            scan(keys, *limit, out, show).await.map(|keys| arguments.hint_if_none(keys))
         }
         Command::Watch(arguments) => watch::run(client, arguments, format, out).await,
         Command::Export { prefix: start, freshness } => {
@@ -207,6 +208,7 @@ async fn run_with(
             let keys =
                 scan(reader(client, *freshness)?.scan(prefix(start.as_bytes())), None, out, show).await?;
             out.flush()?;
+            arguments.hint_if_none(keys);
             let keys = safety::count(keys, "key");
             say(format_args!(
                 "{keys}; not a snapshot: each page of {SCAN_PAGE_ITEMS} keys was read separately"

@@ -1,8 +1,6 @@
 //! `quorate set`, `delete` and `cas`: make one write, and print how safe it is.
 
-use std::ffi::OsStr;
 use std::io::{self, Read, Write};
-use std::os::unix::ffi::OsStrExt;
 use std::time::Instant;
 
 use super::arguments::{Acknowledged, Format};
@@ -17,11 +15,8 @@ use crate::{Acks, Client, Condition, Error, Progress, Receipt, WriteCall, WriteR
 /// Advice for the user if the outcome of a write is unknown.
 pub(super) const LOOK: &str = "read the key before you write again";
 
-/// Returns the value that an argument stands for. For `-`, that is all of standard input.
-pub(super) fn input(value: &OsStr) -> Result<Vec<u8>, Failure> {
-    if value != "-" {
-        return Ok(value.as_bytes().into());
-    }
+/// Reads all of standard input as a value.
+pub(super) fn input() -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     io::stdin().lock().take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > VALUE_BYTES_MAX {
@@ -41,7 +36,7 @@ pub(super) async fn run(
     acknowledged: Acknowledged,
     format: Format,
     out: &mut impl Write,
-) -> Result<(), Failure> {
+) -> Result<Written, Failure> {
     let call = call.acks(acknowledged.acks);
     let call = async {
         Ok(match condition.clone() {
@@ -61,7 +56,7 @@ pub(super) async fn run(
     }
     match missing(client, acknowledged.acks, &written).await {
         Some(asked) => Err(fewer_copies(&written, asked)),
-        None => printed,
+        None => printed.map(|()| written),
     }
 }
 

@@ -64,6 +64,12 @@ fn deadlines_conditions_counters_and_locks_print_what_their_transcripts_say() {
 }
 
 #[test]
+fn every_key_can_be_named_as_it_is_printed() {
+    let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
+    check("escapes", &servers(&cluster), &|_| String::new());
+}
+
+#[test]
 fn changes_of_shards_print_what_their_transcript_says() {
     let shards = [1, 2, 3].map(|shard| crate::shards::builder(1).shard(shard).start().unwrap());
     let [first, second, third] = &shards.each_ref().map(servers);

@@ -26,7 +26,7 @@ pub(in crate::cli) struct Conditions {
     if_revision: Option<Expected>,
     /// Only if the key has this value
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
-    if_value: Option<OsString>,
+    pub(super) if_value: Option<OsString>,
 }
 
 impl Conditions {

@@ -84,10 +84,10 @@ pub(in crate::cli) enum UsersChange {
 pub(in crate::cli) struct RightsArguments {
     /// Read the keys that begin with PREFIX; "" for all keys. Can be given several times
     #[arg(long, value_name = "PREFIX")]
-    read: Vec<OsString>,
+    pub(super) read: Vec<OsString>,
     /// Set and delete the keys that begin with PREFIX; "" for all keys. Can be given several times
     #[arg(long, value_name = "PREFIX")]
-    write: Vec<OsString>,
+    pub(super) write: Vec<OsString>,
     /// Do everything: read and write all keys, and change users, members, the quorum and the leader
     #[arg(long)]
     admin: bool,

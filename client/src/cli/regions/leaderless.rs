@@ -67,7 +67,7 @@ pub(in crate::cli) async fn run(
             acknowledged,
             progress: false,
         } if matches!((conditions.get(), acknowledged), (None, Acknowledged { acks: Acks::Quorum })) => {
-            (key, Some(write::input(value)?))
+            (key, Some(value.as_bytes()))
         }
         Command::Delete { key: Some(key), conditions, acknowledged, .. }
             if matches!((conditions.get(), acknowledged), (None, Acknowledged { acks: Acks::Quorum })) =>
@@ -83,8 +83,8 @@ pub(in crate::cli) async fn run(
     };
     let store = connect().await?;
     let stored = async {
-        Ok(match &value {
-            Some(value) => store.set(key.as_bytes(), &value[..]).await?,
+        Ok(match value {
+            Some(value) => store.set(key.as_bytes(), value).await?,
             None => store.delete(key.as_bytes()).await?,
         })
     };

@@ -1,0 +1,107 @@
+//! `--escaped`: arguments that name keys and values as they are printed.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+use super::{Arguments, Command, RegionsCommand, ShardsCommand, UsersChange};
+use crate::cli::exit::{Exit, Failure, say};
+use crate::cli::lines::{escape, unescaped};
+use crate::cli::write;
+
+pub(in crate::cli) const ESCAPES_HINT: &str =
+    "if the backslashes are escapes, as `scan` prints them, add --escaped";
+
+impl Arguments {
+    /// Replaces each key, prefix and value by the bytes that it stands for.
+    pub(in crate::cli) fn decode(&mut self) -> Result<(), Failure> {
+        let is_escaped = self.escaped;
+        let decode = |argument: &mut OsString| {
+            if is_escaped {
+                let wrong = |why| Failure::new(Exit::WrongUse, format!("--escaped: {why}"));
+                *argument = OsString::from_vec(decoded(argument.as_bytes()).map_err(wrong)?);
+            }
+            Ok::<_, Failure>(())
+        };
+        for key in self.command.keys() {
+            self.looks_escaped |=
+                !is_escaped && decoded(key.as_bytes()).is_ok_and(|its| its != key.as_bytes());
+            decode(key)?;
+        }
+        if let Command::Set { conditions, .. } | Command::Delete { conditions, .. } = &mut self.command {
+            conditions.if_value.iter_mut().try_for_each(decode)?;
+        }
+        if let Command::Set { value, .. } | Command::Cas { value, .. } = &mut self.command {
+            match value == "-" {
+                // The command may run twice, and standard input can be read only once.
+                true => *value = OsString::from_vec(write::input()?),
+                false => decode(value)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// For commands that succeed without finding a key, so that a missing `--escaped` would go unnoticed.
+    pub(in crate::cli) fn hint_if_none(&self, keys_found: u64) {
+        if self.looks_escaped && keys_found == 0 {
+            say(format_args!("no key was found; {ESCAPES_HINT}"));
+        }
+    }
+}
+
+impl Command {
+    /// The arguments that are keys or prefixes. All commands are named, so that a new one is not forgotten.
+    fn keys(&mut self) -> Vec<&mut OsString> {
+        match self {
+            Self::Set { key, .. }
+            | Self::Get { key, .. }
+            | Self::Ttl { key, .. }
+            | Self::Increment { key, .. }
+            | Self::Cas { key, .. }
+            | Self::Scan { prefix: key, .. }
+            | Self::Export { prefix: key, .. }
+            | Self::Shards { command: Some(ShardsCommand::Slot { key }) } => vec![key],
+            Self::Delete { key, prefix, .. } => key.iter_mut().chain(prefix).collect(),
+            Self::Watch(watch) => watch.key.iter_mut().chain([&mut watch.prefix]).collect(),
+            Self::Lock(lock) => vec![&mut lock.name],
+            Self::Regions {
+                command: Some(RegionsCommand::Add { prefix: key, .. } | RegionsCommand::Conflicts { key, .. }),
+            } => key.iter_mut().collect(),
+            Self::Users(users) => match &mut users.change {
+                Some(
+                    UsersChange::Add { rights, .. }
+                    | UsersChange::Allow { rights, .. }
+                    | UsersChange::Deny { rights, .. },
+                ) => rights.read.iter_mut().chain(&mut rights.write).collect(),
+                _ => Vec::new(),
+            },
+            Self::Import { .. }
+            | Self::Status { .. }
+            | Self::Admit { .. }
+            | Self::HandOver { .. }
+            | Self::Members(_)
+            | Self::Quorum { .. }
+            | Self::Shards { .. }
+            | Self::Regions { .. }
+            | Self::Redis(_)
+            | Self::Reference(_) => Vec::new(),
+        }
+    }
+}
+
+/// Also takes the escapes of Rust, with which `quorate-server dump` and the errors of tables show keys.
+fn decoded(text: &[u8]) -> Result<Vec<u8>, String> {
+    unescaped(text, |after, bytes| {
+        let (character, length) = match after {
+            [b'0', ..] => ('\0', 1),
+            [quote @ (b'"' | b'\''), ..] => (char::from(*quote), 1),
+            [b'u', b'{', rest @ ..] => {
+                let digits = rest.iter().position(|byte| *byte == b'}')?;
+                let number = u32::from_str_radix(str::from_utf8(&rest[..digits]).ok()?, 16).ok()?;
+                (char::from_u32(number)?, digits + 3)
+            }
+            _ => return escape(after, bytes),
+        };
+        bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
+        Some(length)
+    })
+}
