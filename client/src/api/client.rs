@@ -127,6 +127,13 @@ impl Client {
         self.leader_status(open_call.deadline, histograms).await
     }
 
+    /// Returns the id of the cluster and the client addresses of its nodes, as far as servers have told this client.
+    /// It knows neither before its first call.
+    pub fn known_nodes(&self) -> (Option<quorate_protocol::ClusterId>, Vec<(NodeId, String)>) {
+        let (cluster, nodes) = self.handle.shared.cluster();
+        (cluster, nodes.into_iter().map(|(node, address)| (node, address.to_string())).collect())
+    }
+
     /// Makes a replica a voting member again after its data directory was replaced. Waits until the replica
     /// has caught up, but no longer than the deadline.
     pub async fn admit(&self, node: NodeId) -> Result<Written, Error> {

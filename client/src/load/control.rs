@@ -12,6 +12,7 @@ pub struct Control(Arc<State>);
 #[derive(Debug, Default)]
 struct State {
     acknowledged: AtomicU64,
+    missed: AtomicU64,
     stop: AtomicBool,
     measuring_since: OnceLock<Instant>,
     /// The calls per second, as the bits of an `f64`.
@@ -36,6 +37,11 @@ impl Control {
     /// The number of acknowledged calls so far: writes and reads, warm-up included.
     pub fn acknowledged(&self) -> u64 {
         self.0.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// The number of reads so far that [found](super::Connection::find) no value, warm-up included.
+    pub fn missed(&self) -> u64 {
+        self.0.missed.load(Ordering::Relaxed)
     }
 
     /// Ends the load test early. No further calls are made. When the calls in flight have ended,
@@ -64,6 +70,10 @@ impl Control {
 
     pub(super) fn acknowledge(&self) {
         self.0.acknowledged.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn miss(&self) {
+        self.0.missed.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Stores when the measurement began. Only the first call of this function has an effect.

@@ -59,6 +59,26 @@ pub trait Connection {
     /// Reads `key`. Reading an absent key succeeds, too.
     fn read(&self, key: &[u8]) -> impl Future<Output = Result<(), CallError>>;
 
+    /// Like [`write`](Self::write), for a connection that measures times of its own. They count from `due`.
+    fn write_due(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        _due: Instant,
+    ) -> impl Future<Output = Result<Option<u64>, CallError>> {
+        self.write(key, value)
+    }
+
+    /// Like [`read`](Self::read), and says whether the key has a value. By default every key counts as found.
+    fn find(&self, key: &[u8]) -> impl Future<Output = Result<bool, CallError>> {
+        async { self.read(key).await.map(|()| true) }
+    }
+
+    /// Waits for what the calls of a load test have left running in the background.
+    fn finish(&self) -> impl Future<Output = ()> {
+        future::ready(())
+    }
+
     /// Makes the calls of a load test. `QuorateConnection` overrides this method with the same code, so that
     /// its load test is compiled and optimised in this crate and not in the caller's.
     #[doc(hidden)]
@@ -164,7 +184,7 @@ impl<C: Connection + 'static> LoadTest<'_, C> {
         beside.extend(
             pacer.clone().map(|pacer| spawn(&executor, Box::pin(async move { pacer.issue().await }))),
         );
-        let whole = run.clone();
+        let (whole, finished) = (run.clone(), callers.clone());
         // Wait for the end of the load test in a task of its own. As the executor's main future, this code
         // would be polled each time that any task wakes.
         let over = async move {
@@ -172,6 +192,9 @@ impl<C: Connection + 'static> LoadTest<'_, C> {
                 task.await;
             }
             whole.over().await;
+            for caller in finished {
+                caller.connection.finish().await;
+            }
             for task in beside {
                 task.cancel().await;
             }
@@ -180,7 +203,7 @@ impl<C: Connection + 'static> LoadTest<'_, C> {
         let next = callers.iter().map(|caller| caller.sequence.get()).max().unwrap_or_default();
         let run = Rc::into_inner(run).expect("every task has ended");
         let pacer = pacer.map(|pacer| Rc::into_inner(pacer).expect("every task has ended"));
-        run.report(pacer, next, workload.clients * workload.in_flight)
+        run.report(pacer, next)
     }
 }
 
@@ -221,8 +244,8 @@ struct Run {
     window: Window,
     /// When a task noticed that the load test was stopped early.
     stopped: Cell<Option<Instant>>,
-    /// The time that measured calls took after the end of the measurement, added up over all tasks.
-    overtime: Cell<Duration>,
+    /// When the last call was acknowledged.
+    answered: Cell<Instant>,
     tally: RefCell<Tally>,
 }
 
@@ -241,7 +264,7 @@ impl Run {
             start,
             window,
             stopped: Cell::new(None),
-            overtime: Cell::default(),
+            answered: Cell::new(start),
             tally,
         }
     }
@@ -281,19 +304,12 @@ impl Run {
         self.stopped.get().unwrap_or(self.window.end).min(self.window.end)
     }
 
-    /// Adds the part of a call's time that is after the end of the measurement to `overtime`.
-    fn count_overtime(&self, sent: Instant, ended: Instant) {
-        let overtime = ended.saturating_duration_since(self.measured_until().max(sent));
-        self.overtime.set(self.overtime.get() + overtime);
-    }
-
-    /// Creates the report. `next` is higher than all sequence numbers that clients have used. `callers` is
-    /// the number of tasks that made calls.
-    fn report(self, pacer: Option<Pacer>, next: u64, callers: u32) -> Report {
+    /// Creates the report. `next` is higher than all sequence numbers that clients have used.
+    fn report(self, pacer: Option<Pacer>, next: u64) -> Report {
         let (begin, ended) = (self.window.begin, self.measured_until());
         let left = pacer.map_or(0, |pacer| pacer.left(begin, ended));
         let elapsed = ended.saturating_duration_since(begin);
-        let taken = elapsed + self.overtime.get() / callers;
+        let taken = self.answered.get().saturating_duration_since(begin).max(elapsed);
         let mut report = self.tally.into_inner().report(elapsed, taken, left);
         report.record.end(next);
         report
@@ -325,17 +341,20 @@ async fn call<C: Connection>(caller: Rc<Caller<C>>, run: Rc<Run>, pacer: Option<
         run.tally.borrow_mut().begin(arrival, sent);
         let key = key(&run.prefix, content.number);
         let result = match content.kind {
-            Kind::Write(length) => caller.connection.write(&key, &value[..length]).await,
-            Kind::Read => caller.connection.read(&key).await.map(|()| None),
+            Kind::Write(length) => caller.connection.write_due(&key, &value[..length], intended).await,
+            Kind::Read => caller.connection.find(&key).await.map(|is_found| {
+                if !is_found {
+                    run.control.miss();
+                }
+                None
+            }),
         };
         let ended = Instant::now();
-        if intended >= run.window.begin {
-            run.count_overtime(sent, ended);
-        }
         let is_acknowledged = result.is_ok();
         run.tally.borrow_mut().end(&Call { id, content, intended, sent, ended }, result);
         free_since = Some(ended);
         if is_acknowledged {
+            run.answered.set(ended);
             run.control.acknowledge();
         } else if pacer.is_none() {
             Timer::after(FAILURE_PAUSE.mul_f64(0.5 + fastrand::f64())).await;

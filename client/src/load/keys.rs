@@ -1,4 +1,4 @@
-//! The keys of a load test. A key is a prefix and a number of 13 digits, so keys sort by their numbers.
+//! The keys of a load test. A key is a prefix and a number of 13 or more digits, so keys sort by their numbers.
 
 use std::fmt;
 use std::ops::Deref;
@@ -8,6 +8,9 @@ use thiserror::Error;
 /// The longest [`KeyPrefix`] in bytes.
 pub const KEY_PREFIX_BYTES_MAX: usize = 32;
 
+/// The longest [`Key`] in bytes.
+pub const KEY_BYTES_MAX: usize = 256;
+
 const DIGITS: usize = 13;
 
 /// The prefix of all keys of a load test. The default is [`KeyPrefix::DEFAULT`].
@@ -15,6 +18,8 @@ const DIGITS: usize = 13;
 pub struct KeyPrefix {
     bytes: [u8; KEY_PREFIX_BYTES_MAX],
     length: usize,
+    /// The number of digits that follow.
+    digits: usize,
 }
 
 /// The error for a key prefix that is empty, too long, or not entirely of visible ASCII characters.
@@ -27,7 +32,7 @@ impl KeyPrefix {
     pub const DEFAULT: Self = {
         let mut bytes = [0; KEY_PREFIX_BYTES_MAX];
         [bytes[0], bytes[1], bytes[2]] = *b"key";
-        Self { bytes, length: 3 }
+        Self { bytes, length: 3, digits: DIGITS }
     };
 
     /// Creates a prefix of 1 to [`KEY_PREFIX_BYTES_MAX`] visible ASCII characters.
@@ -38,7 +43,14 @@ impl KeyPrefix {
             return Err(InvalidPrefix(prefix.to_owned()));
         }
         bytes[..length].copy_from_slice(prefix.as_bytes());
-        Ok(Self { bytes, length })
+        Ok(Self { bytes, length, digits: DIGITS })
+    }
+
+    /// This prefix for keys of `bytes` bytes, whose numbers get more leading zeros. A key still has at least 13
+    /// digits, and at most [`KEY_BYTES_MAX`] bytes.
+    #[must_use]
+    pub fn for_keys_of(self, bytes: usize) -> Self {
+        Self { digits: bytes.min(KEY_BYTES_MAX).saturating_sub(self.length).max(DIGITS), ..self }
     }
 
     /// The bytes of the prefix.
@@ -68,7 +80,7 @@ impl fmt::Debug for KeyPrefix {
 /// A key of a load test. It dereferences to its bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    bytes: [u8; KEY_PREFIX_BYTES_MAX + DIGITS],
+    bytes: [u8; KEY_BYTES_MAX],
     length: usize,
 }
 
@@ -88,10 +100,10 @@ impl AsRef<[u8]> for Key {
 
 /// Returns the key with this number. If the number has more than 13 digits, only the last 13 are used.
 pub fn key(prefix: &KeyPrefix, mut number: u64) -> Key {
-    let length = prefix.length + DIGITS;
-    let mut bytes = [b'0'; KEY_PREFIX_BYTES_MAX + DIGITS];
+    let length = prefix.length + prefix.digits;
+    let mut bytes = [b'0'; KEY_BYTES_MAX];
     bytes[..prefix.length].copy_from_slice(prefix.as_bytes());
-    let mut digits = bytes[prefix.length..length].iter_mut().rev();
+    let mut digits = bytes[length - DIGITS..length].iter_mut().rev();
     while number > 0
         && let Some(digit) = digits.next()
     {
@@ -103,7 +115,8 @@ pub fn key(prefix: &KeyPrefix, mut number: u64) -> Key {
 
 /// Returns the number of a key, or `None` if it is not a key of the load test.
 pub fn key_number(prefix: &KeyPrefix, bytes: &[u8]) -> Option<u64> {
-    let digits = bytes.strip_prefix(prefix.as_bytes())?;
+    let digits =
+        bytes.strip_prefix(prefix.as_bytes())?.strip_prefix(&[b'0'; KEY_BYTES_MAX][DIGITS..prefix.digits])?;
     let decimal = digits.len() == DIGITS && digits.iter().all(u8::is_ascii_digit);
     decimal.then(|| digits.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0')))
 }
@@ -111,6 +124,15 @@ pub fn key_number(prefix: &KeyPrefix, bytes: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn longer_keys_keep_their_numbers() {
+        for (asked, bytes) in [(1, 16), (40, 40), (1_000, KEY_BYTES_MAX)] {
+            let prefix = KeyPrefix::DEFAULT.for_keys_of(asked);
+            let key = key(&prefix, 4_711);
+            assert_eq!((key.len(), key_number(&prefix, &key)), (bytes, Some(4_711)));
+        }
+    }
 
     #[test]
     fn keys_and_numbers_are_the_same() {

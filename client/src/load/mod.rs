@@ -54,7 +54,7 @@ mod workload;
 
 pub use control::{Control, Live};
 pub use generator::{Clients, Connection, Target, run};
-pub use keys::{InvalidPrefix, KEY_PREFIX_BYTES_MAX, Key, KeyPrefix, key, key_number};
+pub use keys::{InvalidPrefix, KEY_BYTES_MAX, KEY_PREFIX_BYTES_MAX, Key, KeyPrefix, key, key_number};
 pub use quorate::{QuorateConnection, QuorateTarget, Reads, TlsTarget};
 pub use record::{Record, Violation};
 pub use report::{

@@ -144,17 +144,35 @@ impl<F: Fn() -> Builder> Target for WithBuilder<F> {
     }
 }
 
+impl QuorateConnection {
+    /// The client that makes the writes, for a [`Connection`] that gives them options.
+    pub fn writer(&self) -> &Client {
+        &self.writer
+    }
+}
+
+impl CallError {
+    /// What is known about a write that has failed with this error.
+    pub fn of_write(error: &Error) -> Self {
+        failed(error, is_unknown(error))
+    }
+}
+
 impl Connection for QuorateConnection {
     async fn write(&self, key: &[u8], value: &[u8]) -> Result<Option<u64>, CallError> {
         match self.writer.set(key, value).await {
             Ok(written) => Ok(Some(written.revision())),
-            Err(error) => Err(failed(&error, is_unknown(&error))),
+            Err(error) => Err(CallError::of_write(&error)),
         }
     }
 
     async fn read(&self, key: &[u8]) -> Result<(), CallError> {
+        self.find(key).await.map(drop)
+    }
+
+    async fn find(&self, key: &[u8]) -> Result<bool, CallError> {
         match self.reader.get(key).await {
-            Ok(_) => Ok(()),
+            Ok(found) => Ok(found.value.is_some()),
             // A read that fails with `Error::Deadline` may have been sent. A write that fails with it was
             // never sent.
             Err(error) => Err(failed(&error, error == Error::Deadline || is_unknown(&error))),

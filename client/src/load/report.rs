@@ -33,9 +33,8 @@ pub const GAPS_MAX: usize = 10_000;
 pub struct Report {
     /// The length of the measurement. It is shorter than planned if the load test was stopped.
     pub elapsed: Duration,
-    /// The time in which the measured calls were made. This is `elapsed`, plus the average time that the
-    /// tasks still needed to end their last calls. These last calls are counted, so a rate computed from
-    /// `elapsed` alone would be too high.
+    /// The time in which the measured calls were made: `elapsed`, or the time until the last of them was
+    /// acknowledged, if that is longer. A rate computed from `elapsed` would be too high for a store that is behind.
     pub taken: Duration,
     /// The results of writes.
     pub writes: Calls,

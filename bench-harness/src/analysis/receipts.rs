@@ -1,0 +1,60 @@
+//! What each quorum would cost in a running cluster, from the receipts of the same writes.
+
+use super::answer::AnswerRow;
+use super::rows::Row;
+use super::waits;
+use crate::model::goal::LatencyGoal;
+use crate::model::report::{Distribution, Percentile, Run};
+use crate::model::units::rounded;
+
+/// The answer for each n.
+pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow> {
+    let answer = |quorum| {
+        let known =
+            |quorum, percentile| known_us(row, quorum, percentile).filter(|us| us.is_finite()).map(rounded);
+        let p50_us = known(quorum, Percentile::P50);
+        let is_sustained = |run: &&Run| {
+            run.keeps_up()
+                && waits::keep_up(quorum, run)
+                && latency_us(run, quorum, Percentile::P99).is_finite()
+        };
+        let sustained = row.runs.iter().all(is_sustained);
+        let goal_us = goal.and_then(|goal| row.median(|run| Some(latency_us(run, quorum, goal.percentile))));
+        AnswerRow {
+            writes_per_second: row
+                .median(|run| Some(run.writes.per_second))
+                .filter(|_| sustained || quorum == row.case.quorum),
+            p50_us,
+            p99_us: known(quorum, Percentile::P99),
+            adds_us: p50_us
+                .zip(known(quorum - 1, Percentile::P50))
+                .map(|(its, before)| rounded(its - before)),
+            sustained: Some(sustained),
+            keeps_goal: goal.zip(goal_us).map(|(goal, us)| sustained && goal.is_kept(us)),
+            ..AnswerRow::new(row.case, quorum, row.case.place.clone(), Some(row))
+        }
+    };
+    (1..=row.case.replicas).map(answer).collect()
+}
+
+/// The time to this number of copies. None if there were too few writes for the percentile.
+pub(crate) fn known_us(row: &Row<'_>, copies: u8, percentile: Percentile) -> Option<f64> {
+    row.median(|run| {
+        (run.due(&run.writes) >= percentile.values_needed()).then(|| latency_us(run, copies, percentile))
+    })
+}
+
+/// How many of the due writes did not get this number of copies within their deadline.
+pub(crate) fn missed(run: &Run, copies: u8) -> u64 {
+    run.due(&run.writes).saturating_sub(times(run, copies).map_or(0, |times| times.count))
+}
+
+/// A write that did not get these copies is infinitely slow.
+fn latency_us(run: &Run, copies: u8, percentile: Percentile) -> f64 {
+    times(run, copies)
+        .map_or(f64::INFINITY, |times| times.of_due(percentile, times.count, run.due(&run.writes)))
+}
+
+fn times(run: &Run, copies: u8) -> Option<&Distribution> {
+    run.receipts.iter().flatten().find(|its| its.copies == copies).map(|its| &its.latency_us)
+}

@@ -1,0 +1,106 @@
+//! The right to change the quorum of a running cluster, and the duty to restore it.
+//!
+//! Both are kept in the cluster, as a process can die or have a twin. A lock lets one harness at a time change n.
+//! A key without a TTL has the operator's n until that is restored. An n that the harness has not set itself
+//! is never overwritten.
+
+use anyhow::{Context, bail, ensure};
+use quorate_client::{Client, Error, LockGuard, Refusal};
+
+use super::PATIENCE;
+use crate::systems::quorate::nodes::Nodes;
+
+const LOCK: &str = "bench-quorum-lock";
+const ORIGINAL: &str = "bench-quorum";
+
+pub(super) struct Claim {
+    /// None if the cluster is too old for locks. The key with the original n then keeps other harnesses out.
+    lock: Option<LockGuard>,
+    original: u8,
+    /// The revision of that key.
+    revision: u64,
+}
+
+impl Claim {
+    pub(super) async fn take(nodes: &Nodes) -> anyhow::Result<Self> {
+        const TAKEN: &str = "another harness changes the quorum of this cluster: wait until it has ended";
+        let client = nodes.client.with_deadline(PATIENCE);
+        let lock = match client.lock(LOCK).try_once().await {
+            Err(Error::Refused(Refusal::Unsupported(_))) => None,
+            locked => Some(locked?.ok().context(TAKEN)?),
+        };
+        let noted = async {
+            let original = quorum(nodes).await?;
+            ensure!(nodes.quorum == Some(original), "n has just been changed: run the harness again");
+            if let Some(advice) = left_behind(&client, original).await? {
+                bail!(advice);
+            }
+            let note = client.set(ORIGINAL, original.to_string());
+            let written = match lock {
+                Some(_) => note.await?,
+                None => note
+                    .if_absent()
+                    .await?
+                    .ok()
+                    .with_context(|| format!("{TAKEN}, or run 'quorate delete {ORIGINAL}'"))?,
+            };
+            Ok((original, written.revision()))
+        };
+        match noted.await {
+            Ok((original, revision)) => Ok(Self { lock, original, revision }),
+            Err(error) => {
+                release(lock).await;
+                Err(error)
+            }
+        }
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.lock.as_ref().is_none_or(LockGuard::is_held)
+    }
+
+    /// Gives the cluster its original n. Fails, and leaves n as it is, if somebody else has chosen a third one.
+    pub(super) async fn restore(&self, nodes: &mut Nodes) -> anyhow::Result<()> {
+        let original = self.original;
+        let advice =
+            || format!("the cluster may have another quorum than before: run 'quorate quorum {original}'");
+        let now = quorum(nodes).await.with_context(advice)?;
+        let is_ours = nodes.quorum.is_none_or(|set| set == now);
+        if is_ours {
+            nodes.set_quorum(original).await.with_context(advice)?;
+        }
+        // If this fails, the next harness finds that the key has the cluster's n, or asks the operator.
+        let _ = nodes.client.with_deadline(PATIENCE).delete(ORIGINAL).if_revision(self.revision).await;
+        ensure!(
+            is_ours || now == original,
+            "n stays at {now}, which the harness has not set. Before its run, n was {original}"
+        );
+        Ok(())
+    }
+
+    pub(super) async fn release(self) {
+        release(self.lock).await;
+    }
+}
+
+async fn release(lock: Option<LockGuard>) {
+    if let Some(lock) = lock {
+        let _ = lock.release().await; // It expires otherwise.
+    }
+}
+
+async fn quorum(nodes: &Nodes) -> anyhow::Result<u8> {
+    Ok(nodes.leader_status(PATIENCE).await.context("no leader answers")?.view().quorums.quorum())
+}
+
+/// What to do if a harness has set n to `now`, and has not restored it.
+pub async fn left_behind(client: &Client, now: u8) -> Result<Option<String>, Error> {
+    let noted = client.get(ORIGINAL).await?.value;
+    let original = noted.and_then(|noted| str::from_utf8(&noted.value).ok()?.parse::<u8>().ok());
+    Ok(original.filter(|original| *original != now).map(|original| {
+        format!(
+            "n is {now}, and was {original} before a harness changed it. If that one no longer runs, restore n with \
+             'quorate quorum {original}', or keep it with 'quorate delete {ORIGINAL}'"
+        )
+    }))
+}

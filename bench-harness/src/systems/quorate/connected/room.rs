@@ -1,0 +1,79 @@
+//! Checks that a running cluster has the memory and the connections for a load, with some left for its other clients.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use quorate_protocol::handshake::HelloRefusal;
+use smol::LocalExecutor;
+
+use super::{ClusterInfo, PATIENCE};
+use crate::model::plan::{Case, ReadFrom};
+use crate::model::units::{counted, show_bytes};
+
+/// Connections besides those of the load: up to six with which the harness observes a node, and two for others.
+const CONNECTIONS_SPARE: u32 = 8;
+
+/// How many connections are opened at once.
+const WAVE: u32 = 32;
+
+/// A client that is refused tries again until its deadline, and so long the node has no room for other new clients.
+/// That deadline is this time, plus a multiple of what the first connection took.
+const REFUSED_TIME: Duration = Duration::from_millis(300);
+
+pub(super) async fn check(found: &ClusterInfo, case: &Case) -> anyhow::Result<()> {
+    let needed = case.store_bytes();
+    for (node, status) in &found.statuses {
+        let free = status.view().memory_bytes_max.saturating_sub(status.view().memory_bytes);
+        ensure!(
+            needed <= free / 2,
+            "the keys of this load need up to {}, and node {node} has {} of free memory, of which the harness takes \
+             at most half: choose fewer --keys, or a smaller --value-size",
+            show_bytes(needed),
+            show_bytes(free)
+        );
+    }
+    let reads_elsewhere = case.load.reads > 0.0 && case.load.read_from != ReadFrom::Leader;
+    for node in found.members.ids().filter(|node| *node == found.leader || reads_elsewhere) {
+        let executor = LocalExecutor::new();
+        executor.run(connect(found, node, case.load.clients + CONNECTIONS_SPARE, &executor)).await?;
+    }
+    Ok(())
+}
+
+/// A node does not tell its limit, so this opens the connections. They end with the `executor`.
+async fn connect(
+    found: &ClusterInfo,
+    node: u8,
+    needed: u32,
+    executor: &LocalExecutor<'_>,
+) -> anyhow::Result<()> {
+    let mut clients = Vec::new();
+    let mut open = |deadline| {
+        let (client, driver) =
+            found.members.builder([found.members.address(node)]).deadline(deadline).build()?;
+        executor.spawn(driver).detach();
+        clients.push(client.clone());
+        anyhow::Ok(executor.spawn(async move { client.ping().await }))
+    };
+    let began = Instant::now();
+    open(PATIENCE)?.await?;
+    let deadline = REFUSED_TIME + 4 * began.elapsed();
+    for opened in (1..needed).step_by(WAVE as usize) {
+        let wave: anyhow::Result<Vec<_>> =
+            (opened..needed.min(opened + WAVE)).map(|_| open(deadline)).collect();
+        for ping in wave? {
+            if ping.await.is_err_and(|error| is_for_connections(&error)) {
+                bail!(
+                    "node {node} has no room for {}: choose fewer --clients, or restart it with a larger --connections",
+                    counted(needed.into(), "more connection")
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether a call has failed because a node has too many connections.
+pub(super) fn is_for_connections(error: &quorate_client::Error) -> bool {
+    error.to_string().contains(&HelloRefusal::TooManyConnections.to_string())
+}

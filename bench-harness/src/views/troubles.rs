@@ -1,0 +1,146 @@
+//! What went wrong with the measured system. A report says this before any figure.
+//!
+//! Each kind of trouble gets one sentence, about the first case that has it.
+
+use crate::analysis::rows::{Row, rows};
+use crate::analysis::waits::Wait;
+use crate::model::plan::{Arrivals, System};
+use crate::model::report::{Growth, Report, Run};
+use crate::model::units::{count, counted, named_nodes, show_count, show_us, us};
+
+/// A time without acknowledgements is a stall if it lasts this many microseconds, and this many times as long as
+/// the quickest call.
+const STALL_MIN_US: f64 = 500_000.0;
+const STALL_FACTOR: f64 = 4.0;
+
+/// The worst comes first.
+const KINDS: [fn(&Run) -> Option<String>; 8] =
+    [lost, call_backlog, follower_backlog, failed, unchecked, stall, new_leader, missed];
+
+/// The troubles of all runs.
+pub fn troubles(report: &Report) -> Vec<String> {
+    let mut rows = rows(report);
+    rows.sort_by_key(|row| row.case_number);
+    let is_judged = |row: &Row<'_>| match (&report.goal, row.case.load.arrivals) {
+        _ if row.runs.iter().any(|run| run.has_lost()) => true,
+        // A search overloads its cluster on purpose, and the cut of a style makes calls fail.
+        (Some(goal), Arrivals::Open { per_second, .. }) => {
+            goal.per_second.is_none_or(|found| found == per_second)
+        }
+        _ => !matches!(row.case.system, System::Style(_)) || row.case.faults.is_empty(),
+    };
+    let of_kind = |kind: fn(&Run) -> Option<String>| {
+        let of_row = |row: &Row<'_>| Some((row.name.clone(), row.runs.iter().find_map(|run| kind(run))?));
+        let mut found = rows.iter().filter(|row| is_judged(row)).filter_map(of_row);
+        let (name, trouble) = found.next()?;
+        Some(match found.count() {
+            _ if rows.len() == 1 => format!("{trouble}."),
+            0 => format!("{trouble} [{name}]."),
+            more => format!("{trouble} [{name}; and {}].", counted(more as u64, "more case")),
+        })
+    };
+    KINDS.into_iter().filter_map(of_kind).collect()
+}
+
+/// The troubles of one run that its figures do not show.
+pub(super) fn of_run(run: &Run) -> impl Iterator<Item = String> {
+    [call_backlog, follower_backlog, unchecked, stall, missed].into_iter().filter_map(|kind| kind(run))
+}
+
+/// A replica with the stage that takes longest there.
+pub(super) fn waited(wait: &Wait<'_>) -> String {
+    let silent = if wait.follower.is_some_and(|its| its.down) { "down" } else { "silent" };
+    format!("node {} ({})", wait.node, wait.stage.map_or(silent, |stage| stage.name()))
+}
+
+fn lost(run: &Run) -> Option<String> {
+    run.has_lost().then(|| {
+        "ACKNOWLEDGED WRITES WERE LOST, OR REPLICAS DIFFER: do not rely on the other results".to_owned()
+    })
+}
+
+fn call_backlog(run: &Run) -> Option<String> {
+    let (Some(growth), Arrivals::Open { per_second, .. }) = (run.call_backlog(), run.case.load.arrivals)
+    else {
+        return None;
+    };
+    let [due, done] =
+        [per_second, run.all_calls().map(|calls| calls.per_second).sum()].map(|rate| count(Some(rate)));
+    let wait =
+        Wait::at(run.case.quorum, run).filter(|_| run.writes.acknowledged > 0 && run.case.capacity.is_none());
+    let (who, cause) = match run.queues_in_cluster() {
+        true => ("the cluster".to_owned(), wait.map(|wait| format!(". Writes wait for {}", waited(&wait)))),
+        false if run.generator.waited_for_slot > run.generator.late => {
+            (format!("with {} in flight, the load", counted(run.case.load.unanswered_max(), "call")), None)
+        }
+        false => ("the load generator".to_owned(), None),
+    };
+    Some(format!(
+        "A backlog grows: {who} cannot sustain {due} calls/s. It reached {done}, and the median latency {}{}",
+        rose(growth),
+        cause.unwrap_or_default()
+    ))
+}
+
+fn follower_backlog(run: &Run) -> Option<String> {
+    let behind = run.followers.iter().filter_map(|follower| Some((follower, run.backlog_of(follower)?)));
+    let (follower, growth) = behind
+        .max_by(|one, other| one.1.to_us.total_cmp(&other.1.to_us))
+        .filter(|_| run.call_backlog().is_none())?;
+    Some(format!(
+        "A backlog grows: {} cannot sustain {} writes/s. Its lag {}, and it lacked {} at the end",
+        waited(&Wait::of(follower)),
+        count(Some(run.writes.per_second)),
+        rose(growth),
+        counted(follower.samples.last()?.entries, "write")
+    ))
+}
+
+fn rose(Growth { from_us, to_us }: Growth) -> String {
+    format!("rose from {} to {}", us(Some(from_us)), us(Some(to_us)))
+}
+
+fn failed(run: &Run) -> Option<String> {
+    let why = run.main_failure().map(|why| format!(". The main reason: {why}")).unwrap_or_default();
+    let [failed, due] = [run.failed(), run.generator.scheduled].map(show_count);
+    // The calls that a fault costs are its result, unless they spoil the other figures.
+    let is_trouble =
+        run.has_many_failures() || (run.failed() > 0 && run.case.faults.is_empty() && !run.interrupted);
+    is_trouble.then(|| format!("{failed} of {due} due calls were not acknowledged{why}"))
+}
+
+fn unchecked(run: &Run) -> Option<String> {
+    let System::Connected(_) = run.case.system else { return None };
+    let down: Vec<_> = run.followers.iter().filter(|its| its.down).map(|its| its.node).collect();
+    let unchecked = run.verified.as_ref().map_or(&[][..], |its| &its.unchecked);
+    let others: Vec<_> = unchecked.iter().copied().filter(|node| !down.contains(node)).collect();
+    let members = (run.followers.len() + 1).max(run.case.replicas.into());
+    let checked = run.verified.as_ref().map_or(0, |_| members.saturating_sub(unchecked.len()));
+    let said = |nodes: &[u8], what| match nodes {
+        [] => String::new(),
+        [_] => format!("; {} is {what}", named_nodes(nodes)),
+        _ => format!("; {} are {what}", named_nodes(nodes)),
+    };
+    let why = said(&down, "down") + &said(&others, "far behind, or out of the harness's reach");
+    (!why.is_empty() || (run.verified.is_none() && !run.interrupted))
+        .then(|| format!("{checked} of {members} replicas were checked{why}"))
+}
+
+fn stall(run: &Run) -> Option<String> {
+    let least_us = STALL_MIN_US.max(STALL_FACTOR * run.calls().service_us.min);
+    let stall_us = run.stall_max_us.filter(|us| *us as f64 >= least_us && run.case.faults.is_empty())?;
+    let is_hidden = run.case.load.arrivals == Arrivals::Closed;
+    let advice = if is_hidden { ". Percentiles show that only with --rate" } else { "" };
+    Some(format!("The cluster paused: it acknowledged nothing for {}{advice}", show_us(stall_us)))
+}
+
+fn new_leader(run: &Run) -> Option<String> {
+    let seen = run.leaders.last().filter(|_| run.case.faults.is_empty())?;
+    Some(format!("An election after {:.1} s made node {} the leader", seen.t_s, seen.node))
+}
+
+fn missed(run: &Run) -> Option<String> {
+    let [missed, reads] =
+        [run.reads_missed.filter(|reads| *reads > 0)?, run.reads.as_ref()?.acknowledged].map(show_count);
+    Some(format!("{missed} of {reads} reads found no value"))
+}
