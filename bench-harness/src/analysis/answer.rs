@@ -9,12 +9,16 @@
 //!
 //! The [`rows`] are for programs, and have only this build of Quorate. The [`groups`] are for people.
 
-use quorate_protocol::Durability;
+use quorate_protocol::{Durability, Quorums};
 use serde::Serialize;
 
 use super::names::settings_of;
+use super::question::Question;
+use super::receipts;
 use super::rows::{Row, rows as cases};
+use super::waits::{self, Stage, Wait};
 use crate::model::figures::{LAG_P99, WRITE_P50, WRITE_P99, WRITES_PER_S};
+use crate::model::goal::LatencyGoal;
 use crate::model::plan::{Arrivals, Case, System, durability_text};
 use crate::model::report::{FaultEffect, Report, Run};
 use crate::model::statistics::median;
@@ -23,9 +27,6 @@ use crate::model::units::rounded;
 /// The report compares all quorums under one load. If several numbers of clients were measured, the report
 /// picks the load whose number of calls in flight is nearest to this number.
 const USUAL_CALLS: u64 = 64;
-
-/// A cluster keeps up with a given rate of calls if it acknowledges at least this fraction of them.
-const KEPT_UP: f64 = 0.98;
 
 /// What one quorum costs and survives: a row of the report's summary table.
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -70,6 +71,76 @@ pub(crate) struct AnswerRow {
     pub(crate) adds_low_us: Option<f64>,
     /// The upper end of that interval.
     pub(crate) adds_high_us: Option<f64>,
+    /// Whether this quorum could go on under the load. None if the load had faults.
+    pub(crate) sustained: Option<bool>,
+    /// Whether it sustains the load, and keeps the goal of the plan. None without a goal.
+    pub(crate) keeps_goal: Option<bool>,
+    /// Whether this is the quorum to take in its section.
+    pub(crate) recommended: bool,
+    /// The node that led.
+    pub(crate) leader: Option<u8>,
+    /// The node whose copy completes the quorum.
+    pub(crate) waits_for_node: Option<u8>,
+    /// The longest part of that node's lag.
+    pub(crate) waits_for_stage: Option<Stage>,
+    /// Number of voting members that were down, but not by a fault of the harness.
+    pub(crate) nodes_down: u8,
+}
+
+impl AnswerRow {
+    /// What a quorum survives with these settings, and whom it waits for in the runs of `row`.
+    pub(super) fn new(settings: &Case, quorum: u8, section: String, row: Option<&Row<'_>>) -> Self {
+        let run = row.filter(|row| row.case.faults.is_empty()).map(Row::typical);
+        let wait = run.and_then(|run| Wait::at(quorum, run));
+        let followers = run.iter().flat_map(|run| &run.followers);
+        // The remaining nodes must be enough to hold a write and to elect a leader. No node replaces a configured one.
+        let node_losses = match (Quorums::new(settings.replicas, quorum), settings.leadership.leader) {
+            (Ok(quorums), None) => quorums.replicas() - quorum.max(quorums.election_quorum()),
+            _ => 0,
+        };
+        Self {
+            replicas: settings.replicas,
+            quorum,
+            durability: settings.durability,
+            section,
+            lag_p99_us: row.and_then(|row| row.figure(&LAG_P99)).map(rounded),
+            node_losses,
+            disk_losses: quorum.saturating_sub(1),
+            leader: run.and_then(|run| Some(run.leader().filter(|_| settings.shards.is_none())?.node)),
+            waits_for_node: wait.map(|wait| wait.node),
+            waits_for_stage: wait.and_then(|wait| wait.stage),
+            nodes_down: followers.filter(|follower| follower.down && !follower.learner).count() as u8,
+            writes_per_second: None,
+            p50_us: None,
+            p99_us: None,
+            highest_per_second: None,
+            writes_stopped_s: None,
+            writes_went_on: None,
+            until_back: None,
+            adds_us: None,
+            adds_low_us: None,
+            adds_high_us: None,
+            sustained: None,
+            keeps_goal: None,
+            recommended: false,
+        }
+    }
+
+    /// Whether nothing that was measured speaks against this quorum.
+    pub(crate) fn fits(&self) -> bool {
+        self.sustained != Some(false) && self.keeps_goal != Some(false)
+    }
+
+    /// Orders quorums by how much they survive: first failed nodes, and then the loss of one disk or follower. Further
+    /// copies cost time, so they count as a gain only if a goal allows for them.
+    pub(crate) fn merit(&self) -> (u8, bool, i16) {
+        let copies = i16::from(self.quorum);
+        (
+            self.node_losses,
+            (2..self.replicas).contains(&self.quorum),
+            if self.keeps_goal.is_some() { copies } else { -copies },
+        )
+    }
 }
 
 /// Cases that are compared with each other: a section of the summary table.
@@ -98,13 +169,17 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
     rows.sort_by_key(|row| row.case_number);
     for row in rows {
         let found = quorums.iter().find(|quorum| quorum.settings == without_load(row.case)).zip(usual);
-        let kind = |case: &Case| (saturates(case), case.faults.is_empty());
+        let kind = |case: &Case| (case.load.saturates(), case.faults.is_empty());
         if found
             .is_some_and(|(its, usual)| kind(row.case) != kind(usual) && its.with_usual_load(usual).is_some())
         {
             continue;
         }
-        let line = Line { name: String::new(), answer: found.map(|(its, usual)| its.answer(usual)), row };
+        let line = Line {
+            name: String::new(),
+            answer: found.map(|(its, usual)| its.answer(usual, report.plan.slo)),
+            row,
+        };
         match groups.iter_mut().find(|group| group[0].row.case.is_compared_with(line.row.case)) {
             Some(group) => group.push(line),
             None => groups.push(vec![line]),
@@ -141,7 +216,20 @@ impl<'a> Group<'a> {
 pub(crate) fn rows(report: &Report) -> Vec<AnswerRow> {
     let quorums = quorums(report);
     let Some(usual) = usual(report, &quorums) else { return Vec::new() };
-    quorums.iter().map(|quorum| quorum.answer(usual)).collect()
+    let mut rows: Vec<_> = match Question::of(report) {
+        Question::Receipts => {
+            cases(report).iter().flat_map(|row| receipts::answers(row, report.plan.slo)).collect()
+        }
+        _ => quorums.iter().map(|quorum| quorum.answer(usual, report.plan.slo)).collect(),
+    };
+    for section in
+        rows.chunk_by_mut(|one, next| one.section == next.section).filter(|section| section.len() > 1)
+    {
+        if let Some(best) = section.iter_mut().filter(|row| row.fits()).max_by_key(|row| row.merit()) {
+            best.recommended = true;
+        }
+    }
+    rows
 }
 
 /// A quorum with all cases in which it was measured.
@@ -194,22 +282,12 @@ fn usual<'a>(report: &Report, quorums: &[Quorum<'a>]) -> Option<&'a Case> {
     let found = report.goal.as_ref().and_then(|goal| goal.per_second).unwrap_or(0.0);
     let rank = |case: &&Case| {
         let (is_open, distance) = match case.load.arrivals {
-            Arrivals::Closed => (false, unanswered(case).abs_diff(USUAL_CALLS)),
+            Arrivals::Closed => (false, case.load.unanswered_max().abs_diff(USUAL_CALLS)),
             Arrivals::Open { per_second, .. } => (true, (per_second - found).abs() as u64),
         };
-        (!case.faults.is_empty(), saturates(case), is_open, distance)
+        (!case.faults.is_empty(), case.load.saturates(), is_open, distance)
     };
     quorums.iter().flat_map(|quorum| &quorum.rows).map(|row| row.case).min_by_key(rank)
-}
-
-/// Whether the clients send several calls each as fast as they are answered, as for the highest rate.
-fn saturates(case: &Case) -> bool {
-    case.load.arrivals == Arrivals::Closed && case.load.in_flight > 1
-}
-
-/// Highest number of unanswered calls of all clients together.
-fn unanswered(case: &Case) -> u64 {
-    u64::from(case.load.clients) * u64::from(case.load.in_flight)
 }
 
 /// Whether two cases have the same amount of load and the same faults.
@@ -225,30 +303,32 @@ impl<'a> Quorum<'a> {
         self.rows.iter().find(|row| is_same_load(row.case, usual))
     }
 
-    fn answer(&self, usual: &Case) -> AnswerRow {
-        let Case { replicas, quorum, durability, .. } = self.settings;
-        let row = self.with_usual_load(usual);
+    fn answer(&self, usual: &Case, goal: Option<LatencyGoal>) -> AnswerRow {
+        let (quorum, row) = (self.settings.quorum, self.with_usual_load(usual));
+        let base = AnswerRow::new(&self.settings, quorum, self.section.clone(), row);
+        let healthy = row.filter(|row| row.case.faults.is_empty());
+        let sustained =
+            healthy.map(|row| row.runs.iter().all(|run| run.keeps_up() && waits::keep_up(quorum, run)));
+        let goal_us =
+            goal.and_then(|goal| row?.median(|run| Some(run.latency_of_due(&run.writes, goal.percentile))));
         let stops: Vec<_> = self.rows.iter().flat_map(|row| &row.runs).flat_map(|run| stops(run)).collect();
         let figure = |figure| row?.figure(figure).map(rounded);
         let added = row.and_then(|row| row.cost).map(|cost| cost.p50_us.added);
         AnswerRow {
-            replicas,
-            quorum,
-            durability,
-            section: self.section.clone(),
             writes_per_second: figure(&WRITES_PER_S),
             p50_us: figure(&WRITE_P50),
             p99_us: figure(&WRITE_P99),
             highest_per_second: self.highest(usual).and_then(|row| row.figure(&WRITES_PER_S)).map(rounded),
-            lag_p99_us: figure(&LAG_P99),
+
             writes_stopped_s: median(&stops.iter().map(|stop| stop.seconds).collect::<Vec<_>>()).map(rounded),
             writes_went_on: (!stops.is_empty()).then(|| stops.iter().all(|stop| stop.has_ended)),
-            node_losses: self.node_losses(),
-            disk_losses: quorum.saturating_sub(1),
-            until_back: (!stops.is_empty()).then(|| self.node_losses() == 0),
+            until_back: (!stops.is_empty()).then_some(base.node_losses == 0),
             adds_us: added.map(|added| added.amount),
             adds_low_us: added.map(|added| added.low),
             adds_high_us: added.map(|added| added.high),
+            sustained,
+            keeps_goal: goal.zip(goal_us).map(|(goal, us)| sustained != Some(false) && goal.is_kept(us)),
+            ..base
         }
     }
 
@@ -257,25 +337,15 @@ impl<'a> Quorum<'a> {
     fn highest(&self, usual: &Case) -> Option<&Row<'a>> {
         let rows = || self.rows.iter().filter(|row| row.case.faults.is_empty());
         let asks_for_more = |row: &Row<'_>| match row.case.load.arrivals {
-            Arrivals::Closed => unanswered(row.case) > unanswered(usual),
-            // Calls are due at random times, so their number differs from the given rate by chance.
+            Arrivals::Closed => row.case.load.unanswered_max() > usual.load.unanswered_max(),
+            // Calls that waited for a free client, or for a late generator, show no limit of the cluster.
             Arrivals::Open { .. } => {
-                row.median(|run| Some(run.share_answered())).is_some_and(|share| share < KEPT_UP)
+                row.typical().call_backlog().is_some() && row.typical().queues_in_cluster()
             }
         };
         let rate = |row: &Row<'_>| row.figure(&WRITES_PER_S).unwrap_or(0.0);
         let highest = || rows().max_by(|one, other| rate(one).total_cmp(&rate(other)));
         rows().any(asks_for_more).then(highest).flatten()
-    }
-
-    /// Number of nodes whose failure does not stop writes, whichever nodes they are. The remaining nodes must
-    /// be enough to hold a write and to elect a leader. If `--leader` fixes the leader, the number is 0, as
-    /// no other node can replace it.
-    fn node_losses(&self) -> u8 {
-        match (self.settings.quorums(), self.settings.leadership.leader) {
-            (Ok(quorums), None) => quorums.replicas() - quorums.quorum().max(quorums.election_quorum()),
-            _ => 0,
-        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! What a case costs, compared with its baseline: the difference between measurements that were made side by
 //! side.
 //!
-//! A pair consists of the turns that the two cases had in one round. If they did not take turns, it consists
-//! of their runs in one repeat.
+//! For the latency, a pair consists of the slices that the two cases had in one round, or without slices of their
+//! runs in one repeat. For the rate, unbroken runs come first.
 
 use serde::Serialize;
 
@@ -13,10 +13,10 @@ use crate::model::report::{Percentile, Report, Run, Turn};
 use crate::model::statistics::{Estimate, median};
 use crate::model::units::{percent, rounded};
 
-/// Two clusters can differ by chance for as long as they run, for example in where their files lie. Turns
+/// Two clusters can differ by chance for as long as they run, for example in where their files lie. Slices
 /// cannot tell that from a real difference, but new clusters can. So from this many repeats on, each repeat
 /// counts as one pair, unless both cases ran on the same cluster.
-const REPEATS_MIN: usize = 5;
+pub(crate) const REPEATS_MIN: usize = 5;
 
 /// The differences between a case and its baseline.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
@@ -44,18 +44,17 @@ pub(crate) struct Difference {
 
 impl Cost {
     /// None if there are too few pairs.
-    pub(super) fn of(row: &Row<'_>, baseline: &Row<'_>, plan: &Plan) -> Option<Self> {
-        let of_repeat = |run: &&Run| {
-            Some((turns(run), turns(baseline.runs.iter().find(|its| its.repeat == run.repeat)?)))
-        };
+    pub(super) fn of<'a>(row: &Row<'a>, baseline: &Row<'a>, plan: &Plan) -> Option<Self> {
+        let of_repeat =
+            |run: &&'a Run| Some([*run, *baseline.runs.iter().find(|its| its.repeat == run.repeat)?]);
         let repeats: Vec<_> = row.runs.iter().filter_map(of_repeat).collect();
         let by_repeat = repeats.len() >= REPEATS_MIN && !row.case.shares_cluster_with(baseline.case);
         let alpha = plan.alpha(&plan.cases[row.case_number]);
-        let difference = |figure: fn(&Turn) -> Option<f64>| {
+        let difference = |parts: fn(&Run) -> Vec<Turn>, figure: fn(&Turn) -> Option<f64>| {
             let (mut differences, mut bases) = (Vec::new(), Vec::new());
-            for (turns, others) in &repeats {
+            for [turns, others] in repeats.iter().map(|runs| runs.map(parts)) {
                 let pairs =
-                    turns.iter().zip(others).filter_map(|(its, other)| figure(its).zip(figure(other)));
+                    turns.iter().zip(&others).filter_map(|(its, other)| figure(its).zip(figure(other)));
                 let (more, their_bases): (Vec<_>, Vec<_>) =
                     pairs.map(|(its, base)| (its - base, base)).unzip();
                 differences.extend(if by_repeat { Vec::from_iter(median(&more)) } else { more });
@@ -67,8 +66,10 @@ impl Cost {
         Some(Self {
             case_number: row.case_number,
             baseline: baseline.case_number,
-            p50_us: difference(|turn| turn.p50_us)?,
-            per_second: difference(|turn| Some(turn.per_second))?,
+            p50_us: difference(turns, |turn| turn.p50_us)?,
+            per_second: [whole, turns]
+                .into_iter()
+                .find_map(|parts| difference(parts, |turn| Some(turn.per_second)))?,
         })
     }
 }
@@ -95,17 +96,15 @@ pub(crate) fn check(report: &Report, tolerance: f64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The turns of a run. One that was measured in one piece is a single turn.
-fn turns(run: &Run) -> Vec<Turn> {
+/// The slices of a run, or the whole run if it has none.
+pub(super) fn turns(run: &Run) -> Vec<Turn> {
+    if run.turns.is_empty() { whole(run) } else { run.turns.clone() }
+}
+
+fn whole(run: &Run) -> Vec<Turn> {
     let calls = run.calls();
-    match run.turns.is_empty() {
-        true => vec![Turn {
-            per_second: calls.per_second,
-            p50_us: calls.latency_us.known(Percentile::P50),
-            p99_us: None,
-        }],
-        false => run.turns.clone(),
-    }
+    let [p50_us, p99_us] = [Percentile::P50, Percentile::P99].map(|at| calls.latency_us.known(at));
+    vec![Turn { per_second: calls.per_second, p50_us, p99_us }]
 }
 
 #[cfg(test)]

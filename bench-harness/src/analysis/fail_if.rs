@@ -5,6 +5,8 @@
 //! exceptions, in which a median would hide one bad run. Failed calls are added up over all repeats. And if
 //! writes never resumed after a fault in one run, the case exceeds every limit on the time without writes.
 //!
+//! Percentiles are those of all calls that were due. One that failed, or was never sent, is infinitely slow.
+//!
 //! A search for the highest rate (--slo) also tries rates that are too high. So only the rate that the search
 //! finds is checked.
 
@@ -14,7 +16,7 @@ use std::str::FromStr;
 use crate::model::failure::Failure;
 use crate::model::figures::{self, Figure, Unit};
 use crate::model::plan::{Arrivals, Case};
-use crate::model::report::{Percentile, Report};
+use crate::model::report::{Follower, Percentile, Report, Run};
 use crate::model::units::{listed, parse_duration};
 
 /// A condition under which a measurement counts as failed.
@@ -40,7 +42,7 @@ const FEW_READS: &str = "too few reads were made: choose --reads, or a longer --
 const NO_RUN: &str = "no run of it is complete: measure again";
 
 /// The figures that conditions can limit: the name, the figure, and why a run may not have measured it.
-const NAMED: [Named; 13] = [
+const NAMED: [Named; 15] = [
     ("p50", &figures::WRITE_P50, FEW_WRITES),
     ("p90", &figures::WRITE_P90, FEW_WRITES),
     ("p99", &figures::WRITE_P99, FEW_WRITES),
@@ -48,12 +50,14 @@ const NAMED: [Named; 13] = [
     ("max", &figures::WRITE_MAX, FEW_WRITES),
     ("read-p50", &figures::READ_P50, FEW_READS),
     ("read-p99", &figures::READ_P99, FEW_READS),
-    ("lag", &figures::LAG_P99, "a follower acknowledged nothing, or the cluster has no follower"),
+    ("lag", &figures::LAG_P99, "nothing was written, or no follower was measured"),
     ("stopped", &figures::STOPPED, "no fault was injected: choose --scenario leader-kill or a --fault"),
     ("writes/s", &figures::WRITES_PER_S, NO_RUN),
     ("reads/s", &figures::READS_PER_S, FEW_READS),
     ("refused", &figures::REFUSED, NO_RUN),
     ("unknown", &figures::UNKNOWN, NO_RUN),
+    ("unsent", &figures::UNSENT, NO_RUN),
+    ("failed", &figures::FAILED, NO_RUN),
 ];
 
 type Named = (&'static str, &'static Figure, &'static str);
@@ -77,29 +81,57 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
                 continue;
             }
             // In a place, the highest rate has a case of its own. It also has the calls for rare percentiles.
-            let is_slow = !case.place.is_empty() && case.load.arrivals != Arrivals::Closed;
+            let is_slow = !case.place.is_empty() && !case.receipts && case.load.arrivals != Arrivals::Closed;
             if is_slow && (figure.unit == Unit::PerSecond || *figure == figures::WRITE_P99_9) {
                 continue;
             }
-            let needed = match figure.percentile() {
-                Some(percentile) if *figure != figures::LAG_P99 => {
-                    percentile.values_needed().max(Percentile::BEYOND_MIN)
-                }
-                _ => 1,
-            };
-            let values: Option<Vec<_>> =
-                report.repeats_of(number).map(|run| figure.of_at_least(needed, run)).collect();
+            let values: Option<Vec<_>> = report.repeats_of(number).map(|run| of_due(figure, run)).collect();
             let Some(value) = values.and_then(|values| figure.of_repeats(&values)) else {
                 return Err(Failure::WrongUse(format!(
                     "--fail-if {condition}: {short} is not known for \"{name}\", as {missing}"
                 )));
             };
             if condition.is_true(value) {
-                failures.push(format!("{condition}: {} with {name}", figure.show(value)));
+                let is_endless = figure.percentile().is_some() && value.is_infinite();
+                let shown = if is_endless {
+                    "too much was never acknowledged".to_owned()
+                } else {
+                    figure.show(value)
+                };
+                failures.push(format!("{condition}: {shown} with {name}"));
             }
         }
     }
     if failures.is_empty() { Ok(()) } else { Err(Failure::Condition(failures.join("; "))) }
+}
+
+/// The figure of a run, with what has failed or still waits. None if it was not measured, or depends on chance.
+fn of_due(figure: &Figure, run: &Run) -> Option<f64> {
+    let Some(percentile) = figure.percentile() else { return figure.known(run) };
+    if *figure == figures::LAG_P99 {
+        return run.followers.iter().filter_map(lag_p99_us).reduce(f64::max);
+    }
+    let calls = if [figures::READ_P50, figures::READ_P99].contains(figure) {
+        run.reads.as_ref()?
+    } else {
+        &run.writes
+    };
+    let latency_us = run.latency_of_due(calls, percentile);
+    (latency_us.is_infinite() || run.due(calls) >= percentile.values_needed().max(Percentile::BEYOND_MIN))
+        .then_some(latency_us)
+}
+
+/// If a follower still lacks more than 1 % of the entries at the end, the age of the oldest counts, too.
+fn lag_p99_us(follower: &Follower) -> Option<f64> {
+    let lacked = follower.samples.last().filter(|last| last.entries > 0);
+    let Some(lag) = follower.lag_us.as_ref().filter(|_| !follower.down) else {
+        return (follower.down || lacked.is_some()).then_some(f64::INFINITY);
+    };
+    Some(
+        lacked
+            .filter(|last| last.entries > lag.count / 100)
+            .map_or(lag.p99, |last| lag.p99.max(last.lag_us as f64)),
+    )
 }
 
 /// The cases to check, with their positions in the plan. After a search for the highest rate (--slo), these
@@ -146,7 +178,7 @@ impl Condition {
         let limit = match figure.1.unit {
             Unit::Seconds => parse_duration(limit).ok()?.as_secs_f64(),
             Unit::Microseconds => parse_duration(limit).ok()?.as_secs_f64() * 1e6,
-            Unit::PerSecond | Unit::FailedCalls | Unit::Bytes => limit.trim().parse().ok()?,
+            Unit::PerSecond | Unit::FailedCalls | Unit::Bytes | Unit::Ratio => limit.trim().parse().ok()?,
         };
         let is_possible = limit.is_finite() && limit >= 0.0;
         is_possible.then(|| Self { figure, bound, limit, text: text.to_owned() })

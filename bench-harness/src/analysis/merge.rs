@@ -16,7 +16,7 @@ use anyhow::Context;
 use crate::model::failure::Failure;
 use crate::model::plan::{Arrivals, Case, Plan, System};
 use crate::model::report::Verified;
-use crate::model::report::{Calls, Generator, Report, Run, Second, State, tenths};
+use crate::model::report::{Calls, Copies, Generator, Report, Run, Second, State, tenths};
 use crate::model::units::counted;
 
 /// Reports are merged only if all load generators measured at the same time for at least this fraction of the
@@ -117,6 +117,11 @@ fn merge_runs(first: &Run, reports: &[Report]) -> Result<Run, Failure> {
             "{name} was measured on clusters that differ: the reports must be of one cluster"
         )));
     }
+    // Runs before release 0.1.3 have no id.
+    let is_twin = |one: &Run, other: &Run| one == other || one.ids.iter().any(|id| other.ids.contains(id));
+    if (1..runs.len()).any(|at| runs[..at].iter().any(|earlier| is_twin(earlier, runs[at]))) {
+        return Err(Failure::WrongUse(format!("{name} comes twice: name the report of each generator once")));
+    }
     if !overlap(&runs) {
         return Err(Failure::WrongUse(format!(
             "{name} was not measured at the same time on all machines: check that their clocks agree, and \
@@ -163,6 +168,10 @@ fn sum(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
         verified: verified(runs),
         turns: Vec::new(),
         restart: None,
+        receipts: receipts(runs)?,
+        ids: runs.iter().flat_map(|run| run.ids.clone()).collect(),
+        reads_missed: runs.iter().map(|run| run.reads_missed).sum(),
+        stall_max_us: runs.iter().filter_map(|run| run.stall_max_us).max(),
         case: loaded_by(runs.len() as u32, &first.case),
         ..(*watcher).clone()
     };
@@ -188,6 +197,17 @@ fn shift_times(run: &mut Run, by_s: f64) {
         .chain(run.effects.iter_mut().map(|effect| &mut effect.t_s))
         .chain(run.leaders.iter_mut().map(|leader| &mut leader.t_s));
     times.for_each(|t_s| *t_s += by_s);
+}
+
+fn receipts(runs: &[&Run]) -> anyhow::Result<Option<Vec<Copies>>> {
+    let mut sums: Vec<Copies> = Vec::new();
+    for more in runs.iter().flat_map(|run| run.receipts.iter().flatten()) {
+        match sums.iter_mut().find(|sum| sum.copies == more.copies) {
+            Some(sum) => sum.latency_us = sum.latency_us.merged(&more.latency_us)?,
+            None => sums.push(more.clone()),
+        }
+    }
+    Ok(runs[0].receipts.is_some().then_some(sums))
 }
 
 fn added_calls(one: &Calls, other: &Calls) -> anyhow::Result<Calls> {
@@ -249,10 +269,13 @@ fn verified(runs: &[&Run]) -> Option<Verified> {
         sum.keys += one.keys;
         sum.lost += one.lost;
         sum.differing.extend(&one.differing);
+        sum.unchecked.extend(&one.unchecked);
         sum.first = sum.first.or_else(|| one.first.clone());
     }
-    sum.differing.sort_unstable();
-    sum.differing.dedup();
+    for nodes in [&mut sum.differing, &mut sum.unchecked] {
+        nodes.sort_unstable();
+        nodes.dedup();
+    }
     (checked.len() == runs.len() || !sum.is_clean()).then_some(sum)
 }
 

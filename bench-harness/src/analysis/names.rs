@@ -138,6 +138,8 @@ fn aspects(case: &Case) -> Vec<Aspect> {
             case.capacity.iter().map(|its| format!("emulated capacity {its}")).collect(),
             "no emulated capacity",
         ),
+        listed(case.volume.iter().map(|its| format!("emulated volume {its}")).collect(), "the real disk"),
+        listed(load.key_bytes.iter().map(|bytes| format!("{bytes}B keys")).collect(), "short keys"),
         listed(faults(false), "no faults"),
         listed(faults(true), "nothing undone"),
         setting(true, format!("measured for {}", format_duration(load.duration))),

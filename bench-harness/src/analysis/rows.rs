@@ -161,7 +161,9 @@ impl<'a> Row<'a> {
             return "DIFFER".to_owned();
         }
         match found.first() {
-            Some(_) if found.len() < self.runs.len() => "in part".to_owned(),
+            Some(_) if found.len() < self.runs.len() || found.iter().any(|its| !its.unchecked.is_empty()) => {
+                "in part".to_owned()
+            }
             Some(verified) => show_count(verified.keys),
             None if self.runs[0].is_quorate() => "no".to_owned(),
             None => NOT_MEASURED.to_owned(),

@@ -6,13 +6,13 @@ use crate::model::report::{Report, Run};
 use crate::model::statistics::median;
 use crate::model::units::counted;
 
-/// A case, beside the first of those with which it took turns.
+/// A case, beside the first of those with the same load.
 pub(crate) struct Line<'a> {
     pub(crate) row: Row<'a>,
     pub(crate) first: Row<'a>,
 }
 
-/// The lines of a report. Empty unless all cases take turns with a capacity, and those with the same load differ
+/// The lines of a report. Empty unless all cases are compared and have a capacity, and those with the same load differ
 /// only in their size.
 pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
     let (rows, cases) = (rows(report), &report.plan.cases);
@@ -51,11 +51,10 @@ impl Line<'_> {
         }
     }
 
-    /// The median ratio of the rates in two turns of one round. None without turns.
+    /// The median ratio of the rates in the two runs of a repeat.
     pub(crate) fn ratio(&self) -> Option<f64> {
         let runs = self.row.runs.iter().zip(&self.first.runs);
-        let turns = runs.flat_map(|(its, first)| its.turns.iter().zip(&first.turns));
-        let ratios = turns.map(|(its, first)| its.per_second / first.per_second);
+        let ratios = runs.map(|(its, first)| its.calls().per_second / first.calls().per_second);
         median(&ratios.filter(|ratio| ratio.is_finite()).collect::<Vec<_>>())
     }
 

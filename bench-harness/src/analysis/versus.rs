@@ -1,8 +1,9 @@
 //! Quorate beside Redis: the figures of `versus --figures`, each from pairs of measurements.
 //!
-//! A pair is the two turns of one round, or the two restarts of one repeat. The machine's drift cancels in the
+//! A pair is the two runs of one repeat, which follow each other. Most of the machine's drift cancels in the
 //! ratio of a pair. So a line has the median of these ratios, which need not be the ratio of its two medians.
 
+use super::costs::turns;
 use crate::model::plan::{Case, PeerKind, Preparation, System};
 use crate::model::report::{Report, Run};
 use crate::model::statistics::median;
@@ -64,7 +65,7 @@ pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
     lines
 }
 
-/// The run of Redis with which a run of Quorate took turns.
+/// The run of Redis that forms a pair with a run of Quorate.
 fn beside<'a>(report: &'a Report, ours: &Run) -> Option<&'a Run> {
     let is_beside = |run: &&Run| run.repeat == ours.repeat && run.case.is_compared_with(&ours.case);
     report.runs.iter().filter(|run| run.case.system == REDIS).find(is_beside)
@@ -83,9 +84,9 @@ impl Quantity {
         }
     }
 
-    /// The measurements of a run, in the order of its rounds.
+    /// The measurements of a run. In reports before release 0.1.3 it has several.
     fn samples(self, run: &Run) -> Vec<Option<f64>> {
-        let turns = run.turns.iter();
+        let turns = turns(run).into_iter();
         match self {
             Self::Writes | Self::Reads => turns.map(|turn| Some(turn.per_second)).collect(),
             Self::Median => turns.map(|turn| turn.p50_us).collect(),

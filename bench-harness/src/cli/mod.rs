@@ -22,17 +22,18 @@ use crate::model::failure::Failure;
 use crate::model::goal::LatencyGoal;
 use crate::model::plan::{Plan, System, check_open_files};
 use crate::model::report::{Environment, Report};
+use crate::model::units::show_bytes;
 use crate::run::interrupt::Interrupt;
 use crate::systems::access::Access;
 use crate::systems::directories::{CreatedDirectories, check_space};
 use crate::systems::quorate::cluster::Program;
-use crate::systems::quorate::members::ClusterInfo;
+use crate::systems::quorate::connected::{self, ClusterInfo};
 use crate::systems::quorate::node;
 use crate::systems::{self, launcher};
 use crate::views::{self, Document, comparison, csv, markdown, prediction, terminal};
 use options::{
     Command, Compare, CompareFormat, Format, Measure, Merge, Options, OutputOptions, ParsedCommandLine,
-    Predict, PredictFormat, Versus,
+    Predict, PredictFormat, QuorumSweep, Versus,
 };
 use output::Output;
 use session::{Session, unfinished_search};
@@ -67,9 +68,7 @@ fn harness(arguments: Vec<OsString>) -> Result<(), Failure> {
     };
     match &options.command {
         None => measure(&options.measure),
-        Some(Command::Quorums(options)) => {
-            run_or_print(options.plan()?, options.dry_run, &options.output_options)
-        }
+        Some(Command::Quorums(options)) => quorums(options),
         Some(Command::Scale(options)) => {
             run_or_print(options.plan()?, options.dry_run, &options.output_options)
         }
@@ -106,6 +105,20 @@ fn measure(options: &Measure) -> Result<(), Failure> {
     run(plan, &options.output_options, options.slo, &access).map(drop)
 }
 
+/// Measures every quorum: in emulated places, or in each shard of a running cluster.
+fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
+    let mut plan = options.plan(&[])?;
+    let access = options.access()?;
+    if connects(&plan) {
+        plan = options.plan(&smol::block_on(connected::shards(&options.connect, &access))?)?;
+    }
+    if options.dry_run {
+        print(plan.json())
+    } else {
+        run(plan, &options.output_options, None, &access).map(drop)
+    }
+}
+
 /// Carries out a subcommand that only makes a plan.
 fn run_or_print(plan: Plan, dry_run: bool, output_options: &OutputOptions) -> Result<(), Failure> {
     if dry_run {
@@ -114,7 +127,7 @@ fn run_or_print(plan: Plan, dry_run: bool, output_options: &OutputOptions) -> Re
     run(plan, output_options, None, &Access::default()).map(drop)
 }
 
-/// Measures Quorate and other stores in turns.
+/// Measures Quorate and other stores, one after the other.
 fn versus(options: &Versus) -> Result<(), Failure> {
     warn(options.load.without_effect(true));
     let (plan, left_out) = options.plan()?;
@@ -160,7 +173,7 @@ fn compare(options: &Compare) -> Result<(), Failure> {
     found.end()
 }
 
-/// Measures this build and another one in turns.
+/// Measures this build and another one, one after the other.
 fn compare_builds(options: &Compare) -> Result<(), Failure> {
     let path = options.builds.against.as_deref().expect("it is required if there is no report");
     warn(options.builds.load.without_effect(false));
@@ -195,22 +208,48 @@ fn run(
 ) -> Result<Report, Failure> {
     check_open_files(&plan, getrlimit(Resource::Nofile).current).map_err(Failure::WrongUse)?;
     systems::check(&plan, access)?;
-    for case in &mut plan.cases {
-        if let System::Connected(servers) = &case.system {
-            let planned = (case.replicas > 0).then_some(case.quorum);
-            smol::block_on(ClusterInfo::ask(servers, access))?.describe(case, access);
-            warn(planned.filter(|planned| *planned != case.quorum).map(|planned| {
-                format!("the plan has n = {planned}, but the cluster keeps its own without --change-quorum")
-            }));
-            case.quorums().map_err(|error| Failure::WrongUse(format!("{error}; change --quorum")))?;
-        }
-    }
+    smol::block_on(meet_clusters(&mut plan, access))?;
     let interrupt = Interrupt::listen()?;
     let (environment, _data) = look_around(output_options, &plan)?;
     let output = Output::prepare(output_options.output.as_deref())?;
     let mut report = Report::new(environment, plan);
     carry_on(&mut report, &output, output_options, goal, access, &interrupt)?;
     Ok(report)
+}
+
+/// Gives the cases of running clusters their settings, and says what the operator has to know about n.
+async fn meet_clusters(plan: &mut Plan, access: &Access) -> Result<(), Failure> {
+    for cases in plan.cases.chunk_by_mut(|one, next| one.system == next.system) {
+        let System::Connected(servers) = &cases[0].system else { continue };
+        let found = ClusterInfo::ask(servers, access).await?;
+        let own = found.quorums.quorum();
+        for case in cases.iter_mut() {
+            if found.slots.is_some() && !case.receipts {
+                return Err(Failure::WrongUse(
+                    "this cluster has shards: measure each of them with 'bench-harness quorums --connect'"
+                        .to_owned(),
+                ));
+            }
+            let planned = (case.replicas > 0).then_some(case.quorum);
+            found.describe(case, access);
+            warn(planned.filter(|planned| *planned != case.quorum).map(|planned| {
+                format!("the plan has n = {planned}, but the cluster keeps its own without --change-quorum")
+            }));
+            case.quorums().map_err(|error| Failure::WrongUse(format!("{error}; change --quorum")))?;
+        }
+        let changes = cases.iter().any(|case| case.quorum != own).then(|| {
+            format!("the harness changes n for all clients, and sets it to {own} again. If it is killed, run 'quorate quorum {own}'")
+        });
+        let left = match found.slots {
+            None => connected::left_behind(&found.members.client_of_all()?, own).await.unwrap_or_default(),
+            Some(_) => None,
+        };
+        match left {
+            Some(advice) if access.may_change_quorum => return Err(Failure::WrongUse(advice)),
+            left => warn(left.or(changes)),
+        }
+    }
+    Ok(())
 }
 
 /// Whether a plan measures a cluster that is already running.
@@ -226,6 +265,7 @@ fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
     report.plan.check().map_err(Failure::WrongUse)?;
     let access = options.access(connects(&report.plan))?;
     systems::check(&report.plan, &access)?;
+    smol::block_on(meet_clusters(&mut report.plan.clone(), &access))?;
     let interrupt = Interrupt::listen()?;
     let output = Output::prepare(Some(directory))?;
     let (now, _data) = look_around(output_options, &report.plan)?;
@@ -256,6 +296,16 @@ fn carry_on(
         Some(goal) => smol::block_on(session.search(goal)),
         None => smol::block_on(session.measure()),
     };
+    if matches!(output_options.format, Format::Json | Format::Csv) {
+        warn(views::troubles(report));
+    }
+    // A refusal has its one sentence, and needs no empty table.
+    if report.runs.is_empty()
+        && output_options.format == Format::Table
+        && matches!(end, Err(Failure::WrongUse(_)))
+    {
+        return end;
+    }
     show(render(output_options.format, output_options.verbose, report));
     if output.page().is_file() {
         message::say("Report", output.page().display());
@@ -277,6 +327,17 @@ fn look_around(
     })?;
     check_space(&data_dir, plan.nodes_max()).map_err(Failure::WrongUse)?;
     let environment = Environment::gather(&data_dir)?;
+    let filled = plan.most_at_once(|case| match case.system {
+        System::Connected(_) => 0,
+        _ => u64::from(case.is_filled()) * case.store_bytes() * u64::from(case.replicas),
+    });
+    if (1..filled).contains(&environment.memory_bytes) {
+        return Err(Failure::WrongUse(format!(
+            "all keys are written before this load, and need {} on a machine with {}: choose fewer --keys, or a smaller --value-size",
+            show_bytes(filled),
+            show_bytes(environment.memory_bytes)
+        )));
+    }
     let starts_nodes = plan.nodes_max() > 0;
     if starts_nodes && environment.data_is_in_memory() {
         let (directory, kind) = (&environment.data_dir, &environment.file_system);

@@ -6,7 +6,7 @@ use super::output::Output;
 use crate::model::failure::Failure;
 use crate::model::goal::LatencyGoal;
 use crate::model::plan::{Arrivals, Case, Spacing, Step, System};
-use crate::model::report::{Calls, Goal, Report, Run, State, Trial, Verified};
+use crate::model::report::{Goal, Report, Run, State, Trial, Verified};
 use crate::model::units::{counted, named_nodes};
 use crate::run::interrupt::Interrupt;
 use crate::run::progress::Progress;
@@ -14,9 +14,6 @@ use crate::run::slo::{RunLength, Search};
 use crate::run::{self, RunContext};
 use crate::systems::access::Access;
 use crate::systems::directories::{WorkDir, is_full};
-
-/// A latency goal counts as met only if at least this fraction of the scheduled calls was answered.
-const REACHED_MIN: f64 = 0.98;
 
 /// A report in progress, with everything that is needed to continue it.
 pub(super) struct Session<'a> {
@@ -72,7 +69,7 @@ impl Session<'_> {
             if steps.iter().all(|step| self.report.has(*step)) {
                 continue;
             }
-            // Cases that take turns can only be measured together.
+            // Cases with slices can only be measured together.
             self.report
                 .runs
                 .retain(|run| !steps.contains(&Step { case: run.case_number, repeat: run.repeat }));
@@ -82,7 +79,7 @@ impl Session<'_> {
                     format!("failover at n = {}", case.quorum)
                 }
                 1 => case.to_string(),
-                cases if case.place.is_empty() => format!("{} in turns", counted(cases as u64, "case")),
+                cases if case.place.is_empty() => format!("{} side by side", counted(cases as u64, "case")),
                 _ => case.place.clone(),
             };
             let name = if all.len() == 1 { name } else { format!("[{}/{}] {name}", position + 1, all.len()) };
@@ -116,7 +113,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Measures cases that take turns, in a new directory. If that fails or loses writes, the directory is kept
+    /// Measures cases that are up together, in a new directory. If that fails or loses writes, the directory is kept
     /// for analysis.
     async fn measure_together(&mut self, steps: &[Step], name: String) -> Result<(), Failure> {
         let (work_dir, plan) = (WorkDir::new(self.data_dir)?, &self.report.plan);
@@ -130,33 +127,26 @@ impl Session<'_> {
             progress: &progress,
             access: self.access,
         };
-        let runs = match run::run(steps, &context).await {
-            Ok(runs) => runs,
-            Err(failure @ (Failure::Interrupted | Failure::WrongUse(_))) => return Err(failure),
-            Err(failure) if matches!(case.system, System::Connected(_)) => {
-                return Err(anyhow::anyhow!("{case}: {failure}").into());
-            }
-            Err(_) if is_full(self.data_dir) => {
-                return Err(Failure::WrongUse(format!(
+        let (runs, end) = run::run(steps, &context).await;
+        drop(progress);
+        // No other failure may hide a loss.
+        let end = match (loss(&runs), end) {
+            (Some(loss), _) => Err(Failure::Lost(format!("{loss}{}", kept(work_dir, case)))),
+            (None, Err(Failure::Run(_))) if plan.nodes_max() > 0 && is_full(self.data_dir) => {
+                Err(Failure::WrongUse(format!(
                     "{case}: the disk of --data-dir {} is full: free some space, or choose another \
                      --data-dir or a shorter --duration",
                     self.data_dir.display()
-                )));
+                )))
             }
-            Err(failure) => {
-                let kept = work_dir.keep();
-                let what = anyhow::anyhow!(
-                    "{case}: {failure}\nthe nodes' data and logs are kept in {}",
-                    kept.display()
-                );
-                return Err(what.into());
+            (None, Err(Failure::Run(error))) => {
+                Err(anyhow::anyhow!("{case}: {error:#}{}", kept(work_dir, case)).into())
             }
+            (None, end) => end,
         };
-        drop(progress);
-        let judged = judge(&runs, work_dir);
         self.report.runs.extend(runs);
         self.output.save(self.report)?;
-        judged
+        end
     }
 }
 
@@ -190,41 +180,34 @@ fn add_step(report: &mut Report, case: &Case) -> Step {
     Step { case: position, repeat: report.repeats_of(position).count() as u32 + 1 }
 }
 
-/// Whether a run met the latency goal: the latency was low enough, no call failed, and the rate was reached.
+/// Whether a run met the latency goal: the latency was low enough, no call failed, and no backlog grew.
 fn judge_trial(run: &Run, rate: f64, goal: &LatencyGoal) -> Trial {
-    let calls = run.calls();
-    let reads = run.reads.as_ref();
-    let reached = run.writes.per_second + reads.map_or(0.0, |reads| reads.per_second);
-    let failed = |calls: &Calls| calls.refused + calls.unknown;
-    let none_failed = failed(&run.writes) + reads.map_or(0, failed) == 0;
-    // Calls are scheduled at random times, so their number varies by chance. The reached rate is compared
-    // with the number that was really scheduled.
-    let kept = goal.is_kept(&calls.latency_us) && none_failed && run.share_answered() >= REACHED_MIN;
+    let latency_us = run.calls().latency_us.at(goal.percentile);
     Trial {
         asked_per_second: rate,
-        per_second: reached,
-        latency_us: calls.latency_us.at(goal.percentile),
-        kept,
+        per_second: run.all_calls().map(|calls| calls.per_second).sum(),
+        latency_us,
+        kept: goal.is_kept(latency_us) && run.failed() == 0 && run.is_sustained(),
     }
 }
 
-/// Fails if a run lost writes, or was interrupted.
-fn judge(runs: &[Run], work_dir: WorkDir) -> Result<(), Failure> {
-    let unclean =
-        runs.iter().find_map(|run| Some((&run.case, run.verified.as_ref().filter(|its| !its.is_clean())?)));
-    let Some((case, verified)) = unclean else {
-        return if runs.iter().any(|run| run.interrupted) { Err(Failure::Interrupted) } else { Ok(()) };
-    };
-    let kept = work_dir.keep();
-    let Verified { keys, lost, differing, first } = verified;
+/// What was lost, if a run has lost writes.
+fn loss(runs: &[Run]) -> Option<String> {
+    let run = runs.iter().find(|run| run.has_lost())?;
+    let Verified { keys, lost, differing, first, .. } = run.verified.as_ref()?;
     let what = match first {
         Some(first) => format!("{lost} of {keys} keys are lost or wrong, the first: {first}"),
         None => format!("the data of {} differs from the leader's", named_nodes(differing)),
     };
-    Err(Failure::Lost(format!(
-        "{case}: {what}; please report this bug\nthe nodes' data and logs are kept in {}",
-        kept.display()
-    )))
+    Some(format!("{}: {what}; please report this bug", run.case))
+}
+
+/// Keeps the data of the nodes that the harness has started, and returns a line that says where.
+fn kept(work_dir: WorkDir, case: &Case) -> String {
+    match case.system {
+        System::Connected(_) => String::new(),
+        _ => format!("\nthe nodes' data and logs are kept in {}", work_dir.keep().display()),
+    }
 }
 
 #[cfg(test)]

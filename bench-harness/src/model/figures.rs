@@ -10,7 +10,7 @@
 use serde::Serialize;
 
 use super::report::Percentile::{self, Max, P50, P90, P99, P99_9};
-use super::report::{Calls, Distribution, Node, Run};
+use super::report::{Calls, Distribution, Run};
 use super::statistics::median;
 use super::units::{NOT_MEASURED, show_bytes, show_count, show_us};
 
@@ -39,9 +39,20 @@ pub const REFUSED: Figure =
     Figure::new("refused", "refused", Unit::FailedCalls, |run| failed(run, |calls| calls.refused));
 pub const UNKNOWN: Figure =
     Figure::new("unknown", "outcome unknown", Unit::FailedCalls, |run| failed(run, |calls| calls.unknown));
+pub const UNSENT: Figure =
+    Figure::new("unsent", "not sent", Unit::FailedCalls, |run| Some(run.unsent() as f64));
+pub const FAILED: Figure =
+    Figure::new("failed", "failed", Unit::FailedCalls, |run| Some(run.failed() as f64));
+pub const DISK_BYTES: Figure =
+    Figure::new("leader_disk_bytes_per_write", "disk bytes per write", Unit::Bytes, |run| {
+        run.leader()?.disk_bytes_per_write
+    });
+pub const SYNCS: Figure = Figure::new("leader_syncs_per_write", "syncs per write", Unit::Ratio, |run| {
+    run.leader()?.syncs_per_write
+});
 
 /// The figures that `compare` judges, in the order in which they are shown.
-pub const COMPARED: [&Figure; 19] = [
+pub const COMPARED: [&Figure; 20] = [
     &WRITES_PER_S,
     &WRITE_P50,
     &WRITE_P90,
@@ -59,17 +70,16 @@ pub const COMPARED: [&Figure; 19] = [
     &Figure::time("visible_p99_us", "seen on followers p99", visible, P99),
     &CATCH_UP,
     &Figure::new("leader_cpu_us_per_write", "CPU time per write", Unit::Microseconds, |run| {
-        leader(run)?.cpu_us_per_write
+        run.leader()?.cpu_us_per_write
     }),
-    &Figure::new("leader_disk_bytes_per_write", "disk bytes per write", Unit::Bytes, |run| {
-        leader(run)?.disk_bytes_per_write
-    }),
+    &DISK_BYTES,
+    &SYNCS,
     &Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
         greatest(run.nodes.iter().map(|node| Some(node.usage.as_ref()?.rss_peak_bytes as f64)))
     }),
 ];
 
-/// The time without writes of a run that ended before writes went on. It exceeds every limit.
+/// A wait that did not end. It exceeds every limit.
 const ENDLESS: f64 = f64::INFINITY;
 
 /// A value that is measured in each run.
@@ -98,6 +108,7 @@ pub enum Unit {
     Microseconds,
     Seconds,
     Bytes,
+    Ratio,
     FailedCalls,
 }
 
@@ -165,7 +176,9 @@ impl Figure {
     pub fn show(&self, number: impl Into<Option<f64>>) -> String {
         let Some(number) = number.into() else { return NOT_MEASURED.to_owned() };
         match self.unit {
-            _ if number == ENDLESS => "no writes until the run ended".to_owned(),
+            Unit::Seconds if number == ENDLESS => "no writes until the run ended".to_owned(),
+            _ if number == ENDLESS => "never".to_owned(),
+            Unit::Ratio => format!("{number:.*}", if number < 0.01 { 4 } else { 3 }),
             Unit::PerSecond if number < 100.0 => tenths(number),
             Unit::PerSecond | Unit::FailedCalls => show_count(number.round() as u64),
             Unit::Microseconds if number < 100.0 => format!("{number:.1} µs"),
@@ -216,11 +229,7 @@ fn visible(run: &Run) -> Vec<Option<&Distribution>> {
 }
 
 fn failed(run: &Run, number: fn(&Calls) -> u64) -> Option<f64> {
-    Some((number(&run.writes) + run.reads.as_ref().map_or(0, number)) as f64)
-}
-
-fn leader(run: &Run) -> Option<&Node> {
-    run.nodes.iter().find(|node| node.leader)
+    Some(run.all_calls().map(number).sum::<u64>() as f64)
 }
 
 /// Returns the highest number. Returns None if any number is missing or if there are no numbers.

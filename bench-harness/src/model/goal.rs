@@ -1,11 +1,13 @@
-//! A goal for the latency, whose highest rate a search finds.
+//! A goal for the latency.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::report::{Distribution, Percentile};
-use super::units::{format_duration, parse_duration};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::report::Percentile;
+use super::units::{format_duration, parse_duration, text};
 
 /// A goal for the latency: an upper limit for one percentile, such as `p99=5ms`.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -26,9 +28,26 @@ const GOALS: [(&str, Percentile); 5] = [
 ];
 
 impl LatencyGoal {
-    /// Whether measured latencies meet the goal.
-    pub fn is_kept(&self, latency: &Distribution) -> bool {
-        latency.at(self.percentile) <= self.at_most.as_secs_f64() * 1e6
+    /// Whether a latency at the goal's percentile meets it.
+    pub fn is_kept(&self, latency_us: f64) -> bool {
+        latency_us <= self.at_most.as_secs_f64() * 1e6
+    }
+
+    /// The name of the percentile.
+    pub fn name(&self) -> &'static str {
+        GOALS.into_iter().find(|(_, percentile)| *percentile == self.percentile).expect("all are listed").0
+    }
+}
+
+impl Serialize for LatencyGoal {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for LatencyGoal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        text::deserialize(deserializer)
     }
 }
 
@@ -51,9 +70,7 @@ impl FromStr for LatencyGoal {
 
 impl fmt::Display for LatencyGoal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, _) =
-            GOALS.into_iter().find(|(_, percentile)| *percentile == self.percentile).expect("all are listed");
-        write!(f, "{name}={}", format_duration(self.at_most))
+        write!(f, "{}={}", self.name(), format_duration(self.at_most))
     }
 }
 

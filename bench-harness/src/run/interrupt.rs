@@ -49,6 +49,11 @@ impl Interrupt {
         self.requested.load(Ordering::Relaxed)
     }
 
+    /// Fails if the harness was asked to stop.
+    pub fn check(&self) -> Result<(), Failure> {
+        if self.requested() { Err(Failure::Interrupted) } else { Ok(()) }
+    }
+
     /// The result of `work`. If a request to stop comes first, `work` is dropped and the result is
     /// [`Failure::Interrupted`].
     pub async fn or<T, E: Into<Failure>>(

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use smol::Timer;
 
 use super::RunContext;
@@ -11,9 +11,6 @@ use crate::model::plan::{Arrivals, Case, Distribution, Load, Preparation};
 use crate::model::report::{Restart, Usage};
 use crate::model::units::format_duration;
 use crate::systems::resources::{Resources, Snapshot};
-
-/// Unanswered writes of the one client that writes all keys.
-const FILL_IN_FLIGHT: u32 = 1_024;
 
 /// How long it may take to write all keys.
 const FILL_TIME_MAX: Duration = Duration::from_secs(3_600);
@@ -31,29 +28,32 @@ const REST_WRITE_BYTES: u64 = 1 << 20;
 const BACKGROUND_TIME_MAX: Duration = Duration::from_secs(120);
 
 impl Stage {
-    /// Carries out the preparation of a case, if it has one.
+    /// Carries out the preparation of a case, and starts its probes.
     pub(super) async fn prepare(&mut self, case: &Case, context: &RunContext<'_>) -> anyhow::Result<()> {
-        let Some(preparation) = case.preparation else { return Ok(()) };
-        context.progress.phase(&format!("filling {}", case.system));
-        let rss_empty_bytes = self.rss_at_rest().await?;
-        self.fill(&case.load, context).await?;
-        let rss_filled_bytes = self.rss_at_rest().await?;
-        if preparation == Preparation::Restart {
+        if case.preparation == Some(Preparation::Restart) {
+            let rss_empty_bytes = self.rss_at_rest().await?;
+            self.fill(case, context).await?;
+            let rss_filled_bytes = self.rss_at_rest().await?;
             context.progress.phase(&format!("restarting {}", case.system));
             let restart_us = self.system.restart().await?.as_micros() as u64;
             self.restart = Some(Restart { rss_empty_bytes, rss_filled_bytes, restart_us });
             // The connections have ended with the servers.
             self.generator = self.system.generator(&case.load)?;
+        } else if case.is_filled() {
+            self.fill(case, context).await?;
+            self.rest(BACKGROUND_TIME_MAX).await?;
         }
-        Ok(())
+        self.start_probes(case)
     }
 
     /// Writes every key of a load. A single client takes the keys in their order, so none is missing when as
     /// many writes have succeeded as there are keys, and none has failed.
-    async fn fill(&mut self, load: &Load, context: &RunContext<'_>) -> anyhow::Result<()> {
+    async fn fill(&mut self, case: &Case, context: &RunContext<'_>) -> anyhow::Result<()> {
+        context.progress.phase("writing all keys");
+        let load = &case.load;
         let writes = Load {
             clients: 1,
-            in_flight: load.keys.min(FILL_IN_FLIGHT.into()) as u32,
+            in_flight: case.fill_in_flight() as u32,
             arrivals: Arrivals::Closed,
             reads: 0.0,
             distribution: Distribution::Sequential,
@@ -62,7 +62,7 @@ impl Stage {
         let control = self.generator.begin(&writes, FILL_TIME_MAX, context.plan.seed, self.record.take());
         let (mut written, mut progressed) = (0, Instant::now());
         while written < load.keys && progressed.elapsed() < load.deadline && !self.generator.is_idle() {
-            self.system.check_running()?;
+            self.system.watch().await?;
             Timer::after(LOOK).await;
             if control.acknowledged() > written {
                 (written, progressed) = (control.acknowledged(), Instant::now());
@@ -77,15 +77,22 @@ impl Stage {
         Ok(())
     }
 
-    /// Waits until the system has ended its background work, such as a checkpoint. Returns the resident memory
-    /// of its largest process.
     async fn rss_at_rest(&mut self) -> anyhow::Result<u64> {
+        let busy = || {
+            format!("the servers were still busy after {} without load", format_duration(BACKGROUND_TIME_MAX))
+        };
+        self.rest(BACKGROUND_TIME_MAX).await?.with_context(busy)
+    }
+
+    /// Waits until the system has ended its background work, such as a checkpoint. Returns the resident memory
+    /// of its largest process. None if it is still busy after `time`, or runs elsewhere.
+    pub(super) async fn rest(&mut self, time: Duration) -> anyhow::Result<Option<u64>> {
         let rests = |usage: &Usage| {
             usage.cpu_s() < REST_CPU_SHARE * REST_TIME.as_secs_f64()
                 && usage.storage_write_bytes.is_none_or(|bytes| bytes < REST_WRITE_BYTES)
         };
-        let deadline = Instant::now() + BACKGROUND_TIME_MAX;
-        while Instant::now() < deadline {
+        let deadline = Instant::now() + time;
+        while Instant::now() < deadline && !self.system.processes().is_empty() {
             let processes = self.system.processes();
             let begin = Snapshot::take(processes.clone());
             Timer::after(REST_TIME).await;
@@ -95,9 +102,9 @@ impl Stage {
                 && used.values().all(rests)
                 && let Some(largest) = used.values().map(|usage| usage.rss_bytes).max()
             {
-                return Ok(largest);
+                return Ok(Some(largest));
             }
         }
-        bail!("the servers were still busy after {} without load", format_duration(BACKGROUND_TIME_MAX))
+        Ok(None)
     }
 }

@@ -24,8 +24,7 @@ const SAMPLE: Duration = Duration::from_millis(100);
 /// How long the leader may take to answer before a sample is left out.
 const SAMPLE_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// The samples of one case. Their times count from `since`, at which its measured time would have begun if it had
-/// had no pauses.
+/// The samples of one case. Their times count from `since`, at which its run began.
 pub(super) struct Sampler {
     clients: BTreeMap<u8, Client>,
     /// The node that gets the next status request: the leader, if it is known.
@@ -52,9 +51,10 @@ impl Sampler {
         }
     }
 
-    /// Takes note of the leader at the beginning of a turn. It is no new leader of the measured time.
+    /// Takes note of the leader at the beginning of a run. It is no new leader of the measured time.
     pub(super) fn begin(&mut self, statuses: &BTreeMap<u8, NodeStatus>) {
-        if let Some(leader) = members::leader_of(statuses) {
+        if let Some(leader) = members::leader_of(statuses).filter(|leader| self.clients.contains_key(leader))
+        {
             (self.asked, self.leads, self.term) = (Some(leader), true, statuses[&leader].view().term);
         }
     }

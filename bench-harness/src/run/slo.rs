@@ -233,13 +233,13 @@ pub fn sentence(goal: &Goal) -> String {
 }
 
 /// The latency of a trial in words. A trial with a low latency still misses the goal if calls failed, or if
-/// fewer were answered than were due. The text then mentions these calls.
+/// a backlog grew. The text then says so.
 pub fn outcome(goal: &str, trial: &Trial) -> String {
     let latency = show_us(trial.latency_us.round() as u64);
     let limit_us = goal.parse::<LatencyGoal>().map_or(0.0, |goal| goal.at_most.as_secs_f64() * 1e6);
     match trial.kept || trial.latency_us > limit_us {
         true => latency,
-        false => format!("{latency} and unacknowledged calls"),
+        false => format!("{latency} and a backlog or failed calls"),
     }
 }
 
@@ -335,7 +335,7 @@ mod tests {
         let trial = |latency_us, kept| Trial { asked_per_second: 20.0, per_second: 19.0, latency_us, kept };
         let shown = [(3_000.0, true), (3_000.0, false), (6_000.0, false)]
             .map(|(latency_us, kept)| outcome("p99=5ms", &trial(latency_us, kept)));
-        assert_eq!(shown, ["3.00 ms", "3.00 ms and unacknowledged calls", "6.00 ms"]);
+        assert_eq!(shown, ["3.00 ms", "3.00 ms and a backlog or failed calls", "6.00 ms"]);
     }
 
     #[test]

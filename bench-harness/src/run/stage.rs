@@ -1,7 +1,7 @@
 //! A stage: one running system with its clients and probes, from its start to its end.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_client::load::{self, Record};
 use smol::Timer;
@@ -9,10 +9,9 @@ use smol::Timer;
 use super::RunContext;
 use super::faults::Faults;
 use super::probes::{Order, Orders, ProbeThread, copies, visible};
-use super::tally::Tally;
 use crate::model::failure::Failure;
-use crate::model::plan::Case;
-use crate::model::report::{Restart, Run};
+use crate::model::plan::{Case, Step};
+use crate::model::report::{Distribution, Restart, Run};
 use crate::systems::generator::Generator;
 use crate::systems::{self, RunningSystem};
 
@@ -21,57 +20,70 @@ use crate::systems::{self, RunningSystem};
 const INTERRUPTED_MAX: Duration = Duration::from_secs(5);
 
 /// How often to check whether the last calls have ended.
-const LOOK: Duration = Duration::from_millis(1);
+const LOOK: Duration = Duration::from_millis(4);
+
+/// With the pauses between their slices, distant clusters take up to this many times as long as their load.
+const SLICES_SLOWDOWN: u32 = 10;
 
 pub(super) struct Stage {
     pub(super) system: Box<dyn RunningSystem>,
     pub(super) generator: Generator,
     pub(super) faults: Faults,
-    /// All writes so far. The generator has them during a turn.
+    /// All writes so far. The generator has them during a load.
     pub(super) record: Option<Record>,
     /// What the preparation has measured.
     pub(super) restart: Option<Restart>,
     pub(super) orders: Orders,
+    /// The runs so far. They count as interrupted until they are verified.
+    pub(super) runs: Vec<Run>,
     probes: Option<(ProbeThread<visible::Results>, ProbeThread<copies::Results>)>,
 }
 
 impl Stage {
     pub(super) async fn start(
         case: &Case,
+        steps: &[Step],
         directory: &Path,
         context: &RunContext<'_>,
     ) -> Result<Self, Failure> {
-        let mut system = systems::start(case, directory, context.plan.seed, context.access).await?;
-        let (generator, mut faults) = (system.generator(&case.load)?, Faults::of(case));
-        if let Some(cluster) = system.cluster() {
-            faults.set_up(case, cluster)?;
-        }
+        let plan = context.plan;
+        let lifetime = super::load_time(plan, steps) * if steps.len() > 1 { SLICES_SLOWDOWN } else { 1 };
+        let system = systems::start(case, directory, plan.seed, lifetime, context.access).await?;
         Ok(Self {
+            generator: system.generator(&case.load)?,
             system,
-            generator,
-            faults,
+            faults: Faults::of(case),
             record: None,
             restart: None,
             orders: Orders::default(),
+            runs: Vec::new(),
             probes: None,
         })
     }
 
-    /// Starts the probes, limits the nodes to their capacity, and runs the load without measuring it.
-    pub(super) async fn warm_up(&mut self, case: &Case, context: &RunContext<'_>) -> Result<(), Failure> {
+    pub(super) fn start_probes(&mut self, case: &Case) -> anyhow::Result<()> {
         if let (Some(nodes), per_second @ 1..) = (self.system.nodes(), case.probes_per_second) {
             let visible = visible::start(nodes, per_second, self.orders.clone())?;
             self.probes = Some((visible, copies::start(nodes, per_second, self.orders.clone())?));
         }
-        self.system.limit(case.capacity)?;
-        if context.access.may_change_quorum {
-            self.system.settle(case).await?;
+        Ok(())
+    }
+
+    /// Makes the system ready for a load of `case`.
+    pub(super) async fn settle(&mut self, case: &Case, context: &RunContext<'_>) -> Result<(), Failure> {
+        context.interrupt.or(self.system.catch_up()).await?;
+        // A change of the quorum is not dropped at an interrupt, as it could then overtake its undoing.
+        Ok(self.system.settle(case).await?)
+    }
+
+    /// Waits until the load has made all calls that are due, but at most for `time`.
+    pub(super) async fn drain(&mut self, time: Duration, context: &RunContext<'_>) -> anyhow::Result<()> {
+        let deadline = Instant::now() + time;
+        while !self.generator.is_idle() && Instant::now() < deadline && !context.interrupt.requested() {
+            self.system.watch().await?;
+            Timer::after(LOOK).await;
         }
-        if !case.load.warmup.is_zero() {
-            self.load_for(case, case.load.warmup, context.plan.seed, None, context).await?;
-            self.record = Some(self.finish_load(context).await?.record);
-        }
-        if context.interrupt.requested() { Err(Failure::Interrupted) } else { Ok(()) }
+        Ok(())
     }
 
     /// Stops the load, and waits for its open calls.
@@ -88,60 +100,52 @@ impl Stage {
         self.generator.finish().await
     }
 
-    /// Verifies the system's data, and returns a run for each of its cases that had a turn.
-    pub(super) async fn runs(
-        &mut self,
-        tallies: impl Iterator<Item = Tally<'_>>,
-        context: &RunContext<'_>,
-    ) -> Result<Vec<Run>, Failure> {
-        let is_interrupted = context.interrupt.requested();
-        self.orders.give(Order::Stop);
-        self.undo_faults()?;
-        let probed = self.finish_probes()?;
-        let (mut runs, mut acknowledged) = (Vec::new(), Ok(()));
-        for tally in tallies {
-            match tally.check_acknowledged() {
-                Err(error) if !is_interrupted => acknowledged = Err(error),
-                _ => runs.extend(tally.into_run(probed.as_ref())),
-            }
-        }
-        if runs.is_empty() {
-            return Ok(acknowledged.map(|()| runs)?);
-        }
+    /// Looks for acknowledged writes that are lost.
+    pub(super) async fn verify(&mut self, context: &RunContext<'_>) -> anyhow::Result<()> {
+        self.stop_writing().await?;
         for fault in self.faults.left() {
             let why = "as its condition was not met during the run";
             context.progress.warn(format!("the fault \"{fault}\" did not happen, {why}"));
         }
-        let Some(record) = &self.record else { return Ok(runs) };
-        let (verified, interrupted) = match context.interrupt.or(self.system.verify(record)).await {
-            Err(Failure::Interrupted) => (None, true),
-            verified => (verified?, false),
-        };
-        for run in &mut runs {
-            (run.verified, run.interrupted, run.restart) = (verified.clone(), interrupted, self.restart);
-            self.system.describe(run, context.environment);
-        }
-        if !runs.iter().any(Run::has_lost) {
-            acknowledged?;
-        }
-        Ok(runs)
+        let Some(record) = &self.record else { return Ok(()) };
+        let verified = self.system.verify(record).await?;
+        self.runs.iter_mut().for_each(|run| (run.verified, run.interrupted) = (verified.clone(), false));
+        Ok(())
     }
 
-    /// Ends the system, when nothing writes to it any more.
-    pub(super) async fn end(mut self) -> anyhow::Result<()> {
-        self.orders.give(Order::Stop);
-        // The load and the probes still run only after a failure, so their results do not matter.
-        let _ = (self.generator.finish().await, self.finish_probes());
-        drop(self.generator);
+    /// Ends the system, and moves its runs to `runs`.
+    pub(super) async fn end(mut self, runs: &mut Vec<Run>, context: &RunContext<'_>) -> anyhow::Result<()> {
+        // The load and the probes still run only after a failure, and that is the one to tell.
+        let _ = self.stop_writing().await;
+        for mut run in self.runs {
+            run.restart = self.restart;
+            self.system.describe(&mut run, context.environment);
+            runs.push(run);
+        }
         self.system.end().await
     }
 
-    fn undo_faults(&mut self) -> anyhow::Result<()> {
-        self.system.limit(None)?;
-        self.system.cluster().map_or(Ok(()), |cluster| self.faults.undo(cluster))
+    /// Ends the load with its connections, the faults and the probes. Adds what the probes have seen to the runs.
+    async fn stop_writing(&mut self) -> anyhow::Result<()> {
+        self.orders.give(Order::Stop);
+        let undone = self.undo_faults();
+        self.generator.close().await;
+        let Some((visible, copies)) = self.probes.take() else { return undone };
+        let (visible, mut copies) = (visible.finish()?, copies.finish()?);
+        for run in &mut self.runs {
+            run.receipts.get_or_insert(copies.remove(&run.case_number).unwrap_or_default());
+            for follower in &mut run.followers {
+                let Some(seen) = visible.get(&(run.case_number, follower.node)) else { continue };
+                follower.visible_us =
+                    (!seen.times_ns.is_empty()).then(|| Distribution::of_ns(&seen.times_ns));
+                follower.probes_failed = seen.failed;
+            }
+        }
+        undone
     }
 
-    fn finish_probes(&mut self) -> anyhow::Result<Option<(visible::Results, copies::Results)>> {
-        self.probes.take().map(|(visible, copies)| Ok((visible.finish()?, copies.finish()?))).transpose()
+    pub(super) fn undo_faults(&mut self) -> anyhow::Result<()> {
+        self.system.limit(None)?;
+        self.system.cluster().map_or(Ok(()), |cluster| self.faults.undo(cluster))
     }
 }

@@ -23,6 +23,24 @@ pub struct Access {
     pub build: Option<Program>,
 }
 
+impl Access {
+    /// What reaches a running cluster. The environment has what is not given, as for `quorate`.
+    pub fn find(certificates: Option<&Path>, token_file: Option<&Path>) -> Result<Self, Failure> {
+        let variable = env::var_os(TLS_VARIABLE).filter(|its| !its.is_empty()).map(PathBuf::from);
+        let certificates = certificates.map(Path::to_owned).or(variable);
+        if certificates.is_some() && !cfg!(feature = "tls") {
+            let advice = "this harness was built without TLS: build it with --features tls";
+            return Err(Failure::WrongUse(format!(
+                "--tls or {TLS_VARIABLE} names certificates, but {advice}"
+            )));
+        }
+        Ok(Self { token: Token::find(token_file)?, certificates, ..Self::default() })
+    }
+}
+
+/// The environment variable that names the directory with the certificates.
+const TLS_VARIABLE: &str = "QUORATE_TLS";
+
 /// The environment variable that holds the token itself.
 const VARIABLE: &str = "QUORATE_TOKEN";
 

@@ -1,5 +1,5 @@
 //! Runs the load generator in a thread of its own, as it keeps a processor busy. Its connections stay open
-//! from one turn to the next.
+//! from one load to the next.
 
 use std::thread;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::model::plan::{Arrivals, Distribution, Load, Spacing};
 #[derive(Debug)]
 pub struct Generator {
     prefix: KeyPrefix,
-    /// The handle of the running load. None between two turns.
+    /// The handle of the running load. None between two loads.
     control: Option<Control>,
     orders: Sender<(Workload, Control, Option<Record>)>,
     reports: Receiver<Result<load::Report, WorkloadError>>,
@@ -54,6 +54,13 @@ impl Generator {
         self.control.iter().for_each(Control::stop);
     }
 
+    /// Stops any load, and waits until the thread has ended and its connections are closed.
+    pub async fn close(&mut self) {
+        self.stop();
+        self.orders.close();
+        while self.reports.recv().await.is_ok() {}
+    }
+
     /// Stops the load, waits until its open calls have ended, and returns the results. Each call ends at its
     /// deadline at the latest.
     pub async fn finish(&mut self) -> anyhow::Result<load::Report> {
@@ -91,7 +98,7 @@ fn workload(load: &Load, duration: Duration, seed: u64, key_prefix: KeyPrefix) -
             Distribution::Zipfian { exponent } => load::Distribution::Zipfian { exponent },
             Distribution::Sequential => load::Distribution::Sequential,
         },
-        key_prefix,
+        key_prefix: key_prefix.for_keys_of(load.key_bytes.unwrap_or(0) as usize),
         value_bytes: load.value_bytes.min as usize..=load.value_bytes.max as usize,
         seed,
         warmup: Duration::ZERO,

@@ -13,17 +13,19 @@ pub mod quorate;
 pub mod resources;
 mod styles;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
 use futures_lite::future;
+use quorate_client::NodeStatus;
 use quorate_client::load::{Control, Record};
 
 use crate::model::failure::Failure;
 use crate::model::plan::{Capacity, Case, Load, Plan, System};
-use crate::model::report::{Environment, Run, Verified};
+use crate::model::report::{Copies, Environment, Run, Verified};
 use access::Access;
 use generator::Generator;
 use peers::PeerCluster;
@@ -38,7 +40,7 @@ const RESTART_TIME_MAX: Duration = Duration::from_secs(600);
 /// Work of a [`RunningSystem`] that takes time.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = anyhow::Result<T>> + 'a>>;
 
-/// A system that is up, and takes the turns of one or more cases.
+/// A system that is up, and takes the loads of one or more cases.
 pub trait RunningSystem {
     /// Starts the clients that put this load on the system.
     fn generator(&self, load: &Load) -> anyhow::Result<Generator>;
@@ -59,6 +61,23 @@ pub trait RunningSystem {
     /// Fails if a node has ended by itself.
     fn check_running(&mut self) -> anyhow::Result<()>;
 
+    /// Fails if the load has to stop. It is called many times a second.
+    fn watch(&mut self) -> Pending<'_, ()> {
+        Box::pin(future::ready(self.check_running()))
+    }
+
+    /// The status of every node that answers, with histograms.
+    fn statuses(&self) -> Pin<Box<dyn Future<Output = BTreeMap<u8, NodeStatus>> + '_>> {
+        Box::pin(async {
+            if let Some(nodes) = self.nodes() { nodes.statuses().await } else { BTreeMap::new() }
+        })
+    }
+
+    /// The times to each number of copies since the last call, if the writes of the load ask for receipts.
+    fn take_receipts(&self) -> Option<Vec<Copies>> {
+        None
+    }
+
     /// Gives each node the emulated capacity of its case, or lifts it.
     fn limit(&self, _capacity: Option<Capacity>) -> anyhow::Result<()> {
         Ok(())
@@ -74,7 +93,12 @@ pub trait RunningSystem {
         bail!("this system has no places")
     }
 
-    /// Gives the system the quorum of `case`, and waits until its followers have caught up.
+    /// Waits for followers that may be far behind. Unlike [`settle`](Self::settle), this can be dropped at any time.
+    fn catch_up(&mut self) -> Pending<'_, ()> {
+        Box::pin(future::ready(Ok(())))
+    }
+
+    /// Gives the system the quorum and the leader of `case`.
     fn settle<'a>(&'a mut self, _case: &'a Case) -> Pending<'a, ()> {
         Box::pin(future::ready(Ok(())))
     }
@@ -96,11 +120,13 @@ pub trait RunningSystem {
     fn end(self: Box<Self>) -> Pending<'static, ()>;
 }
 
-/// Starts the system of a case, or connects to it. Its data and logs go to `directory`.
+/// Starts the system of a case, or connects to it. Its data and logs go to `directory`. Its loads take about
+/// `load_time`.
 pub async fn start(
     case: &Case,
     directory: &Path,
     seed: u64,
+    load_time: Duration,
     access: &Access,
 ) -> Result<Box<dyn RunningSystem>, Failure> {
     Ok(match &case.system {
@@ -110,7 +136,7 @@ pub async fn start(
         System::Quorate | System::Build(_) => {
             Box::new(Started::start(case, 1, directory, seed, access).await?)
         }
-        System::Connected(servers) => Box::new(Connected::connect(servers, access).await?),
+        System::Connected(servers) => Box::new(Connected::connect(servers, case, load_time, access).await?),
         System::Peer(kind) => Box::new(PeerCluster::of_case(*kind, case, directory).await?),
         System::Style(replication) => Box::new(Placed::start(*replication, case, directory, seed).await?),
     })

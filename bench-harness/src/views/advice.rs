@@ -4,81 +4,96 @@ use std::cmp::Reverse;
 
 use quorate_protocol::Durability;
 
-use super::summary::added;
-use super::{scale, styles};
+use super::troubles::waited;
 use crate::analysis::answer::{self, AnswerRow, Group, Line};
-use crate::analysis::scale::lines as scale_lines;
-use crate::analysis::styles::columns;
-use crate::model::plan::{Case, PeerKind, System};
-use crate::model::report::{Percentile, Report, Run};
-use crate::model::statistics::{Estimate, PAIRS_MIN};
+use crate::analysis::costs::REPEATS_MIN;
+use crate::analysis::question::Question;
+use crate::analysis::rows::Row;
+use crate::analysis::waits::Wait;
+use crate::model::report::{Follower, Report, Run};
+use crate::model::statistics::PAIRS_MIN;
 use crate::model::units::{counted, listed, us, without_writes};
-use crate::run::slo;
 
-/// The answer in words, for the JSON file: the costs in the first group, and then the most important sentence.
-pub(super) fn sentence(report: &Report) -> String {
-    if let lines @ [_, ..] = &scale_lines(report)[..] {
-        return scale::sentence(lines);
+/// Which quorum to take.
+pub(super) fn choice(report: &Report) -> String {
+    let rows = answer::rows(report);
+    if let Some(best) = safest(report, &rows) {
+        let name = format!("n = {} of {}", best.quorum, best.replicas);
+        return match best.node_losses {
+            0 => {
+                format!("None of these quorums goes on whichever node fails. At {name}, {}.", survives(best))
+            }
+            _ => format!("Take {name}: {}. To weigh latency, too, use quorums --slo.", survives(best)),
+        };
     }
-    if let columns @ [_, ..] = &columns(report)[..] {
-        return styles::conclusion(columns).join(" ");
+    // Sections with the same verdict share a sentence.
+    let mut verdicts: Vec<(String, Vec<&str>)> = Vec::new();
+    for section in rows.chunk_by(|one, next| one.section == next.section) {
+        let verdict = verdict(report, section);
+        match verdicts.iter_mut().find(|(known, _)| *known == verdict) {
+            Some((_, sections)) => sections.push(&section[0].section),
+            None => verdicts.push((verdict, vec![&section[0].section])),
+        }
     }
-    let groups = answer::groups(report);
-    let Some(group) = groups.first() else { return "Nothing was measured.".to_owned() };
-    let costs = group
-        .lines
-        .iter()
-        .filter_map(|line| Some(format!("{} adds {}", line.name, added(line.row.cost?.p50_us))));
-    match listed(&costs.collect::<Vec<_>>()) {
-        costs if costs.is_empty() => first(report, &groups),
-        costs => format!("{} To the median write, {costs}.", first(report, &groups)).trim_start().to_owned(),
-    }
+    let sentence = |(verdict, sections): &(String, Vec<&str>)| match verdicts.len() {
+        1 => verdict[..1].to_uppercase() + &verdict[1..],
+        _ => format!("With {}, {verdict}", listed(sections)),
+    };
+    verdicts.iter().map(sentence).collect::<Vec<_>>().join(" ")
 }
 
-/// The most important sentence: the result of a search, how two builds differ, what a rebalance did, or which quorum to take.
-pub(super) fn first(report: &Report, groups: &[Group<'_>]) -> String {
-    if let Some(goal) = &report.goal {
-        return slo::sentence(goal);
-    }
-    let rebalances = lines(groups).filter_map(|line| scale::rebalance(&line.row));
-    let results: Vec<_> =
-        groups.iter().filter_map(|group| builds(group).or(face(group))).chain(rebalances).collect();
-    match &quorums(groups)[..] {
-        _ if !results.is_empty() => results.join(" "),
-        [] => String::new(),
-        [best, _, ..] if best.node_losses > 0 => format!("Take {}: {}.", name(best), survives(best)),
-        [only] => format!("At {}, {}.", name(only), survives(only)),
-        [best, ..] => format!(
-            "None of these quorums goes on whichever node fails. At {}, {}.",
-            name(best),
-            survives(best)
+/// The quorum that survives most, if that alone decides: there is no goal, and all quorums sustain the load.
+fn safest<'r>(report: &Report, rows: &'r [AnswerRow]) -> Option<&'r AnswerRow> {
+    let has_one_size = rows.iter().all(|row| row.replicas == rows[0].replicas);
+    let is_one_choice = Question::of(report) == Question::Quorums
+        || (Question::of(report) == Question::Receipts && has_one_size);
+    let decides = is_one_choice && report.plan.slo.is_none() && rows.iter().all(AnswerRow::fits);
+    rows.iter().min_by_key(|row| (Reverse(row.merit()), row.replicas)).filter(|_| decides)
+}
+
+/// Which quorums of a section keep the goal or sustain the load, and which of them to take.
+fn verdict(report: &Report, section: &[AnswerRow]) -> String {
+    let fit: Vec<_> = section.iter().filter(|row| row.fits()).map(|row| row.quorum.to_string()).collect();
+    let (verb, what) =
+        report.plan.slo.map_or(("sustain", "this load".to_owned()), |goal| ("keep", goal.to_string()));
+    let Some(best) = section.iter().find(|row| row.recommended) else {
+        return match section {
+            [only] if only.fits() => format!("the cluster {verb}s {what} at n = {}.", only.quorum),
+            [only] => format!("the cluster does not {verb} {what} at n = {}.", only.quorum),
+            _ => format!("no n {verb}s {what}."),
+        };
+    };
+    let why = match &fit[..] {
+        [_] => format!("no other n {verb}s {what}"),
+        _ => format!("n = {} {verb} {what}", listed(&fit)),
+    };
+    match section.iter().find(|row| !row.fits() && row.quorum < best.quorum && row.merit() > best.merit()) {
+        Some(smaller) => format!(
+            "measure longer: n = {} {verb}s {what}, but n = {} does not, though it waits for less.",
+            best.quorum, smaller.quorum
         ),
+        None if best.quorum == 1 => format!("take n = 1 only if you can lose writes: {why}."),
+        None => format!("take n = {}: {why}.", best.quorum),
     }
 }
 
-/// What the other quorums survive, and what each place pays for.
-pub(super) fn reasons(groups: &[Group<'_>]) -> Vec<String> {
-    let mut others = quorums(groups).into_iter().skip(1).collect::<Vec<_>>();
-    others.sort_by_key(|row| (row.replicas, row.quorum));
-    let others = others.into_iter().map(|row| format!("At {}, {}.", name(row), survives(row)));
-    groups.iter().filter_map(pays_for).chain(others).chain(on_one_disk(groups)).collect()
+/// What each quorum survives, unless the choice has said it.
+pub(super) fn survivals(report: &Report) -> Vec<String> {
+    let mut rows = answer::rows(report);
+    let size = |row: &AnswerRow| (row.replicas, row.quorum);
+    let told = safest(report, &rows).map(size);
+    let has_one_size = rows.iter().all(|row| row.replicas == rows[0].replicas);
+    rows.sort_by_key(|row| (size(row), Reverse(row.nodes_down)));
+    rows.dedup_by_key(|row| size(row));
+    let sentence = |row: &AnswerRow| {
+        let of = if has_one_size { String::new() } else { format!(" of {}", row.replicas) };
+        format!("At n = {}{of}, {}.", row.quorum, survives(row))
+    };
+    rows.iter().filter(|row| Some(size(row)) != told).map(sentence).collect()
 }
 
-/// One answer for each quorum that was measured. The first is that at which writes go on with the most failed
-/// nodes. Of several such quorums, it is the smallest.
-fn quorums<'g>(groups: &'g [Group<'_>]) -> Vec<&'g AnswerRow> {
-    let mut rows: Vec<_> = lines(groups).filter_map(|line| line.answer.as_ref()).collect();
-    rows.sort_by_key(|row| (Reverse(row.node_losses), row.replicas, row.quorum));
-    rows.dedup_by_key(|row| (row.replicas, row.quorum));
-    rows
-}
-
-fn lines<'g, 'a>(groups: &'g [Group<'a>]) -> impl Iterator<Item = &'g Line<'a>> {
+pub(super) fn lines<'g, 'a>(groups: &'g [Group<'a>]) -> impl Iterator<Item = &'g Line<'a>> {
     groups.iter().flat_map(|group| &group.lines)
-}
-
-fn name(row: &AnswerRow) -> String {
-    format!("n = {} of {}", row.quorum, row.replicas)
 }
 
 fn survives(row: &AnswerRow) -> String {
@@ -90,6 +105,10 @@ fn survives(row: &AnswerRow) -> String {
     let writes = match row.node_losses {
         0 if row.quorum == row.replicas => "stop while any node is down".to_owned(),
         0 => "stop while the leader is down".to_owned(),
+        nodes if nodes <= row.nodes_down => "can stop if one more node fails".to_owned(),
+        nodes if row.nodes_down > 0 => {
+            format!("go on with {} down", counted((nodes - row.nodes_down).into(), "more node"))
+        }
         1 => format!("go on when any node fails{failover}"),
         nodes => format!("go on when any {nodes} nodes fail{failover}"),
     };
@@ -100,80 +119,51 @@ fn survives(row: &AnswerRow) -> String {
     }
 }
 
-/// How this build differs from another one.
-fn builds(group: &Group<'_>) -> Option<String> {
-    let [other, this] = &group.lines[..] else { return None };
-    let cost = this.row.cost.filter(|_| matches!(other.row.case.system, System::Build(_)))?;
-    let change = |change: Estimate| {
-        let [amount, low, high] =
-            [change.amount, change.low, change.high].map(|part| format!("{:+.1}", part * 100.0));
-        format!("{amount} % ({low} to {high})")
-    };
-    let (latency, rate) = (cost.p50_us.relative(), cost.per_second.relative());
-    let verdict = match (latency.low > 0.0 || rate.high < 0.0, latency.high < 0.0 || rate.low > 0.0) {
-        (true, _) => "This build is slower",
-        (false, true) => "This build is faster",
-        (false, false) => "The builds may be equally fast",
-    };
-    let load = if group.title.is_empty() { String::new() } else { format!(" with {}", group.title) };
-    Some(format!("{verdict}{load}: median {}, calls/s {}.", change(latency), change(rate)))
+/// Which replica and stage each further copy waits for, if the cases of a group differ only in their quorum.
+pub(super) fn waits(group: &Group<'_>) -> Option<String> {
+    let rows = group
+        .lines
+        .iter()
+        .map(|line| &line.row)
+        .filter(|row| row.case.quorum > 1 && row.case.faults.is_empty());
+    let waits: Vec<_> =
+        rows.filter_map(|row| Some((row.case.quorum, Wait::at(row.case.quorum, row.typical())?))).collect();
+    let ((quorum, wait), further) =
+        waits.split_first().filter(|_| waits.is_sorted_by(|one, next| one.0 < next.0))?;
+    let further: String =
+        further.iter().map(|(quorum, wait)| format!(", n = {quorum} for {}", waited(wait))).collect();
+    Some(match group.title.as_str() {
+        "" => format!("Here n = {quorum} waits for {}{further}.", waited(wait)),
+        title => format!("With {title}, n = {quorum} waits for {}{further}.", waited(wait)),
+    })
 }
 
-/// How the face differs from Redis.
-fn face(group: &Group<'_>) -> Option<String> {
-    let row =
-        |kind| group.lines.iter().map(|line| &line.row).find(|row| row.case.system == System::Peer(kind));
-    let redis = row(PeerKind::Redis)?.case_number;
-    let rate = row(PeerKind::Face)?.cost.filter(|cost| cost.baseline == redis)?.per_second.relative();
-    let [amount, low, high] = [rate.amount, rate.low, rate.high].map(|part| 1.0 + part);
-    let load = if group.title.is_empty() { String::new() } else { format!(" with {}", group.title) };
+/// The most acknowledged data that is on the leader's disk alone at n = 1: what the quickest follower lacks.
+pub(super) fn on_one_disk<'r>(rows: impl Iterator<Item = &'r Row<'r>>) -> Option<String> {
+    let at_risk = |run: &'r Run| Some((run, run.followers.iter().min_by_key(|its| its.entries_behind_max)?));
+    let alone = rows.filter(|row| (row.case.quorum == 1 || row.case.receipts) && row.case.faults.is_empty());
+    let (run, quickest) = alone
+        .flat_map(|row| row.runs.iter().copied())
+        .filter_map(at_risk)
+        .max_by_key(|(_, its)| its.entries_behind_max)?;
+    let Follower { entries_behind_max, samples, lag_us, .. } = quickest;
+    let lags_us = samples.iter().map(|sample| sample.lag_us as f64).chain(lag_us.as_ref().map(|lag| lag.max));
+    let place = if run.case.place.is_empty() { String::new() } else { format!(" with {}", run.case.place) };
+    let growing = if run.backlog_of(quickest).is_some() { ", and more each second" } else { "" };
     Some(format!(
-        "The face answers {amount:.2} × ({low:.2} to {high:.2}) as many calls as its baseline Redis{load}."
+        "At n = 1{place}, one disk alone has up to {} ({}){growing}.",
+        counted(*entries_behind_max, "write"),
+        us(lags_us.reduce(f64::max))
     ))
 }
 
-/// Which follower each quorum waits for, in a place whose followers differ. It says so only if the measurement
-/// shows it.
-fn pays_for(group: &Group<'_>) -> Option<String> {
-    let Case { replicas, links, slow_disks, place, .. } = group.lines[0].row.case;
-    let costs_more = |quorum: u8| {
-        let is_shown = |line: &Line<'_>| line.row.cost.is_some_and(|cost| cost.p50_us.added.low > 0.0);
-        group.lines.iter().any(|line| line.row.case.quorum == quorum && is_shown(line))
-    };
-    // The first quorum that the nearer followers cannot make alone.
-    let farthest = links.iter().map(|its| its.link.delay).max();
-    let far = 2 + links.iter().filter(|its| Some(its.link.delay) < farthest).count() as u8;
-    let has_all_links = links.len() + 1 == usize::from(*replicas);
-    match slow_disks[..] {
-        _ if place.is_empty() => None,
-        [_] if costs_more(*replicas) => {
-            Some(format!("With {place}, only n = {replicas} waits for that disk."))
-        }
-        _ if has_all_links && far > 2 && costs_more(2) && costs_more(far) => {
-            Some(format!("With {place}, n = 2 pays for the nearest follower, n = {far} for the farthest."))
-        }
-        _ => None,
-    }
-}
-
-/// How much acknowledged data is on the leader's disk alone at n = 1: what the quickest follower lacks.
-fn on_one_disk(groups: &[Group<'_>]) -> Option<String> {
-    let quickest = |run: &Run| {
-        let lags =
-            run.followers.iter().filter_map(|follower| follower.lag_us.as_ref()?.known(Percentile::P99));
-        lags.reduce(f64::min)
-    };
-    let alone = lines(groups).filter(|line| line.row.case.quorum == 1 && line.row.case.faults.is_empty());
-    let lags = alone.filter_map(|line| Some((line, line.row.median(quickest)?)));
-    let (line, lag_us) = lags.max_by(|one, other| one.1.total_cmp(&other.1))?;
-    let writes = (line.row.typical().writes.per_second * lag_us / 1e6).ceil() as u64;
-    let place = &line.row.case.place;
-    let place = if place.is_empty() { String::new() } else { format!(" with {place}") };
-    Some(format!(
-        "At n = 1, the last {} of acknowledged writes (p99) are on one disk only{place}: {} at this rate.",
-        us(Some(lag_us)),
-        counted(writes, "write")
-    ))
+/// Says that nothing was lost, if every replica was checked after every run.
+pub(super) fn verified(report: &Report) -> Option<String> {
+    let is_whole =
+        |run: &Run| run.verified.as_ref().is_some_and(|its| its.is_clean() && its.unchecked.is_empty());
+    let mut runs = report.runs.iter().filter(|run| run.is_quorate()).peekable();
+    (runs.peek().is_some() && runs.all(is_whole))
+        .then(|| "Every replica of Quorate had every acknowledged write afterwards.".to_owned())
 }
 
 /// What a reader needs to judge the table.
@@ -197,15 +187,19 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
     };
     let lacks_cost =
         |line: &Line<'_>| line.row.cost.is_none() && report.plan.baseline(line.row.case_number).is_some();
-    let is_clean = |run: &Run| run.verified.as_ref().map(|verified| verified.is_clean());
-    let checks: Vec<_> = report.runs.iter().filter(|run| run.is_quorate()).map(is_clean).collect();
-    let too_few =
-        format!("Cases that take no turns need --repeats {PAIRS_MIN} or more to show what they cost.");
+    let is_of_few_clusters = |line: &Line<'_>| {
+        let is_apart = line
+            .row
+            .cost
+            .is_some_and(|cost| !report.plan.cases[cost.baseline].shares_cluster_with(line.row.case));
+        is_apart && line.row.runs.len() < REPEATS_MIN && !line.row.typical().turns.is_empty()
+    };
+    let too_few = format!("Without slices, differences need --repeats {PAIRS_MIN} or more.");
+    let few_clusters =
+        format!("The intervals hold only for these clusters: --repeats {REPEATS_MIN} covers new ones, too.");
     let conditional = [
-        (
-            lines(groups).any(lacks_cost) && report.runs.iter().all(|run| run.turns.is_empty()),
-            too_few.as_str(),
-        ),
+        (lines(groups).any(lacks_cost) && Question::of(report) != Question::Builds, too_few.as_str()),
+        (lines(groups).any(is_of_few_clusters), few_clusters.as_str()),
         (
             lines(groups).any(is_faster),
             "A larger n waits for more, so a gain comes from how the nodes share this machine.",
@@ -218,11 +212,8 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
             lines(groups).any(|line| line.row.case.started_shards() > 1 && line.row.case.capacity.is_none()),
             "All shards share this machine, so more of them need not be faster: see bench-harness scale.",
         ),
-        (
-            !checks.is_empty() && checks.iter().all(|clean| *clean == Some(true)),
-            "Every replica of Quorate had every acknowledged write afterwards.",
-        ),
     ];
     notes.extend(conditional.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
+    notes.extend(verified(report));
     notes
 }

@@ -26,7 +26,7 @@ fn case(document: &mut Document, row: &Row<'_>) {
     document.text(format!("{}; {}.", row.case, row.case.load));
     if let turns @ 1.. = row.typical().turns.len() {
         document
-            .text(format!("Measured in {}, between those of other cases.", counted(turns as u64, "turn")));
+            .text(format!("Compared in {}, between those of other cases.", counted(turns as u64, "slice")));
     }
     faults(document, row);
     if row.runs.len() > 1 {

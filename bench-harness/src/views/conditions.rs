@@ -76,7 +76,7 @@ fn plan(document: &mut Document, report: &Report) {
     let how = match (&report.goal, plan.turns, plan.shuffle) {
         (Some(goal), ..) => format!("the rates that a search for {} has tried", goal.goal),
         (None, Some(_), _) => {
-            format!("each measured {}, in turns with those that it is compared with", plan.times())
+            format!("each measured {}, beside those that it is compared with", plan.times())
         }
         (None, None, true) => format!("each measured {}, in shuffled order", plan.times()),
         (None, None, false) => format!("each measured {}, in their order", plan.times()),

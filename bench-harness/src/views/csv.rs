@@ -2,13 +2,14 @@
 //! line for each second of each run.
 //!
 //! The format is RFC 4180 with a header line. Column names end with their unit and never change.
-//! docs/measuring/report.md explains them. Each node that is a follower in any run has its own columns, such as
+//! docs/report-format.md explains them. Each node that is a follower in any run has its own columns, such as
 //! `follower_2_lag_p50_us`. Values that were not measured are empty.
 
 use csv::Writer;
 
 use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::names::system;
+use crate::model::figures::{DISK_BYTES, SYNCS};
 use crate::model::plan::Arrivals;
 use crate::model::report::{Calls, Distribution, Follower, Report, Run, Second};
 use crate::model::units::rounded;
@@ -17,7 +18,7 @@ use crate::model::units::rounded;
 type Column<T> = (&'static str, fn(&T) -> String);
 
 /// The columns of the summary table. Each has the name of its field in the JSON file.
-const QUORUM: [Column<AnswerRow>; 17] = [
+const QUORUM: [Column<AnswerRow>; 24] = [
     ("quorum", |row| row.quorum.to_string()),
     ("replicas", |row| row.replicas.to_string()),
     ("durability", |row| row.durability.to_string()),
@@ -35,6 +36,13 @@ const QUORUM: [Column<AnswerRow>; 17] = [
     ("adds_us", |row| optional(row.adds_us)),
     ("adds_low_us", |row| optional(row.adds_low_us)),
     ("adds_high_us", |row| optional(row.adds_high_us)),
+    ("sustained", |row| optional(row.sustained)),
+    ("keeps_goal", |row| optional(row.keeps_goal)),
+    ("recommended", |row| row.recommended.to_string()),
+    ("leader", |row| optional(row.leader)),
+    ("waits_for_node", |row| optional(row.waits_for_node)),
+    ("waits_for_stage", |row| optional(row.waits_for_stage.map(|stage| stage.name()))),
+    ("nodes_down", |row| row.nodes_down.to_string()),
 ];
 
 const CASE: [Column<Run>; 4] = [
@@ -96,7 +104,7 @@ const RUN: [Column<Run>; 38] = [
 
 /// Columns that were added in later versions. They come last, so that programs that find a column by its
 /// position keep working.
-const RUN_LAST: [Column<Run>; 8] = [
+const RUN_LAST: [Column<Run>; 15] = [
     ("tls", |run| run.case.tls.to_string()),
     ("without_writes_max_s", |run| optional(run.without_writes_max_s().map(rounded))),
     ("place", |run| run.case.place.clone()),
@@ -105,6 +113,13 @@ const RUN_LAST: [Column<Run>; 8] = [
     ("rebalance_s", |run| optional(run.rebalance.map(|its| its.duration_s))),
     ("rebalance_pause_max_us", |run| optional(run.rebalance.and_then(|its| its.pause_max_us))),
     ("rebalance_rate_share", |run| optional(run.rebalance.and_then(|its| its.rate_share))),
+    ("sustained", |run| run.is_sustained().to_string()),
+    ("unsent", |run| run.unsent().to_string()),
+    ("reads_missed", |run| optional(run.reads_missed)),
+    ("key_bytes", |run| optional(run.case.load.key_bytes)),
+    ("volume", |run| optional(run.case.volume)),
+    (DISK_BYTES.key, |run| optional(DISK_BYTES.known(run))),
+    (SYNCS.key, |run| optional(SYNCS.known(run))),
 ];
 
 const FOLLOWER: [Column<Follower>; 14] = [

@@ -8,13 +8,15 @@ use crate::model::report::{Goal, Report, Run};
 use crate::model::units::count;
 use crate::run::slo;
 
-const WRITES: [&Figure; 6] = [
+const WRITES: [&Figure; 8] = [
     &figures::WRITES_PER_S,
     &figures::WRITE_P50,
     &figures::WRITE_P90,
     &figures::WRITE_P99,
     &figures::WRITE_P99_9,
     &figures::WRITE_MAX,
+    &figures::DISK_BYTES,
+    &figures::SYNCS,
 ];
 
 const OTHERS: [&Figure; 7] = [
@@ -36,8 +38,9 @@ const TERMS: [(&str, &str); 12] = [
     ("p50, p99", "the latency that 50 or 99 of 100 calls did not exceed; p50 is the median"),
     (
         "adds",
-        "to the median of the n before, or else of the first line. It is measured in pairs of short turns. All \
-         intervals hold together with 99 % confidence. If one includes zero, its upper end is shown as a bound",
+        "to the median of the n before, or else of the first line. It comes from interleaved slices or from pairs of \
+         runs, in which drift cancels, so it need not be the difference of two medians. All intervals (±) under one \
+         load hold together with 99 % confidence",
     ),
     ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
     ("highest", "the most writes per second under any load that was measured"),

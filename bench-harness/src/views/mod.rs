@@ -11,9 +11,11 @@ mod conditions;
 pub mod csv;
 mod details;
 mod document;
+mod headline;
 mod html;
 pub mod markdown;
 pub(crate) mod prediction;
+mod receipts;
 mod remarks;
 mod scale;
 mod styles;
@@ -21,27 +23,22 @@ mod summary;
 pub mod terminal;
 #[cfg(test)]
 mod tests;
+mod troubles;
 pub mod versus;
 
 use serde::Serialize;
 
 pub use document::Document;
+pub use troubles::troubles;
 
 use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::costs::Cost;
+use crate::analysis::question::Question;
 use crate::analysis::rows::rows;
 use crate::analysis::scale::lines;
 use crate::analysis::styles::columns;
 use crate::model::report::Report;
 use document::Block;
-
-fn title(report: &Report) -> &'static str {
-    match (&lines(report)[..], &columns(report)[..]) {
-        ([], []) => "What a quorum costs",
-        ([], _) => "Styles of replication",
-        _ => "How a cluster scales",
-    }
-}
 
 /// One table and its conclusion. If `verbose`, all details come first, so that the summary can be read without
 /// scrolling.
@@ -52,7 +49,7 @@ pub fn brief(report: &Report, verbose: bool) -> Document {
         details::write(&mut document, report, &rows);
         case::write_all(&mut document, &rows);
         conditions::write(&mut document, report);
-        document.add(Block::Heading(title(report).to_owned()));
+        document.add(Block::Heading(headline::title(Question::of(report)).to_owned()));
     }
     summary::write(&mut document, report);
     document
@@ -61,13 +58,13 @@ pub fn brief(report: &Report, verbose: bool) -> Document {
 /// The summary and the figures of all cases, for a pull request or a wiki.
 pub fn article(report: &Report) -> Document {
     let mut document = Document::default();
-    document.add(Block::Heading(title(report).to_owned()));
+    document.add(Block::Heading(headline::title(Question::of(report)).to_owned()));
     summary::write(&mut document, report);
     details::write(&mut document, report, &rows(report));
     document
 }
 
-/// Everything, as one HTML page. It opens with the picture.
+/// Everything, as one HTML page. It opens with the advice and its picture.
 pub fn page(report: &Report) -> String {
     let (mut document, rows) = (Document::default(), rows(report));
     summary::write(&mut document, report);
@@ -83,15 +80,18 @@ pub fn page(report: &Report) -> String {
     conditions::write(&mut document, report);
     let plan = Document(vec![Block::Verbatim(report.plan.json())]);
     document.add(Block::Folded("plan.json".to_owned(), plan));
-    html::render(title(report), &document)
+    html::render(headline::title(Question::of(report)), &document)
 }
 
 /// The picture with which the page opens, as an SVG file.
 pub fn picture(report: &Report) -> String {
-    html::svg_file(&match (&lines(report)[..], &columns(report)[..]) {
-        ([], []) => charts::costs::side_by_side(&answer::groups(report)),
-        ([], columns) => charts::styles::svg(columns),
-        (lines, _) => charts::scale::svg(lines),
+    html::svg_file(&match Question::of(report) {
+        Question::Styles => charts::styles::svg(&columns(report)),
+        Question::Scale => charts::scale::svg(&lines(report)),
+        Question::Receipts => charts::costs::side_by_side(&charts::costs::of_answers(&answer::rows(report))),
+        Question::Quorums | Question::Speed | Question::Search | Question::Versus | Question::Builds => {
+            charts::costs::side_by_side(&charts::costs::of_groups(&answer::groups(report)))
+        }
     })
 }
 
@@ -103,6 +103,8 @@ pub fn report_json(report: &Report) -> String {
         sentence: String,
         quorums: Vec<AnswerRow>,
         costs: Vec<Cost>,
+        question: Question,
+        warnings: Vec<String>,
     }
     #[derive(Serialize)]
     struct Saved<'a> {
@@ -112,7 +114,13 @@ pub fn report_json(report: &Report) -> String {
     }
     let costs = rows(report).iter().filter_map(|row| row.cost).collect();
     json(&Saved {
-        answer: Answer { sentence: advice::sentence(report), quorums: answer::rows(report), costs },
+        answer: Answer {
+            sentence: headline::with_costs(report),
+            quorums: answer::rows(report),
+            costs,
+            question: Question::of(report),
+            warnings: remarks::warnings(report),
+        },
         report,
     })
 }

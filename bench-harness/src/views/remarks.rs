@@ -2,6 +2,7 @@
 //! everything that makes the results doubtful.
 
 use super::charts::fault_in_words;
+use super::troubles;
 use crate::analysis::answer;
 use crate::analysis::rows::Row;
 use crate::model::report::{Calls, CatchUp, Event, Percentile, Report, Run, State, Verified};
@@ -16,12 +17,6 @@ const STOPPED_MIN_S: f64 = 0.05;
 
 /// What a reader must know before any result. The worst comes first.
 pub(super) fn warnings(report: &Report) -> Vec<String> {
-    let lost = report.runs.iter().find(|run| run.has_lost()).map(|run| {
-        format!(
-            "ACKNOWLEDGED WRITES WERE LOST, OR REPLICAS DIFFER ({}): do not rely on the other results.",
-            run.case
-        )
-    });
     let rows: Vec<_> =
         answer::groups(report).into_iter().flat_map(|group| group.lines).map(|line| line.row).collect();
     let runs = || rows.iter().flat_map(|row| &row.runs);
@@ -30,7 +25,33 @@ pub(super) fn warnings(report: &Report) -> Vec<String> {
         let all = counted(runs().count() as u64, "run");
         format!("The load generator was late in {late} of {all}, so latencies may be too high.")
     });
-    lost.into_iter().chain(of_report(report)).chain(busy(&rows)).chain(late).collect()
+    let few = report
+        .plan
+        .slo
+        .filter(|goal| runs().any(|run| run.due(&run.writes) < goal.percentile.values_needed()));
+    let few =
+        few.map(|goal| format!("So few writes leave {} to chance: choose a longer --duration.", goal.name()));
+    troubles(report).into_iter().chain(of_report(report)).chain(busy(&rows)).chain(late).chain(few).collect()
+}
+
+/// A ratio.
+pub(super) fn times(ratio: f64) -> String {
+    format!("{ratio:.2} ×")
+}
+
+/// Where and when a report was measured.
+pub(super) fn conditions(report: &Report) -> String {
+    let here = &report.environment;
+    format!(
+        "All servers and the load shared one machine with {} and {} per sync. Measured on {} with Quorate {}, \
+         commit {:.8}{}.",
+        counted(here.cores as u64, "core"),
+        show_us(here.fsync.p50_us),
+        here.time.split('T').next().unwrap_or_default(),
+        here.version,
+        here.commit,
+        if here.dirty == Some(true) { " with changes" } else { "" }
+    )
 }
 
 /// Returns a warning if so little of the machine was left to the nodes that the results may be wrong.
@@ -151,6 +172,7 @@ fn problems(run: &Run) -> Vec<String> {
         remarks.push(format!("interrupted after {:.1} s, and not verified", run.duration_s));
     }
     remarks.extend(run.verified.iter().flat_map(verified));
+    remarks.extend(troubles::of_run(run));
     let generator = &run.generator;
     if generator.fell_behind {
         let delay = generator.schedule_lag_us.known(Percentile::P99);

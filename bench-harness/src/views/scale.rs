@@ -1,7 +1,7 @@
 //! Both ways to scale: the summary of `scale`, and the result of the fault `add-shard`.
 
 use super::document::{Block, Document};
-use super::{charts, versus};
+use super::{charts, remarks};
 use crate::analysis::rows::Row;
 use crate::analysis::scale::{Line, cores, harness_cores, resident_bytes, store_bytes};
 use crate::model::plan::ReadFrom;
@@ -15,16 +15,15 @@ const BUSY_SHARE: f64 = 0.8;
 
 /// The chart, the table and its conclusion.
 pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]) {
-    document.add(Block::Warnings(versus::warnings(report)));
     document.add(Block::Picture(vec![charts::scale::svg(lines)], charts::scale::legend()));
-    document.add(Block::Lead(sentence(lines)));
+
     let share = |run: &Run| Some(cores(run)? / report.environment.cores as f64);
     let cells = |line: &Line<'_>| {
         let memory = |of| line.row.median(of).filter(|_| !line.reads()).map(|bytes| show_bytes(bytes as u64));
         let cells = [
             Some(line.size(line.row.case)),
             Some(count(line.row.median(|run| Some(run.calls().per_second)))),
-            line.ratio().map(versus::times),
+            line.ratio().map(remarks::times),
             memory(store_bytes as fn(&Run) -> Option<f64>),
             memory(resident_bytes),
             line.row.median(share).map(|share| format!("{} %", percent(share))),
@@ -66,7 +65,7 @@ pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]
         ));
     }
     document.note(
-        "A ratio is the median of pairs of turns. Memory is that of the largest node: its store's own estimate, and \
+        "A ratio is that of two unbroken runs. Memory is that of the largest node: its store's own estimate, and \
          what is resident with all buffers.",
     );
     if report.runs.iter().all(|run| run.verified.is_some() && !run.has_lost()) {
@@ -75,7 +74,7 @@ pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]
     }
 }
 
-/// The lines that took turns with each other.
+/// The lines that are compared with each other.
 fn groups<'l, 'a>(lines: &'l [Line<'a>]) -> impl Iterator<Item = &'l [Line<'a>]> {
     lines.chunk_by(|one, next| one.first.case_number == next.first.case_number)
 }
@@ -93,7 +92,7 @@ pub(super) fn sentence(lines: &[Line<'_>]) -> String {
                 percent(resident)
             )
         });
-        let (calls, times) = (if line.reads() { "reads" } else { "writes" }, versus::times(line.ratio()?));
+        let (calls, times) = (if line.reads() { "reads" } else { "writes" }, remarks::times(line.ratio()?));
         Some(format!("With {size}, the rate of {calls} is {times} that with {first}{memory}."))
     };
     groups(lines).filter_map(of_group).collect::<Vec<_>>().join(" ")

@@ -1,7 +1,7 @@
 //! The summary of `styles`: one chart, one table, and which style suits what.
 
 use super::document::{Block, Document};
-use super::{charts, remarks, versus};
+use super::{charts, remarks};
 use crate::analysis::styles::{ALL, CONNECTED, Column};
 use crate::model::floor::link_between;
 use crate::model::plan::{Arrivals, Case, Style};
@@ -14,9 +14,8 @@ use crate::model::units::{
 const WENT_ON: f64 = 0.99;
 
 pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<'_>]) {
-    // Calls fail in a cut on purpose.
-    let failed = versus::failed_calls(columns.iter().flat_map(|its| its.row.runs.iter().copied()));
-    document.add(Block::Warnings(remarks::warnings(report).into_iter().chain(failed).collect()));
+    document.add(Block::Lead("Choose a style by what you need most.".to_owned()));
+    document.list(conclusion(columns));
     document.add(Block::Picture(vec![charts::styles::svg(columns)], charts::styles::legend()));
     let line = |name: &str, cell: &dyn Fn(&Column<'_>) -> String| -> Vec<String> {
         [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect()
@@ -47,7 +46,7 @@ pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<
     let header = line("", &|its| its.replication.name.to_string());
     let header: Vec<_> = header.iter().map(String::as_str).collect();
     document.sections(&caption(columns[0].row.case), &header, sections);
-    document.list(conclusion(columns));
+
     columns.iter().filter_map(|its| cost_of_regions(its, report)).for_each(|text| document.text(text));
     let skew = format_duration(columns[0].replication.clock_skew);
     document.note(format!(
@@ -55,7 +54,7 @@ pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<
          one leader is in place 1. The clock of the client in place 3 is {skew} late, and only leaderless writes use it. \
          Multi-leader uses the clocks of the nodes, and none of those is late."
     ));
-    document.note(versus::conditions(report));
+    document.note(remarks::conditions(report));
 }
 
 fn caption(case: &Case) -> String {
@@ -96,16 +95,15 @@ pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
     lines.into_iter().flatten().collect()
 }
 
-/// What multi-leader adds to a write of nodes that share nothing, in pairs of turns.
+/// What multi-leader adds to a write of nodes that share nothing.
 fn cost_of_regions(column: &Column<'_>, report: &Report) -> Option<String> {
     let cost = column.row.cost.filter(|_| column.replication.name == Style::MultiLeader)?;
     let baseline = &report.plan.cases.get(cost.baseline)?.system;
     let ratio = cost.p50_us.relative().map(|added| 1.0 + added);
     Some(format!(
-        "A write in a region takes {} as long as with {baseline} ({:.2} to {:.2} in {} pairs of turns).",
-        versus::times(ratio.amount),
-        ratio.low.max(0.0),
-        ratio.high,
+        "A write in a region takes {:.2} ± {} as long as with {baseline}, in {} pairs.",
+        ratio.amount,
+        remarks::times(ratio.high - ratio.amount),
         cost.p50_us.pairs
     ))
 }

@@ -1,31 +1,33 @@
-//! The summary of a report: warnings, the picture, one table, and its conclusion.
+//! The summary of a report: warnings, the answer, its picture, one table, and the reasons.
+
+use std::collections::BTreeMap;
 
 use super::document::{Block, Document};
-use super::{advice, charts, remarks, scale, styles, versus};
+use super::{advice, charts, headline, receipts, remarks, scale, styles, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::costs::Difference;
 use crate::analysis::names::common_settings;
+use crate::analysis::question::Question;
 use crate::analysis::scale::lines;
 use crate::analysis::styles::columns;
 use crate::model::figures::{self, Figure};
-use crate::model::plan::{Arrivals, Case, NodeLink};
+use crate::model::floor::link_between;
+use crate::model::plan::{Case, NodeLink};
 use crate::model::report::Report;
-use crate::model::units::{NOT_MEASURED, count, counted, format_duration, percent, show_us};
-
-/// A cluster keeps up with a given rate if it acknowledges at least this fraction of the calls in time.
-const KEPT_UP: f64 = 0.9;
+use crate::model::statistics::median;
+use crate::model::units::{NOT_MEASURED, count, counted, format_duration, listed, show_us, us};
 
 type Column = (&'static str, fn(&Line<'_>) -> String);
 
 /// The table leaves out those in which nothing was measured.
-const COLUMNS: [Column; 15] = [
+const COLUMNS: [Column; 18] = [
     ("", |line| line.name.clone()),
     ("median", |line| line.row.shown(&figures::WRITE_P50)),
-    ("adds (interval)", |line| line.row.cost.map_or(NOT_MEASURED.to_owned(), |cost| added(cost.p50_us))),
+    ("adds", |line| line.row.cost.map_or(NOT_MEASURED.to_owned(), |cost| added(cost.p50_us))),
     ("p99", |line| line.row.shown(&figures::WRITE_P99)),
     ("median lag", |line| line.row.shown(&figures::LAG_P50)),
     ("lag p99", |line| line.row.shown(&figures::LAG_P99)),
-    ("writes/s", |line| count(line.row.figure(&figures::WRITES_PER_S).filter(|rate| !is_given(line, *rate)))),
+    ("writes/s", |line| count(line.row.figure(&figures::WRITES_PER_S).filter(|_| !is_given(line)))),
     ("highest writes/s", |line| count(line.answer.as_ref().and_then(|answer| answer.highest_per_second))),
     ("reads/s", |line| line.row.shown(&figures::READS_PER_S)),
     ("read median", |line| line.row.shown(&figures::READ_P50)),
@@ -34,25 +36,37 @@ const COLUMNS: [Column; 15] = [
     ("caught up in", |line| line.row.shown(&figures::CATCH_UP)),
     ("refused", |line| if_any(line, &figures::REFUSED)),
     ("outcome unknown", |line| if_any(line, &figures::UNKNOWN)),
+    ("not sent", |line| if_any(line, &figures::UNSENT)),
+    ("disk per write", |line| of_disk(line, &figures::DISK_BYTES)),
+    ("syncs per write", |line| of_disk(line, &figures::SYNCS)),
 ];
 
 pub(super) fn write(document: &mut Document, report: &Report) {
     if let Some(figures) = versus::table(report) {
         return document.0.extend(figures.0);
     }
-    if let lines @ [_, ..] = &lines(report)[..] {
-        return scale::write(document, report, lines);
-    }
-    if let columns @ [_, ..] = &columns(report)[..] {
-        return styles::write(document, report, columns);
-    }
-    let groups = answer::groups(report);
     document.add(Block::Warnings(remarks::warnings(report)));
-    document.add(Block::Picture(charts::costs::charts(&groups), charts::costs::legend()));
-    if groups.is_empty() {
-        return document.text("Nothing was measured.");
+    let question = Question::of(report);
+    // The answer for styles is a list.
+    if question != Question::Styles {
+        document.add(Block::Lead(headline::sentence(report)));
     }
-    document.add(Block::Lead(advice::first(report, &groups)));
+    match question {
+        _ if report.runs.is_empty() => {}
+        Question::Scale => scale::write(document, report, &lines(report)),
+        Question::Styles => styles::write(document, report, &columns(report)),
+        Question::Receipts => receipts::write(document, report),
+        Question::Quorums | Question::Speed | Question::Search | Question::Versus | Question::Builds => {
+            cases(document, report, question)
+        }
+    }
+}
+
+/// The picture and the table with a line for each case.
+fn cases(document: &mut Document, report: &Report, question: Question) {
+    let groups = answer::groups(report);
+    let charts = charts::costs::of_groups(&groups);
+    document.add(Block::Picture(charts::costs::svgs(&charts), charts::costs::legend(&charts)));
     let cells = |line| COLUMNS.iter().map(|(_, cell)| cell(line)).collect();
     let sections = groups.iter().map(|group| (title(group), group.lines.iter().map(cells).collect()));
     let mut titles = COLUMNS.map(|(title, _)| title);
@@ -63,7 +77,12 @@ pub(super) fn write(document: &mut Document, report: &Report) {
         titles[2] = "adds to the n before";
     }
     document.sections(&caption(report, &groups), &titles, sections.collect());
-    advice::reasons(&groups).into_iter().for_each(|sentence| document.text(sentence));
+    let waits = groups
+        .iter()
+        .filter(|_| matches!(question, Question::Quorums | Question::Speed))
+        .filter_map(advice::waits);
+    let at_risk = advice::on_one_disk(advice::lines(&groups).map(|line| &line.row));
+    waits.chain(advice::survivals(report)).chain(at_risk).for_each(|sentence| document.text(sentence));
     advice::notes(report, &groups).into_iter().for_each(|note| document.note(note));
 }
 
@@ -97,7 +116,8 @@ pub(super) fn title(group: &Group<'_>) -> String {
             delays.push(delay);
         }
     }
-    let links = (!links.is_empty()).then(|| format!("links of {} each way", delays.join(" and ")));
+    let links =
+        (!links.is_empty()).then(|| format!("{} each way{}", delays.join(" and "), round_trips(group)));
     let disks = slow_disks.iter().map(|disk| format!("{} more per sync", format_duration(disk.delay)));
     let emulated: Vec<_> = links.into_iter().chain(disks).collect();
     match emulated.is_empty()
@@ -108,25 +128,44 @@ pub(super) fn title(group: &Group<'_>) -> String {
     }
 }
 
-/// What a case adds to the latency: an amount with its interval, or a bound if the interval includes zero.
-pub(super) fn added(difference: Difference) -> String {
-    let time = |us: f64| format!("{}{}", if us < 0.0 { "-" } else { "" }, show_us(us.abs().round() as u64));
-    let (added, relative) = (difference.added, difference.relative());
-    if !added.is_shown() {
-        return format!("less than {}", time(added.high.ceil().max(1.0)));
-    }
-    if relative.amount >= 1.0 {
-        return format!("{} (±{})", time(added.amount), time(added.high - added.amount));
-    }
-    let [amount, low, high] = [relative.amount, relative.low, relative.high].map(percent);
-    format!("{} ({amount} %, {low} to {high})", time(added.amount))
+/// The round trips that the leader has measured, as the emulation adds time of its own to a delay.
+fn round_trips(group: &Group<'_>) -> String {
+    let to = |node: u8| {
+        let runs = group.lines.iter().flat_map(|line| &line.row.runs);
+        let stages = runs
+            .flat_map(|run| &run.followers)
+            .filter(|its| its.node == node)
+            .filter_map(|its| its.stages.as_ref());
+        median(&stages.map(|stages| stages.network_us.p50).collect::<Vec<_>>())
+    };
+    let case = group.lines[0].row.case;
+    let leader = case.leadership.leader.unwrap_or(1);
+    let delayed = (1..=case.replicas)
+        .filter(|node| *node != leader)
+        .map(|node| (link_between(&case.links, leader, node).delay, node));
+    let by_delay: BTreeMap<_, _> = delayed.filter(|(delay, _)| !delay.is_zero()).collect();
+    let times: Vec<_> = by_delay.into_values().filter_map(to).map(|time| us(Some(time))).collect();
+    if times.is_empty() { String::new() } else { format!("; round trip {}", listed(&times)) }
 }
 
-/// Whether a rate of writes only repeats the rate at which the load has sent them.
-fn is_given(line: &Line<'_>, rate: f64) -> bool {
-    let load = &line.row.case.load;
-    matches!(load.arrivals, Arrivals::Open { per_second, .. } if rate >= per_second * (1.0 - load.reads) * KEPT_UP)
-        && !line.row.case.place.is_empty()
+/// What a case adds to the latency, with its confidence interval.
+pub(super) fn added(Difference { added, .. }: Difference) -> String {
+    format!("{} ± {}", signed(added.amount), signed((added.high - added.amount).ceil()))
+}
+
+/// A difference of times in microseconds.
+pub(super) fn signed(us: f64) -> String {
+    format!("{}{}", if us.round() < 0.0 { "-" } else { "" }, show_us(us.abs().round() as u64))
+}
+
+/// Whether the rate of writes only repeats the rate at which a place has sent them.
+fn is_given(Line { row, .. }: &Line<'_>) -> bool {
+    !row.is_closed() && !row.case.place.is_empty() && row.runs.iter().all(|run| run.keeps_up())
+}
+
+/// The table of places has no room for what the disk does. The details have it.
+fn of_disk(line: &Line<'_>, figure: &Figure) -> String {
+    figure.show(line.row.figure(figure).filter(|_| line.row.case.place.is_empty()))
 }
 
 fn if_any(line: &Line<'_>, figure: &Figure) -> String {

@@ -1,9 +1,9 @@
 //! Quorate beside Redis: the table of `versus --figures`, and the headline that says it in a few sentences.
 
 use super::document::{Block, Document};
-use super::remarks;
+use super::remarks::{conditions, times, warnings};
 use crate::analysis::versus::{Line, Quantity, Standing, lines};
-use crate::model::report::{Calls, Report, Run};
+use crate::model::report::{Report, Run};
 use crate::model::units::{count, counted, listed, show_count, show_us};
 use crate::systems::peers::survives;
 
@@ -17,7 +17,7 @@ pub fn table(report: &Report) -> Option<Document> {
     let first = lines.first()?;
     let mut document = Document::default();
     document.add(Block::Warnings(warnings(report)));
-    document.add(Block::Lead(behind(&lines)));
+    document.add(Block::Lead(sentence(report)?));
     let cells = |line: &Line<'_>| {
         let [quorate, redis] = line.medians.map(|figure| shown(line.quantity, figure));
         let standing = match line.standing() {
@@ -40,7 +40,7 @@ pub fn table(report: &Report) -> Option<Document> {
     ]));
     document.note(
         "16 × 64 means 16 clients with 64 calls in flight each, for which Redis waits once. Figures are \
-                  medians, and the ratio is the median of Quorate ÷ Redis in pairs of turns. Within 5 % the \
+                  medians, and the ratio is the median of Quorate ÷ Redis in pairs of runs. Within 5 % the \
                   stores count as equal.",
     );
     lines.iter().filter_map(floor).chain(generator_limits(&lines)).for_each(|note| document.note(note));
@@ -53,6 +53,17 @@ pub fn table(report: &Report) -> Option<Document> {
 pub fn headline(report: &Report) -> Option<Document> {
     let lines = lines(report);
     let first = lines.iter().find(|line| line.quantity == Quantity::Writes)?;
+    let mut document = Document::default();
+    document.add(Block::Warnings(warnings(report)));
+    document.add(Block::Lead(sentence(report)?));
+    document.list(guarantees(first));
+    document.note(conditions(report));
+    Some(document)
+}
+
+/// The rates of writes, and where Quorate is behind. None if the report has no such figures.
+pub(super) fn sentence(report: &Report) -> Option<String> {
+    let lines = lines(report);
     let rate = |line: &Line<'_>| {
         let load = &line.case.load;
         format!(
@@ -64,21 +75,7 @@ pub fn headline(report: &Report) -> Option<Document> {
         )
     };
     let rates: String = lines.iter().filter(|line| line.quantity == Quantity::Writes).map(rate).collect();
-    let mut document = Document::default();
-    document.add(Block::Warnings(warnings(report)));
-    document.add(Block::Lead(rates + &behind(&lines)));
-    document.list(guarantees(first));
-    document.note(conditions(report));
-    Some(document)
-}
-
-pub(super) fn warnings(report: &Report) -> Vec<String> {
-    remarks::warnings(report).into_iter().chain(failed_calls(report.runs.iter())).collect()
-}
-
-pub(super) fn failed_calls<'a>(runs: impl Iterator<Item = &'a Run>) -> Option<String> {
-    let failed: u64 = runs.map(Run::calls).map(|Calls { refused, unknown, .. }| refused + unknown).sum();
-    (failed > 0).then(|| format!("{} failed: --verbose says why.", counted(failed, "call")))
+    (!lines.is_empty()).then(|| rates + &behind(&lines))
 }
 
 /// Names every line in which Quorate is behind.
@@ -110,10 +107,6 @@ fn shown(quantity: Quantity, figure: f64) -> String {
         Quantity::Median | Quantity::P99 | Quantity::Restart => show_us(figure.round() as u64),
         Quantity::Memory => format!("{figure:.0} B"),
     }
-}
-
-pub(super) fn times(ratio: f64) -> String {
-    format!("{ratio:.2} ×")
 }
 
 /// What an acknowledged write means in each store.
@@ -160,20 +153,6 @@ fn generator_limits(lines: &[Line<'_>]) -> Vec<String> {
         })
     };
     ["Quorate", "Redis"].into_iter().enumerate().filter_map(of_store).collect()
-}
-
-pub(super) fn conditions(report: &Report) -> String {
-    let here = &report.environment;
-    format!(
-        "All servers and the load shared one machine with {} and {} per sync. Measured on {} with Quorate {}, \
-         commit {:.8}{}.",
-        counted(here.cores as u64, "core"),
-        show_us(here.fsync.p50_us),
-        here.time.split('T').next().unwrap_or_default(),
-        here.version,
-        here.commit,
-        if here.dirty == Some(true) { " with changes" } else { "" }
-    )
 }
 
 #[cfg(test)]

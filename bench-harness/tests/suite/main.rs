@@ -1,8 +1,10 @@
 //! The tests of complete runs: one program, as each program takes long to build.
 
 mod build_script;
+mod calibration;
 mod catch_up;
 mod compare;
+mod connected;
 mod elections;
 mod failures;
 mod harness;

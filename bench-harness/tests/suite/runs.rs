@@ -39,12 +39,7 @@ fn a_constant_rate_has_exactly_its_calls_the_stages_of_the_lag_add_up_and_an_idl
         "--leader 1 --rate 23 --arrivals constant --clients 2 --duration 2s --warmup 200ms --keys 100",
     );
     assert!(run.generator.scheduled.abs_diff(46) <= 1, "{:?}", run.generator.scheduled);
-    // If the machine stalls at the end of the run, the last calls may be missing.
-    assert!(
-        run.generator.issued <= run.generator.scheduled && run.generator.issued > 0,
-        "{:?}",
-        run.generator
-    );
+    assert_eq!(run.generator.issued, run.generator.scheduled);
     let writes = &run.writes;
     assert_eq!(writes.acknowledged + writes.refused + writes.unknown, run.generator.issued);
     assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), writes.acknowledged);
@@ -65,9 +60,14 @@ fn a_constant_rate_has_exactly_its_calls_the_stages_of_the_lag_add_up_and_an_idl
 fn reads_are_measured_beside_writes_and_come_from_followers_when_asked() {
     side_by_side(["leader", "followers"], |from| {
         let arguments = format!(
-            "--leader 1 --reads 50% --read-from {from} --clients 8 --duration 500ms --warmup 100ms --deadline 60s"
+            "--leader 1 --reads 50% --read-from {from} --clients 8 --duration 500ms --warmup 100ms --deadline 60s \
+             --keys 2000 --key-size 64B"
         );
         let run = run_of(&arguments);
+        assert_eq!(
+            (run.reads_missed, run.verified.map(|its| (its.keys, its.lost))),
+            (Some(0), Some((2_000, 0)))
+        );
         let reads = run.reads.expect("reads were asked for");
         assert!(reads.acknowledged > 0 && run.writes.acknowledged > 0, "{from}");
         assert_eq!((reads.refused, reads.unknown), (0, 0), "{:?}", reads.reasons);
@@ -261,8 +261,10 @@ fn a_printed_plan_is_run_as_it_is_and_nothing_is_done_before() {
     assert!(output.status.success(), "{}", text(&output.stderr));
     let report = saved(directory.path());
     assert_eq!(report.plan, plan);
-    let made: Vec<_> = report.runs.iter().map(|run| (run.case_number, run.repeat)).collect();
-    let planned: Vec<_> = plan.steps().concat().iter().map(|step| (step.case, step.repeat)).collect();
+    let mut made: Vec<_> = report.runs.iter().map(|run| (run.case_number, run.repeat)).collect();
+    let mut planned: Vec<_> = plan.steps().concat().iter().map(|step| (step.case, step.repeat)).collect();
+    made.sort_unstable();
+    planned.sort_unstable();
     assert_eq!(made, planned);
     assert_eq!(std::fs::read(directory.path().join("out/plan.json")).unwrap(), std::fs::read(&file).unwrap());
 }
@@ -403,7 +405,7 @@ fn a_cluster_without_its_leader_or_none_at_all_is_wrong_use() {
         .unwrap();
     let errors = text(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{errors}");
-    assert!(errors.contains("start it, or leave it out"), "{errors}");
+    assert!(errors.contains("does not report its status"), "{errors}");
 }
 
 #[test]

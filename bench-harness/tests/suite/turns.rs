@@ -1,4 +1,4 @@
-//! Tests of cases that take turns, with real processes: quorums in places, two builds, and a running cluster.
+//! Tests of cases that are compared, with real processes: quorums in places, two builds, and a running cluster.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -7,9 +7,10 @@ use bench_harness::model::report::State;
 use quorate_client::Client;
 use quorate_server::testing::TestCluster;
 use rustix::process::Signal;
-use serde_json::Value;
 
-use crate::support::{DEADLINE, PROGRAM, harness, nodes_of, saved, signal, text, wait_for_progress};
+use crate::support::{
+    DEADLINE, PROGRAM, answer, harness, nodes_of, saved, signal, text, wait_for, wait_for_progress,
+};
 
 /// A subcommand, with its directories in `directory`.
 fn subcommand(directory: &Path, arguments: &str) -> Output {
@@ -23,19 +24,17 @@ fn subcommand(directory: &Path, arguments: &str) -> Output {
     command.output().unwrap()
 }
 
-fn answer(directory: &Path) -> Value {
-    serde_json::from_slice::<Value>(&std::fs::read(directory.join("out/report.json")).unwrap()).unwrap()["answer"].take()
-}
-
 #[test]
 fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
     let directory = tempfile::tempdir().unwrap();
-    let output = subcommand(
-        directory.path(),
-        "quorums --place far=10ms/40ms --duration 800ms --rate 200 --durability os",
-    );
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    let report = saved(directory.path());
+    // On a machine that stalls, a run may not sustain its load.
+    let (output, report) = wait_for("a run with slices", || {
+        let arguments =
+            "quorums --place far=10ms/40ms --duration 400ms --rate 200 --durability os --slo p50=79ms";
+        let output = subcommand(directory.path(), arguments);
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        Some((output, saved(directory.path()))).filter(|(_, report)| !report.runs[0].turns.is_empty())
+    });
     assert!(report.runs.iter().all(|run| run.verified.as_ref().unwrap().is_clean()));
     let [one, two, three] = [0, 1, 2].map(|case| &report.runs[case]);
     // No write is faster than the round trip that it waits for.
@@ -47,8 +46,6 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
     for run in [one, two, three] {
         assert_eq!((run.turns.len(), &run.verified), (5, &one.verified));
         assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), run.writes.acknowledged);
-        let far = run.followers.iter().find(|follower| follower.node == 3).unwrap().lag_us.as_ref().unwrap();
-        assert!(far.count >= run.writes.acknowledged, "the lag has the last writes of each turn: {far:?}");
     }
     let rows = answer(directory.path())["quorums"].take();
     assert!(
@@ -56,36 +53,41 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
         "{rows}"
     );
     assert!(rows[1]["writes_stopped_s"].is_f64() && rows[1]["highest_per_second"].is_f64(), "{rows}");
-    assert!(text(&output.stdout).contains("far (emulated links of 10ms and 40ms each way)"));
+    assert!(text(&output.stdout).contains("far (emulated 10ms and 40ms each way; round trip "));
+    assert!(
+        rows[2]["keeps_goal"] == false
+            && rows[2]["waits_for_node"] == 3
+            && rows[2]["waits_for_stage"] == "network",
+        "{rows}"
+    );
 }
 
 #[test]
-fn an_interrupt_between_turns_saves_all_cases_and_they_are_measured_again_together() {
+fn an_interrupt_saves_what_was_measured_and_all_cases_are_measured_again_together() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = "--leader 1 --durability os,fsync --duration 3s --warmup 0s --clients 2 --keys 100";
+    let arguments = "--leader 1 --durability os,fsync --duration 2s --warmup 0s --clients 2 --keys 100";
     let mut child = harness(directory.path(), arguments).spawn().unwrap();
-    wait_for_progress(&mut child, "2 cases in turns: measuring");
+    wait_for_progress(&mut child, "2 cases side by side: measuring");
     assert_eq!(nodes_of(directory.path()).len(), 6, "both clusters stay up");
     signal(&child, Signal::INT);
     assert_eq!(child.wait_with_output().unwrap().status.code(), Some(130));
     let runs = saved(directory.path()).runs;
-    assert!(runs.len() == 2 && runs.iter().all(|run| run.interrupted && !run.turns.is_empty()));
+    assert!(!runs.is_empty() && runs.iter().all(|run| run.interrupted));
     assert!(nodes_of(directory.path()).is_empty());
 
     let resumed = Command::new(PROGRAM).current_dir(&directory).args(["--resume", "out"]).output().unwrap();
     assert!(resumed.status.success(), "{}", text(&resumed.stderr));
     let report = saved(directory.path());
     assert_eq!(
-        (report.state, report.runs.iter().map(|run| run.turns.len()).collect()),
-        (State::Complete, vec![60, 60])
+        (report.state, report.runs.iter().map(|run| run.verified.is_some()).collect()),
+        (State::Complete, vec![true, true])
     );
 }
 
 #[test]
-fn another_build_is_measured_in_turns_but_no_plan_starts_it() {
+fn another_build_is_measured_in_unbroken_runs_but_no_plan_starts_it() {
     let directory = tempfile::tempdir().unwrap();
-    let short =
-        "--repeats 1 --duration 300ms --warmup 0s --clients 2 --keys 100 --durability os --tolerance 100%";
+    let short = "--repeats 3 --replicas 1 --quorum 1 --duration 300ms --warmup 0s --clients 32 --keys 100 --durability os --tolerance 100%";
     let output = subcommand(directory.path(), &format!("compare --against {PROGRAM} {short}"));
     let table = text(&output.stdout);
     assert!(
@@ -93,6 +95,9 @@ fn another_build_is_measured_in_turns_but_no_plan_starts_it() {
         "{table}{}",
         text(&output.stderr)
     );
+    let order: Vec<_> =
+        saved(directory.path()).runs.iter().map(|run| (run.case_number, run.turns.len())).collect();
+    assert_eq!(order, [0, 1, 1, 0, 0, 1].map(|case| (case, 0)));
     assert_eq!(answer(directory.path())["costs"][0]["baseline"], 0);
     for (arguments, advice) in [
         ("--plan out/plan.json", "a plan cannot start the build"),

@@ -4,7 +4,7 @@
 
 use std::io::Read;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -48,6 +48,17 @@ pub(crate) fn harness(directory: &Path, arguments: &str) -> Command {
 pub(crate) fn saved(directory: &Path) -> Report {
     let json = std::fs::read_to_string(directory.join("out/report.json")).unwrap();
     serde_json::from_str(&json).unwrap()
+}
+
+/// The field `answer` of the saved report.
+pub(crate) fn answer(directory: &Path) -> serde_json::Value {
+    let json = std::fs::read(directory.join("out/report.json")).unwrap();
+    serde_json::from_slice::<serde_json::Value>(&json).unwrap()["answer"].take()
+}
+
+/// All that a program has printed, its result first, with single spaces between the words.
+pub(crate) fn said(output: &Output) -> String {
+    (text(&output.stdout) + &text(&output.stderr)).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 pub(crate) fn text(bytes: &[u8]) -> String {

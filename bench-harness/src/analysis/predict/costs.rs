@@ -206,7 +206,7 @@ impl Costs {
             }
             false => "The followers are taken to be slow independently of each other.".to_owned(),
         });
-        let replication = Self {
+        let mut replication = Self {
             client: Times::constant(0),
             sync: Times::of(&syncs)?,
             followers: followers.collect::<anyhow::Result<_>>()?,
@@ -215,7 +215,15 @@ impl Costs {
             remarks,
         };
         let outside_us: Vec<_> = runs.iter().filter_map(|run| replication.outside_us(run)).collect();
-        let client_us = (median(&outside_us).unwrap_or(0.0) as u64).max(report.environment.loopback.p50_us);
+        let beside_us = report.environment.loopback.p50_us;
+        let mut client_us = (median(&outside_us).unwrap_or(0.0) as u64).max(beside_us);
+        if let System::Connected(_) = first.system {
+            let far = show_us(client_us - beside_us);
+            replication.remarks.push(format!(
+                "A client where the load generator ran needs {far} more than one beside the leader."
+            ));
+            client_us = beside_us;
+        }
         Ok(Self { client: Times::constant(client_us), ..replication })
     }
 

@@ -10,7 +10,7 @@ use super::versus::ClusterOptions;
 use super::{Format, OutputOptions, words};
 use crate::model::failure::Failure;
 use crate::model::figures::{self, COMPARED, Figure};
-use crate::model::plan::{Plan, System, Turns};
+use crate::model::plan::{Plan, System, Turns, Volume};
 use crate::model::units::listed;
 
 /// Lowest allowed significance level. At this level, only reports with 12 or more runs of a case can show a
@@ -21,7 +21,7 @@ const ALPHA_MIN: f64 = 0.000_001;
 const ALPHA_MAX: f64 = 0.5;
 
 /// How long each build is measured on each of its clusters, unless the user says otherwise.
-const DURATION: Duration = Duration::from_secs(2);
+const DURATION: Duration = Duration::from_secs(3);
 
 /// Two builds or two reports to compare.
 #[derive(clap::Args, Clone, Debug)]
@@ -54,8 +54,8 @@ pub struct Compare {
 }
 
 const COMPARE_HELP: &str = "\
-With --against, this build and the other one run side by side and take short turns, so that the machine's drift \
-cancels. This takes under three minutes; more --repeats show smaller changes. Build both in the same way.
+With --against, this build and the other one get unbroken runs in alternating order, each on a new cluster. \
+This takes about three minutes; more --repeats show smaller changes. Build both in the same way.
 
 A verdict on two reports needs repeats: with the default --alpha, at least five of each case in both reports (--repeats 5). Single \
 runs get none. Cases are compared if cluster, load and faults are the same, whatever their duration. The more figures \
@@ -131,8 +131,8 @@ fn parse_alpha(text: &str) -> Result<f64, String> {
 /// How this build is measured against another one.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Builds {
-    /// Measure this build in turns with another one: its program bench-harness or quorate-server. All options
-    /// below are for this. Each cluster is measured for 2s after 500ms, unless you say otherwise
+    /// Measure this build against another one: its program bench-harness or quorate-server. All options
+    /// below are for this. Each cluster is measured for 3s after 500ms, unless you say otherwise
     #[arg(long, value_name = "PATH", help_heading = "Builds")]
     pub against: Option<PathBuf>,
 
@@ -147,6 +147,10 @@ pub struct Builds {
     /// Where the nodes keep their data [default: the system's temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Builds")]
     pub data_dir: Option<PathBuf>,
+
+    /// An emulated cloud volume for each node: "cloud" for 3000iops,125MB/s,1ms, or your own limits in that form
+    #[arg(long, value_name = "LIMITS", help_heading = "Cluster")]
+    pub volume: Option<Volume>,
 
     /// The clusters.
     #[command(flatten)]
@@ -163,8 +167,9 @@ impl Builds {
         let systems = [System::Build(path.display().to_string()), System::Quorate];
         let mut loads = self.load.loads(&[CLIENTS], false);
         loads.iter_mut().for_each(|load| self.load.shorten(load, DURATION));
-        let plan = Plan::new(self.load.seed, self.cluster.cases(&systems, &loads));
-        let plan = Plan { repeats: self.repeats, shuffle: true, turns: Some(Turns::new(true)), ..plan };
+        let mut plan = Plan::new(self.load.seed, self.cluster.cases(&systems, &loads));
+        plan.cases.iter_mut().for_each(|case| case.volume = self.volume);
+        let plan = Plan { repeats: self.repeats, shuffle: true, turns: Some(Turns::USUAL), ..plan };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::words::{List, parse_percent};
 use crate::model::plan::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
-use crate::model::units::parse_duration;
+use crate::model::units::{parse_bytes, parse_duration};
 
 /// Default number of clients.
 pub(super) const CLIENTS: u32 = 64;
@@ -40,7 +40,7 @@ pub struct LoadOptions {
     #[arg(long, value_enum, default_value_t = Spacing::Poisson, help_heading = "Load")]
     pub arrivals: Spacing,
 
-    /// The share of calls that are reads
+    /// The share of calls that are reads; all keys are then written first
     #[arg(long, value_name = "PERCENT", default_value = "0%", value_parser = parse_percent, help_heading = "Load")]
     pub reads: f64,
 
@@ -56,6 +56,10 @@ pub struct LoadOptions {
     #[arg(long, value_name = "N", default_value_t = 100_000, help_heading = "Load")]
     pub keys: u64,
 
+    /// Size of each key, up to 256B [default and least: 16B, or 32B with --connect]
+    #[arg(long, value_name = "B", value_parser = parse_bytes, help_heading = "Load")]
+    pub key_size: Option<u64>,
+
     /// How keys are drawn: uniform, zipfian, zipfian:EXPONENT or sequential
     #[arg(long, value_name = "HOW", default_value = "uniform", help_heading = "Load")]
     pub key_distribution: Distribution,
@@ -64,7 +68,7 @@ pub struct LoadOptions {
     #[arg(long, value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
     pub deadline: Duration,
 
-    /// How long each case is measured, in all its turns together: 10s, 500ms, 2m
+    /// How long the unbroken run of each case lasts: 10s, 500ms, 2m
     #[arg(long, value_name = "T", default_value = "10s", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Duration,
 
@@ -115,6 +119,7 @@ impl LoadOptions {
                         read_from: self.read_from,
                         value_bytes: *value_bytes,
                         keys: self.keys,
+                        key_bytes: self.key_size,
                         distribution: self.key_distribution,
                         deadline: self.deadline,
                         duration: self.duration,

@@ -13,19 +13,16 @@ use crate::model::failure::Failure;
 use crate::model::goal::LatencyGoal;
 use crate::model::plan::{
     Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Scenario, System,
-    Turns, durability_text,
+    Turns, Volume, durability_text,
 };
 use crate::model::units::{parse_bytes, parse_duration};
-use crate::systems::access::{Access, Token};
+use crate::systems::access::Access;
 
 /// Default number of runs of each case if a plan has several. `compare` needs as many for a verdict.
 const REPEATS: u32 = 5;
 
-/// The longest measured time of each run if the harness chooses the number of repeats.
-const SHORT_DURATION: Duration = Duration::from_secs(2);
-
-/// The environment variable that names the directory with the certificates, as for `quorate`.
-const TLS_VARIABLE: &str = "QUORATE_TLS";
+/// The measured time of each run if the harness chooses the number of repeats.
+const SHORT_DURATION: Duration = Duration::from_secs(3);
 
 /// The value of `--tls`.
 #[derive(Clone, PartialEq, Debug)]
@@ -51,8 +48,12 @@ pub struct Measure {
     #[arg(long, value_name = "RATE", help_heading = "Cluster")]
     pub capacity: Option<Capacity>,
 
+    /// An emulated cloud volume for each node: "cloud" for 3000iops,125MB/s,1ms, or your own limits in that form
+    #[arg(long, value_name = "LIMITS", help_heading = "Cluster")]
+    pub volume: Option<Volume>,
+
     /// Replicas that must hold a write before it is acknowledged, the leader included: a number, a list (1,3), or
-    /// "all". Several take turns on one cluster [default: 2, or 1 with one replica]
+    /// "all". Each is compared with the one before [default: 2, or 1 with one replica]
     #[arg(long, value_name = "N[,N…]|all", help_heading = "Cluster")]
     pub quorum: Option<Quorum>,
 
@@ -85,8 +86,7 @@ pub struct Measure {
     pub busy_poll: Option<List<Duration>>,
 
     /// Encrypt all connections; off,on measures what that costs. With --connect: the directory with the
-    /// certificates [default there: the variable QUORATE_TLS]. This needs a harness that was built with
-    /// --features tls
+    /// certificates [default there: the variable QUORATE_TLS]
     #[arg(long, value_name = "off|on[,…]|DIR", num_args = 0..=1, default_missing_value = "on", default_value = "off",
         value_parser = parse_tls, help_heading = "Cluster")]
     pub tls: Tls,
@@ -101,7 +101,7 @@ pub struct Measure {
     #[arg(long, value_name = "SYSTEM", help_heading = "Cluster", conflicts_with_all = ["connect", "link", "leader", "heartbeat", "election_timeout", "lease", "busy_poll", "tls"])]
     pub target: Option<PeerKind>,
 
-    /// Measure the running cluster whose nodes have these client addresses; nothing is started or stopped
+    /// Measure the running cluster that has a node at one of these client addresses
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_server, help_heading = "Cluster",
         conflicts_with_all = ["replicas", "durability", "leader", "heartbeat", "election_timeout", "lease",
             "busy_poll", "link", "fault", "scenario", "data_dir"])]
@@ -135,11 +135,11 @@ pub struct Measure {
     pub backlog: u64,
 
     /// How often each case is measured, each time on new clusters [default: 1; without --duration and faults,
-    /// several cases are measured 5 times each, for up to 2s after a warm-up of 500ms]
+    /// several cases are measured 5 times each, for 3s after a warm-up of 500ms]
     #[arg(long, value_name = "R", default_value_t = 1, hide_default_value = true, help_heading = "Plan")]
     pub repeats: u32,
 
-    /// Measure each case in one piece and in the given order, instead of in shuffled turns
+    /// Measure each case on a cluster of its own, in the given order, and without interleaved slices
     #[arg(long, help_heading = "Plan")]
     pub in_order: bool,
 
@@ -229,20 +229,12 @@ impl Measure {
         if !connects {
             return Ok(Access::default());
         }
-        let certificates = match &self.tls {
-            Tls::Certificates(directory) => Some(directory.clone()),
-            Tls::Switches(_) => {
-                std::env::var_os(TLS_VARIABLE).filter(|its| !its.is_empty()).map(PathBuf::from)
-            }
-        };
-        if certificates.is_some() && !cfg!(feature = "tls") {
-            let advice = "this harness was built without TLS: build it with --features tls";
-            return Err(Failure::WrongUse(format!(
-                "--tls or {TLS_VARIABLE} names certificates, but {advice}"
-            )));
-        }
-        let token = Token::find(self.token_file.as_deref())?;
-        Ok(Access { token, certificates, may_change_quorum: self.change_quorum, build: None })
+        let certificates =
+            if let Tls::Certificates(directory) = &self.tls { Some(&**directory) } else { None };
+        Ok(Access {
+            may_change_quorum: self.change_quorum,
+            ..Access::find(certificates, self.token_file.as_deref())?
+        })
     }
 
     fn plan_of_options(&self, connected: u8) -> Result<Plan, String> {
@@ -268,7 +260,7 @@ impl Measure {
             repeats = REPEATS;
             cases.iter_mut().for_each(|case| self.load.shorten(&mut case.load, SHORT_DURATION));
         }
-        let turns = (cases.len() > 1 && !self.in_order).then(|| Turns::new(self.load.has("--duration")));
+        let turns = (cases.len() > 1 && !self.in_order).then_some(Turns::USUAL);
         Ok(Plan {
             repeats,
             shuffle: repeats > 1 && !self.in_order,
@@ -342,6 +334,7 @@ impl Measure {
             links: self.link.clone(),
             faults: self.fault.clone(),
             capacity: self.capacity,
+            volume: self.volume,
             ..Case::new(replicas, quorum, durability, load)
         };
         if let Some(scenario) = self.scenario {
@@ -361,7 +354,7 @@ pub(super) fn parse_replicas(text: &str) -> Result<List<u8>, String> {
 }
 
 /// Checks the form `HOST:PORT` without resolving the name.
-fn parse_server(text: &str) -> Result<String, String> {
+pub(super) fn parse_server(text: &str) -> Result<String, String> {
     let is_address = text
         .rsplit_once(':')
         .is_some_and(|(host, port)| !host.is_empty() && port.parse().is_ok_and(|port: u16| port > 0));

@@ -51,14 +51,16 @@ const EXAMPLES: &str = "\
 Examples:
   bench-harness quorums
       what each quorum costs on one machine, across zones and across regions
+  bench-harness quorums --connect 10.0.0.1:7401 --slo p99=20ms
+      which n keeps this goal on your own cluster, which can stay in use
   bench-harness scale
       writes and memory over 1, 2 and 4 shards, reads over 1, 3 and 5 replicas
   bench-harness styles
       one leader, multi-leader and leaderless, with clients in three places
-  bench-harness
-      3 replicas, quorum 2, 64 clients, 10 s
+  bench-harness --replicas 3 --quorum 2
+      write latency and replication lag, with 64 clients for 10 s
   bench-harness --quorum all
-      what n = 2 and 3 add under this load; the quorums take turns
+      what n = 2 and 3 add under this load
   bench-harness --replicas 3,5 --quorum all --duration 10s --repeats 5
       every quorum of both, five longer runs each
   bench-harness --rate 2000 --clients 16
@@ -77,14 +79,16 @@ Examples:
       the highest rate at which p99 stays below 5 ms
   bench-harness --rate 2000 --fail-if 'p99>5ms'
       exit code 3 if p99 is above 5 ms
-  bench-harness --connect 10.0.0.1:7401,10.0.0.2:7401
-      a cluster that runs already
+  bench-harness --connect 10.0.0.1:7401
+      the full load on a cluster that runs already
+  bench-harness --volume cloud
+      each node has an emulated cloud volume
   bench-harness versus
       against every other system that is installed
   bench-harness versus --figures
       writes, reads, memory and restart beside those of Redis
   bench-harness compare --against ../old/target/release/bench-harness
-      whether this build is slower than that one, measured in turns
+      whether this build is slower than that one
   bench-harness compare results/A results/B
       what got slower, and whether it may be chance
   bench-harness --quorum all --dry-run > plan.json
@@ -128,7 +132,7 @@ pub struct Options {
 /// The subcommands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Command {
-    /// Measure what each quorum costs on one machine, across zones and across regions, in 90 s
+    /// Say which quorum to take: on your own cluster in 20 s, or in emulated topologies in two minutes
     Quorums(QuorumSweep),
     /// Measure how writes and memory scale with shards, and reads with replicas, in 90 s
     Scale(Scale),
@@ -138,7 +142,7 @@ pub enum Command {
     Predict(Predict),
     /// Show what changed between two builds or two reports, and whether it may be chance
     Compare(Compare),
-    /// Measure Quorate and every other installed system in turns, with the same load
+    /// Measure Quorate and every other installed system with the same load
     Versus(Versus),
     /// Write the files of a report again, or merge the reports of several load generators into one
     Report(Merge),

@@ -1,17 +1,24 @@
-//! The command `quorums`: measures what each quorum of a cluster costs in each place, and what it survives.
+//! The command `quorums`: measures what each quorum costs and survives, in emulated places or in a running cluster.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Durability, limits};
 
 use super::load::{CLIENTS, PROBES_PER_SECOND};
+use super::measure::parse_server;
+use super::words::parse_percent;
 use super::{OutputOptions, Quorum};
 use crate::model::failure::Failure;
+use crate::model::goal::LatencyGoal;
 use crate::model::plan::{
-    Arrivals, Case, Distribution, Load, NodeLink, Place, Plan, ReadFrom, Scenario, Spacing, Turns,
-    ValueBytes, durability_text,
+    Arrivals, Case, Distribution, Load, NodeLink, Place, Plan, ReadFrom, Scenario, Spacing, System, Turns,
+    ValueBytes, Volume, durability_text,
 };
-use crate::model::units::parse_duration;
+use crate::model::units::{parse_bytes, parse_duration};
+use crate::run::slo::RunLength;
+use crate::systems::access::Access;
 
 /// Clients of the load at which latency is measured. With their calls in flight, none has to wait for another.
 const FEW_CLIENTS: u32 = 8;
@@ -19,8 +26,22 @@ const FEW_CLIENTS: u32 = 8;
 /// How many unanswered calls each client may have. While the highest rate is measured, it has as many.
 const IN_FLIGHT: u32 = 64;
 
-/// The highest rate is measured for this part of `--duration`.
-const HIGHEST_PART: u32 = 3;
+/// The defaults in an emulated place.
+const RATE: f64 = 1_000.0;
+const KEYS: u64 = 100_000;
+const DURATION: Duration = Duration::from_secs(3);
+
+/// The defaults for a running cluster. Large values get a lower rate, and shards divide the time among them.
+const CONNECTED_RATE: f64 = 250.0;
+const CONNECTED_BYTES_PER_SECOND: f64 = 1e6;
+const CONNECTED_KEYS: u64 = 1_000;
+const CONNECTED_DURATION: Duration = Duration::from_secs(12);
+const SHARD_DURATION_MIN: Duration = Duration::from_millis(4_500);
+const CONNECTED_CLIENTS: u32 = 4;
+
+/// A running cluster gets no more unanswered calls than are due in this many seconds. If it is too slow for the
+/// load, the backlog grows in the harness, and not in front of its other clients.
+const CONNECTED_IN_FLIGHT_S: f64 = 0.5;
 
 /// Length of a run in which a leader is killed. An election and a restart must both fit into it.
 const KILL_DURATION: Duration = Duration::from_secs(2);
@@ -31,41 +52,83 @@ const WARMUP: Duration = Duration::from_millis(300);
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = HELP)]
 pub struct QuorumSweep {
+    /// Measure the running cluster that has a node at one of these client addresses. Nothing of it is changed
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_server, help_heading = "Your cluster",
+        conflicts_with_all = ["replicas", "quorum", "place", "link", "volume", "durability", "data_dir"])]
+    pub connect: Vec<String>,
+
+    /// The directory with the certificates [default: the variable QUORATE_TLS]
+    #[arg(long, value_name = "DIR", requires = "connect", help_heading = "Your cluster")]
+    pub tls: Option<PathBuf>,
+
+    /// A file with the token of a user who may read and write the keys that begin with bench- [default: the token
+    /// in the variable QUORATE_TOKEN]
+    #[arg(long, value_name = "FILE", requires = "connect", help_heading = "Your cluster")]
+    pub token_file: Option<PathBuf>,
+
     /// Replicas of the cluster, the leader included
-    #[arg(long, value_name = "M", default_value = "3", value_parser = parse_replicas, help_heading = "Cluster")]
+    #[arg(long, value_name = "M", default_value = "3", value_parser = parse_replicas, help_heading = "Emulated clusters")]
     pub replicas: u8,
 
     /// The quorums to measure, each against the one before; 2,2 shows how much equal ones differ
-    #[arg(long, value_name = "N,N…|all", default_value = "all", help_heading = "Cluster")]
+    #[arg(long, value_name = "N,N…|all", default_value = "all", help_heading = "Emulated clusters")]
     pub quorum: Quorum,
 
     /// Where the nodes are: machine, zones, regions, slow-disk, or a name with the delay to each follower, each
     /// way, such as atlantic=1ms/40ms [default: the first four; only machine with --fail-if; none with --link]
-    #[arg(long, value_name = "PLACE,…", value_delimiter = ',', help_heading = "Cluster")]
+    #[arg(long, value_name = "PLACE,…", value_delimiter = ',', help_heading = "Emulated clusters")]
     pub place: Vec<Place>,
 
     /// A place of your own: delay and rate of the links to and from a node, each way, such as 3=5ms±1ms; give it
     /// once for each node. Node 1 leads
-    #[arg(long, value_name = "NODE=LINK", help_heading = "Cluster")]
+    #[arg(long, value_name = "NODE=LINK", help_heading = "Emulated clusters")]
     pub link: Vec<NodeLink>,
+
+    /// An emulated cloud volume for each node: "cloud" for 3000iops,125MB/s,1ms, or your own limits in that form
+    #[arg(long, value_name = "LIMITS", help_heading = "Emulated clusters")]
+    pub volume: Option<Volume>,
 
     /// What a replica must do to hold a write: "fsync", sync it to its disk, or "os", hand it to the
     /// operating system
     #[arg(long, value_name = "fsync|os", default_value = "fsync", value_parser = durability_text::parse,
-        help_heading = "Cluster")]
+        help_heading = "Emulated clusters")]
     pub durability: Durability,
 
-    /// Writes per second at which latency and lag are measured; choose far less than the highest rate
-    #[arg(long, value_name = "R", default_value_t = 1_000.0, help_heading = "Load")]
-    pub rate: f64,
+    /// Calls per second at which latency and lag are measured [default: 1000; with --connect 250, and at most 1MB/s]
+    #[arg(long, value_name = "R", help_heading = "Load")]
+    pub rate: Option<f64>,
+
+    /// The share of calls that are reads; all keys are then written first
+    #[arg(long, value_name = "PERCENT", default_value = "0%", value_parser = parse_percent, help_heading = "Load")]
+    pub reads: f64,
+
+    /// Which nodes answer reads
+    #[arg(long, value_enum, default_value_t = ReadFrom::Leader, requires = "reads", help_heading = "Load")]
+    pub read_from: ReadFrom,
+
+    /// Number of different keys [default: 100000, or 1000 with --connect]
+    #[arg(long, value_name = "N", help_heading = "Load")]
+    pub keys: Option<u64>,
+
+    /// Size of each key, up to 256B [default and least: 16B, or 32B with --connect]
+    #[arg(long, value_name = "B", value_parser = parse_bytes, help_heading = "Load")]
+    pub key_size: Option<u64>,
+
+    /// How keys are drawn: uniform, zipfian, zipfian:EXPONENT or sequential
+    #[arg(long, value_name = "HOW", default_value = "uniform", help_heading = "Load")]
+    pub key_distribution: Distribution,
 
     /// Size of each value, such as 100B, or a range 100B-4KiB; at least 12B, as 12 bytes identify the write
     #[arg(long, value_name = "B", default_value = "100B", help_heading = "Load")]
     pub value_size: ValueBytes,
 
-    /// How long each quorum is measured at most in each place; longer times give narrower intervals
-    #[arg(long, value_name = "T", default_value = "3s", value_parser = parse_duration, help_heading = "Load")]
-    pub duration: Duration,
+    /// How long each unbroken run lasts [default: 3s; with --connect 12s, or less for each shard]
+    #[arg(long, value_name = "T", value_parser = parse_duration, help_heading = "Load")]
+    pub duration: Option<Duration>,
+
+    /// Say which quorums keep this goal for the latency of writes, such as p99=20ms, and which of them to take
+    #[arg(long, value_name = "GOAL", help_heading = "Plan")]
+    pub slo: Option<LatencyGoal>,
 
     /// How often everything is measured, each time on new clusters
     #[arg(long, value_name = "R", default_value_t = 1, help_heading = "Plan")]
@@ -81,28 +144,104 @@ pub struct QuorumSweep {
 }
 
 const HELP: &str = "\
-Places are emulated on this machine:
+With --connect, each write asks for a receipt of each copy, so one run shows every n while the cluster keeps its own. \
+It needs no administrator, and its keys expire if the harness is killed.
+
+Without it, places are emulated on this machine:
 
   machine    the nodes are connected directly
   zones      each message between nodes takes 0.5 ms
   regions    the followers are 5 and 35 ms away, each way
   slow-disk  each sync of one follower takes 10 ms longer
 
-In each place the quorums take short turns on one cluster, first at --rate for latency and lag, and then with 4,096 \
-calls in flight for the highest rate. In the first place, a leader is also killed at each quorum. With 3 replicas all \
-this takes about 90 s.";
+In each place, each quorum gets an unbroken run at --rate for latency and lag, and one with 4,096 calls in flight for \
+the maximum throughput. Interleaved slices show what each n adds. In the first place, a leader is also killed at each \
+quorum. With 3 replicas all this takes two minutes.";
 
 impl QuorumSweep {
-    /// Makes a plan that fills every column of the report's summary table.
-    pub fn plan(&self) -> Result<Plan, Failure> {
+    /// Makes the plan. `shards` are those of the running cluster, if it has any.
+    pub fn plan(&self, shards: &[(ShardId, Vec<String>)]) -> Result<Plan, Failure> {
+        if self.reads >= 1.0 {
+            return Err(Failure::WrongUse(
+                "quorums differ in their writes: choose --reads below 100%".to_owned(),
+            ));
+        }
+        let (cases, turns) = match self.connect.is_empty() {
+            true => (self.emulated().map_err(Failure::WrongUse)?, Some(Turns::USUAL)),
+            false => (self.connected(shards), None),
+        };
+        let mut plan = Plan { repeats: self.repeats, turns, slo: self.slo, ..Plan::new(1, cases) };
+        plan.check().map_err(Failure::WrongUse)?;
+        for Case { load, .. } in plan.cases.iter_mut().filter(|case| case.faults.is_empty()) {
+            if let (Some(goal), None, Arrivals::Open { per_second, .. }) =
+                (&self.slo, self.duration, load.arrivals)
+            {
+                let length = RunLength::new(goal, load);
+                load.duration = length.at(per_second.max(length.lowest_rate()));
+            }
+        }
+        Ok(plan)
+    }
+
+    /// What the harness needs to reach the running cluster.
+    pub fn access(&self) -> Result<Access, Failure> {
+        if self.connect.is_empty() {
+            Ok(Access::default())
+        } else {
+            Access::find(self.tls.as_deref(), self.token_file.as_deref())
+        }
+    }
+
+    /// The load at which latency and lag are measured, with these defaults.
+    fn load(&self, rate: f64, keys: u64, duration: Duration) -> Load {
+        Load {
+            clients: FEW_CLIENTS,
+            in_flight: IN_FLIGHT,
+            arrivals: Arrivals::Open { per_second: self.rate.unwrap_or(rate), spacing: Spacing::Poisson },
+            reads: self.reads,
+            read_from: self.read_from,
+            value_bytes: self.value_size,
+            keys: self.keys.unwrap_or(keys),
+            key_bytes: self.key_size,
+            distribution: self.key_distribution,
+            deadline: Duration::from_secs(5),
+            duration: self.duration.unwrap_or(duration),
+            warmup: WARMUP,
+        }
+    }
+
+    /// A case for the running cluster, or for each of its shards. Its settings are read from it later.
+    fn connected(&self, shards: &[(ShardId, Vec<String>)]) -> Vec<Case> {
+        let modest = (CONNECTED_BYTES_PER_SECOND / self.value_size.max as f64).ceil().min(CONNECTED_RATE);
+        let duration = (CONNECTED_DURATION / shards.len().max(1) as u32).max(SHARD_DURATION_MIN);
+        let in_flight = self.rate.unwrap_or(modest) * CONNECTED_IN_FLIGHT_S / f64::from(CONNECTED_CLIENTS);
+        let load = Load {
+            clients: CONNECTED_CLIENTS,
+            in_flight: (in_flight.ceil() as u32).clamp(1, 1_024),
+            ..self.load(modest, CONNECTED_KEYS, duration)
+        };
+        let case = |place, servers: &[String]| Case {
+            system: System::Connected(servers.to_vec()),
+            place,
+            receipts: true,
+            ..Case::new(0, 0, self.durability, load.clone())
+        };
+        match shards {
+            [] => vec![case(String::new(), &self.connect)],
+            _ => shards.iter().map(|(shard, servers)| case(format!("shard {shard}"), servers)).collect(),
+        }
+    }
+
+    /// The cases that fill every column of the report's summary table.
+    fn emulated(&self) -> Result<Vec<Case>, String> {
         let quorums = match &self.quorum {
             Quorum::All => (1..=self.replicas).collect(),
             Quorum::List(quorums) => quorums.clone(),
         };
-        let places = self.places().map_err(Failure::WrongUse)?;
+        let places = self.places()?;
         let highest = places.iter().cloned().map(|mut case| {
             (case.load.clients, case.load.arrivals) = (CLIENTS, Arrivals::Closed);
-            case.load.duration /= HIGHEST_PART;
+
             Case { probes_per_second: PROBES_PER_SECOND, ..case }
         });
         let mut killed = Case { probes_per_second: PROBES_PER_SECOND, ..places[0].clone() };
@@ -110,28 +249,15 @@ impl QuorumSweep {
         killed.faults = Scenario::LeaderKill.faults(&killed, 0);
         let kinds = places.iter().cloned().chain(highest).chain([killed]);
         let cases = kinds.flat_map(|case| quorums.iter().map(move |&quorum| Case { quorum, ..case.clone() }));
-        let plan =
-            Plan { repeats: self.repeats, turns: Some(Turns::new(false)), ..Plan::new(1, cases.collect()) };
-        plan.check().map_err(Failure::WrongUse)?;
-        Ok(plan)
+        Ok(cases.collect())
     }
 
     /// For each place, the case that measures latency and lag. It has no probes, which would be much of its load.
     fn places(&self) -> Result<Vec<Case>, String> {
-        let load = Load {
-            clients: FEW_CLIENTS,
-            in_flight: IN_FLIGHT,
-            arrivals: Arrivals::Open { per_second: self.rate, spacing: Spacing::Poisson },
-            reads: 0.0,
-            read_from: ReadFrom::Leader,
-            value_bytes: self.value_size,
-            keys: 100_000,
-            distribution: Distribution::Uniform,
-            deadline: Duration::from_secs(5),
-            duration: self.duration,
-            warmup: WARMUP,
+        let case = Case {
+            volume: self.volume,
+            ..Case::new(self.replicas, 1, self.durability, self.load(RATE, KEYS, DURATION))
         };
-        let case = Case::new(self.replicas, 1, self.durability, load);
         let mut known: Vec<Place> = Place::KNOWN.split(',').map(str::parse).collect::<Result<_, _>>()?;
         known.retain(|place| place.of(&case).is_ok());
         // A limit that suits one place fails in another.
@@ -171,7 +297,7 @@ mod tests {
 
     fn plan_of(line: &str) -> Plan {
         let Some(Command::Quorums(sweep)) = options_of(line).unwrap().command else { panic!("{line}") };
-        sweep.plan().unwrap()
+        sweep.plan(&[]).unwrap()
     }
 
     /// The place of each group of cases that take turns, with its links, slow disks and faults.
@@ -233,7 +359,7 @@ mod tests {
         ] {
             let refused = options_of(&format!("quorums {options}")).and_then(|options| {
                 let Some(Command::Quorums(sweep)) = options.command else { panic!() };
-                sweep.plan().map_err(|failure| failure.to_string())
+                sweep.plan(&[]).map_err(|failure| failure.to_string())
             });
             assert!(
                 refused.as_ref().is_err_and(|refused| refused.contains(advice)),

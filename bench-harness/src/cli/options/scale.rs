@@ -15,7 +15,7 @@ use crate::model::units::parse_duration;
 /// Large values fill a link with few calls, so that the processors have time to spare.
 const VALUE_BYTES: u64 = 4 << 10;
 
-/// These calls keep several nodes busy, and their queue at a single node is short beside a turn.
+/// These calls keep several nodes busy, and their queue at a single node is short beside a run.
 const CLIENTS: u32 = 4;
 const IN_FLIGHT: u32 = 12;
 
@@ -43,7 +43,7 @@ pub struct Scale {
     #[arg(long, value_name = "RATE", default_value = "2MB/s", help_heading = "Cluster")]
     pub capacity: Capacity,
 
-    /// Keys of all shards together; the default needs 3 GiB of memory
+    /// Keys of all shards together
     #[arg(long, value_name = "N", default_value_t = 60_000, help_heading = "Load")]
     pub keys: u64,
 
@@ -61,7 +61,7 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// Makes a plan in which the numbers of shards take turns, and then those of replicas.
+    /// Makes a plan for each number of shards, and then for each of replicas.
     pub fn plan(&self) -> Result<Plan, Failure> {
         let writes = Load {
             clients: CLIENTS,
@@ -71,6 +71,7 @@ impl Scale {
             read_from: ReadFrom::Leader,
             value_bytes: ValueBytes::fixed(VALUE_BYTES),
             keys: self.keys,
+            key_bytes: None,
             distribution: Distribution::Uniform,
             deadline: Duration::from_secs(30),
             duration: self.duration,
@@ -88,7 +89,7 @@ impl Scale {
         };
         let cases = self.shards.0.iter().map(|shards| case(*shards, 3, &writes));
         let cases = cases.chain(self.replicas.0.iter().map(|replicas| case(1, *replicas, &reads)));
-        let turns = Some(Turns { length: Turns::LENGTH_MAX, precision: None });
+        let turns = Some(Turns::USUAL);
         let plan = Plan { turns, ..Plan::new(1, cases.collect()) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)

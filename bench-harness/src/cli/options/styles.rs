@@ -17,7 +17,7 @@ const TURN: Duration = Duration::from_millis(500);
 
 const HELP: &str = "\
 Each style has a node and a client in each of three places, and all traffic between places is delayed. Half of the \
-calls are reads. The styles take turns with nodes that share nothing. Then each runs alone while place 1, which has \
+calls are reads. The styles are compared with nodes that share nothing. Then each runs alone while place 1, which has \
 the leader, is cut off.";
 
 /// A measurement of all styles of replication.
@@ -41,7 +41,7 @@ pub struct Styles {
     pub rate: f64,
 
     /// How long each style is measured
-    #[arg(long, value_name = "T", default_value = "8s", value_parser = parse_duration, help_heading = "Load")]
+    #[arg(long, value_name = "T", default_value = "6s", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Duration,
 
     /// How long each style is measured while place 1 is cut off; 0s leaves that out
@@ -73,6 +73,7 @@ impl Styles {
             read_from: ReadFrom::Leader,
             value_bytes: ValueBytes::fixed(100),
             keys: self.keys,
+            key_bytes: None,
             distribution: Distribution::Uniform,
             deadline: slowest_call.max(Duration::from_secs(10)),
             duration: self.duration,

@@ -11,14 +11,14 @@ use crate::model::failure::Failure;
 use crate::model::plan::{Case, Load, PeerKind, Plan, System, Turns, durability_text};
 use crate::model::units::listed;
 
-/// How long --figures measures each store under each load in one repeat, unless --duration is given.
-const FIGURES_DURATION: Duration = Duration::from_millis(2_500);
+/// How long each system is measured under each load in one repeat, unless --duration is given.
+const DURATION: Duration = Duration::from_secs(4);
 
 /// The keys with which --figures measures memory and restart, unless --keys is given.
 const FIGURES_KEYS: u64 = 2_000_000;
 
 /// The options that --figures decides.
-const DECIDED_BY_FIGURES: [&str; 10] = [
+const DECIDED_BY_FIGURES: [&str; 11] = [
     "--target",
     "--replicas",
     "--quorum",
@@ -28,6 +28,7 @@ const DECIDED_BY_FIGURES: [&str; 10] = [
     "--rate",
     "--reads",
     "--value-size",
+    "--key-size",
     "--key-distribution",
 ];
 
@@ -43,13 +44,14 @@ pub struct Versus {
     #[command(flatten)]
     pub cluster: ClusterOptions,
 
-    /// Measure writes, reads, memory and restart beside Redis, in about four minutes; changes the defaults to
-    /// --duration 2.5s, --warmup 500ms and --keys 2000000
+    /// Measure writes, reads, memory and restart beside Redis, in about seven minutes; changes the default
+    /// of --keys to 2000000
     #[arg(long, help_heading = "Plan")]
     pub figures: bool,
 
-    /// How many new clusters of each system are measured; the systems take short turns
-    #[arg(long, value_name = "R", default_value_t = 3, help_heading = "Plan")]
+    /// How many new clusters of each system are measured, in alternating order; each for 4s after 500ms,
+    /// unless you say otherwise
+    #[arg(long, value_name = "R", default_value_t = 5, help_heading = "Plan")]
     pub repeats: u32,
 
     /// Print the plan and do nothing
@@ -124,8 +126,10 @@ impl Versus {
         let (peers, left_out) = self.peers()?;
         let systems: Vec<_> =
             std::iter::once(System::Quorate).chain(peers.into_iter().map(System::Peer)).collect();
-        let cases = self.cluster.cases(&systems, &self.load.loads(&[1, CLIENTS], false));
-        let turns = Some(Turns::new(self.load.has("--duration")));
+        let mut loads = self.load.loads(&[1, CLIENTS], false);
+        loads.iter_mut().for_each(|load| self.load.shorten(load, DURATION));
+        let cases = self.cluster.cases(&systems, &loads);
+        let turns = Some(Turns::USUAL);
         let plan = Plan { repeats: self.repeats, shuffle: true, turns, ..Plan::new(self.load.seed, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok((plan, left_out))
@@ -137,7 +141,7 @@ impl Versus {
             return Err(format!("--figures has its own clusters and loads: leave out {}", listed(&decided)));
         }
         let mut load = self.load.loads(&[CLIENTS], false).remove(0);
-        self.load.shorten(&mut load, FIGURES_DURATION);
+        self.load.shorten(&mut load, DURATION);
         load.keys = if self.load.has("--keys") { load.keys } else { FIGURES_KEYS };
         let plan = Plan::figures(self.load.seed, self.repeats, &load);
         plan.check().map(|()| plan)

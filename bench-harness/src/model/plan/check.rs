@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_client::load::VALUE_BYTES_MIN;
+use quorate_client::load::{KEY_BYTES_MAX, VALUE_BYTES_MIN};
 use quorate_protocol::{Quorums, limits};
 use quorate_server::server::BUSY_POLL_MAX;
 
@@ -24,6 +24,10 @@ const IN_FLIGHT_TOTAL_MAX: u64 = 1 << 20;
 
 /// Highest number of keys in one run. It is limited because the harness remembers what it wrote to each key.
 const KEYS_MAX: u64 = 100_000_000;
+
+/// The shortest keys in bytes. In a running cluster they have a longer prefix.
+const KEY_BYTES_MIN: u64 = 16;
+const CONNECTED_KEY_BYTES_MIN: u64 = 32;
 
 /// Lowest and highest value of --rate, in calls per second.
 const RATE_MIN: f64 = 0.01;
@@ -86,6 +90,17 @@ impl Case {
         self.load.check()?;
         range("probes", self.probes_per_second.into(), 0, PROBES_MAX)?;
         self.check_shards()?;
+        let is_connected = matches!(self.system, System::Connected(_));
+        if let Some(bytes) = self.load.key_bytes {
+            let least = if is_connected { CONNECTED_KEY_BYTES_MIN } else { KEY_BYTES_MIN };
+            range("key-size", bytes, least, KEY_BYTES_MAX as u64)?;
+        }
+        if self.receipts && !is_connected {
+            return Err("the field \"receipts\" needs a running cluster: leave it out".to_owned());
+        }
+        if self.volume.is_some() && !matches!(self.system, System::Quorate | System::Build(_)) {
+            return Err("--volume needs Quorate nodes that the harness starts: leave it out".to_owned());
+        }
         for (option, is_given) in [
             ("--busy-poll", self.busy_poll.is_some()),
             ("--tls", self.tls),
@@ -111,10 +126,10 @@ impl Case {
         }
         if matches!(
             (self.preparation, &self.system),
-            (Some(_), System::Connected(_) | System::Style(_))
+            (Some(_), System::Style(_))
                 | (
                     Some(Preparation::Restart),
-                    System::Peer(PeerKind::Postgres | PeerKind::Etcd | PeerKind::Face)
+                    System::Connected(_) | System::Peer(PeerKind::Postgres | PeerKind::Etcd | PeerKind::Face)
                 )
         ) {
             return Err(format!("{} cannot have this \"preparation\": leave the field out", self.system));

@@ -27,6 +27,9 @@ pub struct Load {
     pub value_bytes: ValueBytes,
     /// Number of different keys.
     pub keys: u64,
+    /// Bytes of each key. None for the shortest keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_bytes: Option<u64>,
     /// How the key of each call is chosen.
     pub distribution: Distribution,
     /// How long a call may take before its outcome counts as unknown.
@@ -38,6 +41,18 @@ pub struct Load {
     /// How long the load runs before measuring begins.
     #[serde(with = "duration_text")]
     pub warmup: Duration,
+}
+
+impl Load {
+    /// Whether the clients send several calls each as fast as they are answered, as for the maximum throughput.
+    pub fn saturates(&self) -> bool {
+        self.arrivals == Arrivals::Closed && self.in_flight > 1
+    }
+
+    /// Highest number of unanswered calls of all clients together.
+    pub fn unanswered_max(&self) -> u64 {
+        u64::from(self.clients) * u64::from(self.in_flight)
+    }
 }
 
 /// When calls are made.
@@ -117,6 +132,12 @@ impl FromStr for ValueBytes {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Some((min, max)) = text.split_once('-') else { return parse_bytes(text).map(Self::fixed) };
+        let is_bytes = |size: &str| size.trim().trim_end_matches(['B', 'b']).trim().parse::<u64>().is_ok();
+        if min.trim().parse::<f64>().is_ok() && !is_bytes(max) {
+            return Err(format!(
+                "{text:?} has a unit only for its second size: give the first one a unit, too"
+            ));
+        }
         let (min, max) = (parse_bytes(min)?, parse_bytes(max)?);
         if min > max {
             return Err(format!("{text:?} has its larger size first: write the smaller one first"));
@@ -198,6 +219,7 @@ impl fmt::Display for Load {
             write!(f, "–{}", show_bytes(value_bytes.max))?;
         }
         write!(f, " values, {}", counted(*keys, "key"))?;
+        self.key_bytes.iter().try_for_each(|bytes| write!(f, " of {}", show_bytes(*bytes)))?;
         match self.distribution {
             Distribution::Uniform => Ok(()),
             other => write!(f, " ({other})"),
@@ -213,6 +235,7 @@ pub(crate) mod tests {
     pub(crate) fn load() -> Load {
         Load {
             clients: 64,
+            key_bytes: None,
             in_flight: 1,
             arrivals: Arrivals::Closed,
             reads: 0.0,

@@ -1,7 +1,7 @@
 //! The plan: everything that the harness will measure, fixed before anything starts.
 //!
-//! A plan is a list of [`Case`]s. Each repeat measures all of them on new clusters, and cases that are compared
-//! take [`Turns`]. The seed determines the order. A plan can be saved, edited and run again. Every report
+//! A plan is a list of [`Case`]s. Each repeat measures all of them on new clusters, in unbroken runs. Cases that
+//! are compared may then take [`Turns`]. The seed determines the order. A plan can be saved, edited and run again. Every report
 //! contains its plan, so that the measurement can be repeated.
 //!
 //! Invariants: a plan that [`Plan::check`] accepts can be run, and the order of its runs depends on the plan
@@ -40,10 +40,14 @@ pub use style::{PLACES, Replication, Style};
 pub use turns::Turns;
 pub use volume::Volume;
 
+use crate::model::goal::LatencyGoal;
 use crate::model::units::{counted, format_duration, optional_duration};
 
 /// Version of the format of plan files.
 pub const VERSION: u32 = 2;
+
+/// What a node needs for a key of the usual size with a TTL, besides its value.
+const KEY_OVERHEAD_BYTES: u64 = 128;
 
 /// Everything that the harness will measure.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -63,9 +67,12 @@ pub struct Plan {
     /// Whether the cases are shuffled in each round of repeats. A machine that gets slower over time, for
     /// example because its disk fills up, then slows all cases alike, on average.
     pub shuffle: bool,
-    /// How cases that are compared take turns. None if each case is measured in one piece.
+    /// The slices of cases that are compared. None if each case is measured by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turns: Option<Turns>,
+    /// The goal by which the report judges each quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slo: Option<LatencyGoal>,
     /// The cases to measure.
     pub cases: Vec<Case>,
 }
@@ -114,7 +121,7 @@ pub struct Case {
     /// Number of probes per second and follower. A probe measures when an acknowledged write can be read from
     /// the follower. 0 for no probes.
     pub probes_per_second: u32,
-    /// What is done before the load begins. None if the load finds an empty store.
+    /// What is done before the load begins. A load with reads gets its keys in any case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preparation: Option<Preparation>,
     /// Number of shards, each a cluster of `replicas` nodes. With any number, lag is not measured.
@@ -123,6 +130,12 @@ pub struct Case {
     /// The emulated capacity of each node. None if only the machine limits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<Capacity>,
+    /// The emulated volume of each node. None for the real disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<Volume>,
+    /// Whether each write to a running cluster asks for a receipt of each copy. One run then shows every quorum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub receipts: bool,
 }
 
 /// What is done to a system before its load begins.
@@ -183,12 +196,13 @@ impl Plan {
             case_repeats: Vec::new(),
             shuffle: false,
             turns: None,
+            slo: None,
             cases,
         }
     }
 
-    /// Returns all planned runs in their order. The runs of each inner list take turns. Every case is measured
-    /// once before any case is repeated.
+    /// Returns all planned runs in their order. The clusters of each inner list are up together. Every case is
+    /// measured once before any is repeated. Cases that are compared follow each other, in alternating order.
     pub fn steps(&self) -> Vec<Vec<Step>> {
         let mut random = fastrand::Rng::with_seed(self.seed);
         let groups = self.groups();
@@ -203,7 +217,15 @@ impl Plan {
             if self.shuffle {
                 random.shuffle(&mut of_repeat);
             }
-            steps.append(&mut of_repeat);
+            for mut group in of_repeat {
+                if repeat % 2 == 0 {
+                    group.reverse();
+                }
+                match self.has_slices(group.iter().map(|step| step.case)) {
+                    true => steps.push(group),
+                    false => steps.extend(group.into_iter().map(|step| vec![step])),
+                }
+            }
         }
         steps
     }
@@ -251,6 +273,8 @@ impl Case {
             preparation: None,
             shards: None,
             capacity: None,
+            volume: None,
+            receipts: false,
         }
     }
 
@@ -263,7 +287,34 @@ impl Case {
     /// Returns the command-line options that this case needs for its servers.
     pub fn server_options(&self) -> Vec<String> {
         let busy_poll = self.busy_poll.map(|time| format!("--busy-poll-us={}", time.as_micros()));
-        self.leadership.server_options().into_iter().chain(busy_poll).collect()
+        let volume = self.volume.map(|volume| format!("--volume={volume}"));
+        self.leadership.server_options().into_iter().chain(busy_poll).chain(volume).collect()
+    }
+
+    /// Whether every key is written before the load. The history of a style has to begin with an empty store.
+    pub fn is_filled(&self) -> bool {
+        self.preparation.is_some() || (self.load.reads > 0.0 && !matches!(self.system, System::Style(_)))
+    }
+
+    /// How many writes are unanswered while every key is written. In a running cluster they are few, as the writes
+    /// of other clients wait behind them.
+    pub fn fill_in_flight(&self) -> u64 {
+        let (writes, bytes) =
+            if let System::Connected(_) = self.system { (128, 64 << 10) } else { (1_024, 4 << 20) };
+        (bytes / self.load.value_bytes.max).clamp(1, self.load.keys.min(writes))
+    }
+
+    /// About how much memory the keys take in a node, at most.
+    pub fn store_bytes(&self) -> u64 {
+        let Load { keys, arrivals, duration, warmup, key_bytes, value_bytes, .. } = self.load;
+        let written = match arrivals {
+            Arrivals::Open { per_second, .. } if !self.is_filled() => {
+                (per_second * (duration + warmup).as_secs_f64()).ceil() as u64
+            }
+            _ => keys,
+        };
+        keys.min(written)
+            * (key_bytes.unwrap_or(0) + value_bytes.min.midpoint(value_bytes.max) + KEY_OVERHEAD_BYTES)
     }
 
     /// Whether the nodes must be connected through the harness's proxy, which can delay and block messages.

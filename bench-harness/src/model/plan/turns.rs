@@ -1,20 +1,26 @@
-//! Paired measurement: which cases are compared, and how they take turns.
+//! Which cases are compared, and in which slices.
 //!
-//! A machine's speed drifts by far more than most differences between cases. So cases that are compared stay
-//! up together, and are measured in rounds. In each round every case has one short turn, in shuffled order.
-//! The drift is then the same for all of them, and cancels in the difference between two turns of a round.
+//! Every figure of a case comes from an unbroken run, as any pause lets a system work off its backlog unseen. But
+//! a machine's speed drifts by more than many differences of latency. So after their unbroken runs, cases that
+//! have sustained their load are measured in rounds. In each round every case has one short slice, or turn, in
+//! shuffled order. The drift cancels in the difference between two slices of a round.
+//!
+//! Full loads, other stores and other builds get no slices, and run while no other cluster is up.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Arrivals, Case, PeerKind, Plan, System};
+use super::{Arrivals, Case, PeerKind, Plan, Step, System};
 use crate::model::units::duration_text;
 
 /// How often a report may show any difference that is only chance, among the cases with one load.
 const ALPHA: f64 = 0.01;
 
-/// Lowest number of rounds into which the measured time is divided.
+/// The slices of a case last this part of its unbroken run.
+const SLICED_PART: u32 = 2;
+
+/// Lowest number of rounds.
 const ROUNDS_MIN: u32 = 5;
 
 /// In an open loop, a turn lasts at least as long as this many calls take to arrive.
@@ -31,9 +37,7 @@ pub struct Turns {
     /// The usual length of a turn. Slow links and disks, low rates and many calls in flight get longer ones.
     #[serde(with = "duration_text")]
     pub length: Duration,
-    /// The rounds end when every interval is within this fraction of its case's median latency, or when they have
-    /// taken as long as the durations of their cases together. None if each case gets its whole duration, however
-    /// long the pauses between the turns are.
+    /// Deprecated, and without effect. Rounds that end once an interval is narrow make it miss too often.
     pub precision: Option<f64>,
 }
 
@@ -41,13 +45,11 @@ impl Turns {
     /// The longest turn.
     pub const LENGTH_MAX: Duration = Duration::from_secs(1);
 
-    /// The usual turns. They end early if they are not `to_the_end`.
-    pub fn new(to_the_end: bool) -> Self {
-        Self { length: Duration::from_millis(50), precision: (!to_the_end).then_some(0.02) }
-    }
+    /// The usual slices.
+    pub const USUAL: Self = Self { length: Duration::from_millis(50), precision: None };
 
-    /// Into how many turns the duration of each of these cases is divided. They must have the same load.
-    pub fn rounds(&self, cases: &[&Case]) -> u32 {
+    /// The number of rounds for these cases, and the length of each slice. They must have the same load.
+    pub fn rounds(&self, cases: &[&Case]) -> (u32, Duration) {
         let load = &cases[0].load;
         let links = cases.iter().flat_map(|case| &case.links).map(|its| 4 * its.link.delay);
         let disks = cases.iter().flat_map(|case| &case.slow_disks).map(|its| 8 * its.delay);
@@ -56,7 +58,9 @@ impl Turns {
             Arrivals::Open { per_second, .. } => Duration::from_secs_f64(CALLS_MIN / per_second),
         };
         let length = links.chain(disks).fold(self.length.max(for_calls), Duration::max).min(Self::LENGTH_MAX);
-        (load.duration.as_micros().div_ceil(length.as_micros()) as u32).max(ROUNDS_MIN)
+        let whole = load.duration / SLICED_PART;
+        let rounds = (whole.as_micros().div_ceil(length.as_micros()) as u32).max(ROUNDS_MIN);
+        (rounds, whole / rounds)
     }
 }
 
@@ -79,7 +83,7 @@ impl Case {
 }
 
 impl Plan {
-    /// The positions of the cases that take turns with each other. A case with faults is alone in its group.
+    /// The positions of the cases that are measured side by side. A case with faults is alone in its group.
     pub(super) fn groups(&self) -> Vec<Vec<usize>> {
         let mut groups: Vec<Vec<usize>> = Vec::new();
         for (number, case) in self.cases.iter().enumerate() {
@@ -90,6 +94,14 @@ impl Plan {
             }
         }
         groups
+    }
+
+    /// Whether the cases of a group get slices after their unbroken runs.
+    pub(super) fn has_slices(&self, group: impl IntoIterator<Item = usize>) -> bool {
+        let is_sliced = |case: &Case| {
+            !case.load.saturates() && !matches!(case.system, System::Peer(_) | System::Build(_))
+        };
+        group.into_iter().all(|number| is_sliced(&self.cases[number]))
     }
 
     /// The position of the case against which case `number` is measured: the one with the quorum before, or
@@ -127,8 +139,10 @@ impl Plan {
 
     /// The highest sum of `amount` over the clusters that are up at the same time.
     pub fn most_at_once(&self, amount: impl Fn(&Case) -> u64) -> u64 {
-        let sums = self.groups().into_iter().map(|group| self.clusters(group).into_iter().map(&amount).sum());
-        sums.max().unwrap_or(0)
+        let sum = |steps: Vec<Step>| {
+            self.clusters(steps.iter().map(|step| step.case)).into_iter().map(&amount).sum()
+        };
+        self.steps().into_iter().map(sum).max().unwrap_or(0)
     }
 
     /// The most nodes that the harness runs at the same time. 0 if it starts none.
@@ -147,7 +161,7 @@ mod tests {
     use super::*;
 
     fn in_turns(cases: Vec<Case>) -> Plan {
-        Plan { turns: Some(Turns::new(true)), ..Plan::new(1, cases) }
+        Plan { turns: Some(Turns::USUAL), ..Plan::new(1, cases) }
     }
 
     #[test]
@@ -175,17 +189,34 @@ mod tests {
     }
 
     #[test]
+    fn full_loads_and_other_systems_run_alone_and_in_alternating_order() {
+        let full = |quorum| {
+            let mut case = case(quorum);
+            case.load.in_flight = 64;
+            case
+        };
+        let beside = |system| [case(2), Case { system, ..case(2) }];
+        for cases in
+            [[1, 2].map(full), beside(System::Peer(PeerKind::Redis)), beside(System::Build("old".into()))]
+        {
+            let plan = Plan { repeats: 3, ..in_turns(cases.into()) };
+            let order: Vec<_> = plan.steps().iter().map(|steps| steps[0].case).collect();
+            assert_eq!((order, plan.nodes_max()), (vec![0, 1, 1, 0, 0, 1], 3));
+        }
+    }
+
+    #[test]
     fn slow_links_and_low_rates_get_longer_turns_and_a_short_run_has_five() {
         let rounds = |change: fn(&mut Case)| {
             let mut case = case(2);
             change(&mut case);
-            Turns::new(true).rounds(&[&case])
+            Turns::USUAL.rounds(&[&case]).0
         };
-        assert_eq!(rounds(|_| {}), 200);
-        assert_eq!(rounds(|case| case.links.push(NodeLink { node: 2, link: "50ms".parse().unwrap() })), 50);
+        assert_eq!(rounds(|_| {}), 100);
+        assert_eq!(rounds(|case| case.links.push(NodeLink { node: 2, link: "50ms".parse().unwrap() })), 25);
         assert_eq!(
             rounds(|case| case.load.arrivals = Arrivals::Open { per_second: 1.0, spacing: Spacing::Poisson }),
-            10
+            5
         );
         assert_eq!(rounds(|case| case.load.duration = Duration::from_millis(10)), 5);
     }

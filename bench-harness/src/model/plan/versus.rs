@@ -6,10 +6,6 @@ use quorate_protocol::Durability;
 
 use super::{Case, Load, PeerKind, Plan, Preparation, System, Turns};
 
-/// The length of a turn. It is long enough for the p99 of one client, and so that most of a store's background
-/// work falls into its own turn.
-const TURN: Duration = Duration::from_millis(500);
-
 /// Highest number of keys for the rates and latencies.
 const LOAD_KEYS_MAX: u64 = 100_000;
 
@@ -21,8 +17,7 @@ impl Plan {
     pub fn figures(seed: u64, repeats: u32, load: &Load) -> Self {
         let cluster = |clients, in_flight, reads| {
             let load = Load { clients, in_flight, reads, keys: load.keys.min(LOAD_KEYS_MAX), ..load.clone() };
-            let preparation = (reads > 0.0).then_some(Preparation::Fill);
-            Case { preparation, ..Case::new(3, 2, Durability::Fsync, load) }
+            Case::new(3, 2, Durability::Fsync, load)
         };
         let alone = |case: Case| Case { replicas: 1, quorum: 1, ..case };
         let mut restarted = Case { preparation: Some(Preparation::Restart), ..alone(cluster(1, 1, 1.0)) };
@@ -35,7 +30,7 @@ impl Plan {
             [case, if redis.load.reads > 0.0 { alone(redis) } else { redis }]
         };
         let cases = writes.into_iter().chain([cluster(64, 1, 1.0), cluster(16, 64, 1.0), restarted]);
-        let turns = Some(Turns { length: TURN, precision: None });
+        let turns = Some(Turns::USUAL);
         Self { repeats, shuffle: true, turns, ..Self::new(seed, cases.flat_map(with_redis).collect()) }
     }
 }

@@ -1,6 +1,5 @@
 //! The distribution of measured values, as a report stores it: percentiles, and the complete histogram.
 
-use std::borrow::Cow;
 use std::io::Cursor;
 
 use anyhow::anyhow;
@@ -58,6 +57,18 @@ impl Percentile {
     /// Lowest number of values that must lie beyond a percentile. With fewer, it depends on chance.
     pub const BEYOND_MIN: u64 = 10;
 
+    /// The position of this percentile among `count` values in ascending order, from 1.
+    fn rank(self, count: u64) -> u64 {
+        let thousandths = match self {
+            Self::P50 => 500,
+            Self::P90 => 900,
+            Self::P99 => 990,
+            Self::P99_9 => 999,
+            Self::Max => 1_000,
+        };
+        count.saturating_mul(thousandths).div_ceil(1_000)
+    }
+
     /// How many values a distribution needs for this percentile.
     pub fn values_needed(self) -> u64 {
         match self {
@@ -67,28 +78,6 @@ impl Percentile {
             Self::P99_9 => 1_000 * Self::BEYOND_MIN,
             Self::Max => 1,
         }
-    }
-}
-
-/// Values that are still being collected, from several histograms of one kind.
-#[derive(Debug, Default)]
-pub struct Values(Option<Histogram<u64>>);
-
-impl Values {
-    /// Adds all values of a histogram.
-    pub fn add(&mut self, more: &Histogram<u64>) {
-        if more.is_empty() {
-            return;
-        }
-        let all = self.0.get_or_insert_with(|| Histogram::new_from(more));
-        all.auto(true);
-        all.add(more).expect("the histogram grows as needed");
-    }
-
-    /// The histogram of all values.
-    pub fn histogram(&self) -> Cow<'_, Histogram<u64>> {
-        let empty = || Cow::Owned(Histogram::new(3).expect("a histogram can have 3 significant digits"));
-        self.0.as_ref().map_or_else(empty, Cow::Borrowed)
     }
 }
 
@@ -107,6 +96,20 @@ impl Distribution {
     /// The value at a percentile. None if there are too few values for it.
     pub fn known(&self, percentile: Percentile) -> Option<f64> {
         (self.count >= percentile.values_needed()).then(|| self.at(percentile))
+    }
+
+    /// The percentile of `due` calls, of which only `succeeded` have ended well. The others are infinitely slow.
+    pub fn of_due(&self, percentile: Percentile, succeeded: u64, due: u64) -> f64 {
+        let rank = percentile.rank(due);
+        if rank > succeeded {
+            return f64::INFINITY;
+        }
+        match (due > succeeded).then(|| self.histogram()) {
+            Some(Ok(all)) => {
+                tenths(all.value_at_quantile(rank as f64 / self.count as f64) as f64 / self.hdr_scale as f64)
+            }
+            _ => self.at(percentile),
+        }
     }
 
     /// Converts a histogram of nanoseconds to a distribution in microseconds.
@@ -185,6 +188,14 @@ mod tests {
         let mut histogram = Histogram::<u64>::new(3).unwrap();
         micros.into_iter().for_each(|us| histogram.record(us * 1_000).unwrap());
         histogram
+    }
+
+    #[test]
+    fn calls_that_failed_push_the_percentiles_up() {
+        let mut times = Histogram::new(3).unwrap();
+        (1..=100).for_each(|time| times.record(time).unwrap());
+        let median = |due| Distribution::of(&times).of_due(Percentile::P50, 100, due);
+        assert_eq!([100, 150, 200, 201].map(median), [50.0, 75.0, 100.0, f64::INFINITY]);
     }
 
     #[test]

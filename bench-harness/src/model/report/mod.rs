@@ -1,9 +1,10 @@
 //! The data of a report: what was measured and under which conditions. All formats are made from it.
 //!
-//! Other programs may rely on the JSON format (`schema` 2, described in docs/measuring/report.md). Fields may be added
+//! Other programs may rely on the JSON format (`schema` 2, described in docs/report-format.md). Fields may be added
 //! but are never renamed. Values that were not measured are null, never 0. No number is NaN or infinite. The
 //! name of a field with a time ends with the unit.
 
+mod backlog;
 mod distribution;
 mod environment;
 #[cfg(test)]
@@ -19,7 +20,8 @@ use std::path::Path;
 use quorate_command_line::text::{self, TextError};
 use serde::{Deserialize, Serialize};
 
-pub use distribution::{Distribution, Percentile, Values, tenths};
+pub use backlog::Growth;
+pub use distribution::{Distribution, Percentile, tenths};
 pub use environment::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
 pub use shards::{Rebalance, Shard};
 pub use style::{PlaceCalls, StyleFigures};
@@ -83,9 +85,10 @@ pub struct Run {
     pub case: Case,
     /// When the measured time began, in milliseconds since 1970 (UTC).
     pub began_unix_ms: u64,
-    /// Length of the measured time in seconds. It is shorter than planned if the run was interrupted.
+    /// Seconds from the beginning until the planned end, or until the last acknowledgement if that came later. It
+    /// is shorter than planned if the run was interrupted.
     pub duration_s: f64,
-    /// Whether the run was interrupted. An interrupted run is not verified.
+    /// Whether a signal or a failure interrupted the measurement. An interrupted run is not verified.
     pub interrupted: bool,
     /// Results of the writes that were due in the measured time.
     pub writes: Calls,
@@ -121,13 +124,13 @@ pub struct Run {
     /// Nodes that became leader in the measured time, with the time at which the harness noticed it.
     #[serde(default)]
     pub leaders: Vec<LeaderSeen>,
-    /// Times until 1, 2 and more replicas hold a write durably, measured on the same writes. None if the run
-    /// had no probes, the extra writes that measure this.
+    /// Times until 1, 2 and more replicas hold a write durably, measured on the same writes. These are all
+    /// writes if the case has `receipts`, or else the probes. None without either.
     pub receipts: Option<Vec<Copies>>,
     /// What each fault did to the writes, in the order of the faults.
     #[serde(default)]
     pub effects: Vec<FaultEffect>,
-    /// The turns of which the run consists, one for each round. Empty if it was measured in one piece.
+    /// The slices that followed the run, one for each round. Before release 0.1.3 the run consisted of them.
     #[serde(default)]
     pub turns: Vec<Turn>,
     /// What the keys took in memory, and in a restart. None unless the case's preparation is a restart.
@@ -142,6 +145,15 @@ pub struct Run {
     /// What the history of a style of replication shows. None for other systems.
     #[serde(default)]
     pub style: Option<StyleFigures>,
+    /// A random id of the run. A merged run has those of all its parts.
+    #[serde(default)]
+    pub ids: Vec<String>,
+    /// Reads that found no value. None if they were not counted.
+    #[serde(default)]
+    pub reads_missed: Option<u64>,
+    /// The longest time in which a call waited and none was acknowledged, in microseconds.
+    #[serde(default)]
+    pub stall_max_us: Option<u64>,
 }
 
 /// What a system needed to hold all keys of its load, and to load them again.
@@ -155,7 +167,7 @@ pub struct Restart {
     pub restart_us: u64,
 }
 
-/// A short part of a run. The turns that cases had in one round are compared with each other.
+/// A short slice of load. The slices that cases had in one round are compared with each other.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Turn {
     /// Acknowledged writes per second. If the load has only reads, these count instead.
@@ -226,7 +238,7 @@ pub struct Calls {
 pub struct Generator {
     /// Calls that were due in the measured time.
     pub scheduled: u64,
-    /// Number of due calls that were made. It is lower than `scheduled` only if the run was interrupted.
+    /// Number of due calls that were made. The others still waited for a client one deadline after the end.
     pub issued: u64,
     /// How late calls were sent, in microseconds after they were due. Zero in a closed loop.
     pub schedule_lag_us: Distribution,
@@ -283,6 +295,12 @@ pub struct Follower {
     pub probes_failed: u64,
     /// Samples of how far the follower was behind, in order of time.
     pub samples: Vec<LagSample>,
+    /// Whether the follower counts towards no quorum.
+    #[serde(default)]
+    pub learner: bool,
+    /// Whether neither the leader nor the harness reached the follower at the end.
+    #[serde(default)]
+    pub down: bool,
 }
 
 /// The parts of a follower's lag, in microseconds. The means of queue, network and disk add up to the mean
@@ -342,6 +360,9 @@ pub struct Node {
     pub cpu_us_per_write: Option<f64>,
     /// Bytes written to the disk per acknowledged write.
     pub disk_bytes_per_write: Option<f64>,
+    /// Syncs of the log for each of its entries, whichever client wrote them.
+    #[serde(default)]
+    pub syncs_per_write: Option<f64>,
     /// How the node wrote its log. None for systems other than Quorate.
     pub log: Option<LogUsage>,
 }
@@ -375,6 +396,9 @@ pub struct Verified {
     pub differing: Vec<u8>,
     /// Description of the first wrong or missing value that was found.
     pub first: Option<String>,
+    /// Members of a running cluster that could not be checked, as they were out of reach or too far behind.
+    #[serde(default)]
+    pub unchecked: Vec<u8>,
 }
 
 impl Verified {
@@ -551,10 +575,47 @@ impl Run {
         self.reads.as_ref().filter(|_| self.case.load.reads >= 1.0).unwrap_or(&self.writes)
     }
 
-    /// The acknowledged calls, as a share of those that were due in an open loop.
-    pub fn share_answered(&self) -> f64 {
-        let per_second = self.writes.per_second + self.reads.as_ref().map_or(0.0, |reads| reads.per_second);
-        per_second * self.duration_s / self.generator.scheduled.max(1) as f64
+    /// The results of the writes, and those of the reads if there were any.
+    pub fn all_calls(&self) -> impl Iterator<Item = &Calls> {
+        std::iter::once(&self.writes).chain(&self.reads)
+    }
+
+    /// Calls that were due and never sent.
+    pub fn unsent(&self) -> u64 {
+        self.generator.scheduled.saturating_sub(self.generator.issued)
+    }
+
+    /// Calls that were due and not acknowledged, for whatever reason.
+    pub fn failed(&self) -> u64 {
+        self.unsent() + self.all_calls().map(|calls| calls.refused + calls.unknown).sum::<u64>()
+    }
+
+    /// The most frequent reason for which calls were not acknowledged.
+    pub fn main_failure(&self) -> Option<&str> {
+        let unsent = ("they were never sent, as all clients still waited for answers", self.unsent());
+        let reasons =
+            self.all_calls().flat_map(|calls| &calls.reasons).map(|(why, calls)| (why.as_str(), *calls));
+        reasons
+            .chain([unsent])
+            .filter(|(_, calls)| *calls > 0)
+            .max_by_key(|(_, calls)| *calls)
+            .map(|(why, _)| why)
+    }
+
+    /// How many of these writes or reads were due. Calls that were never sent are divided like the others.
+    pub fn due(&self, calls: &Calls) -> u64 {
+        let made = calls.acknowledged + calls.refused + calls.unknown;
+        made + (self.unsent() as f64 * made as f64 / self.generator.issued.max(1) as f64).round() as u64
+    }
+
+    /// The latency of these writes or reads as their callers saw it: a call that failed is infinitely slow.
+    pub fn latency_of_due(&self, calls: &Calls, percentile: Percentile) -> f64 {
+        calls.latency_us.of_due(percentile, calls.acknowledged, self.due(calls))
+    }
+
+    /// The node that led at the end.
+    pub fn leader(&self) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.leader)
     }
 
     /// Whether Quorate was measured, rather than another system.

@@ -64,6 +64,8 @@ fn new_run(quorum: u8) -> Run {
         bytes_behind_max: 512 * 160,
         visible_us: Some(Distribution::of_ns(&spread(900_000, 100))),
         probes_failed: 0,
+        learner: false,
+        down: false,
         samples: (0..seconds * 10)
             .map(|tenth| LagSample {
                 t_s: tenth as f64 / 10.0,
@@ -79,6 +81,7 @@ fn new_run(quorum: u8) -> Run {
         usage: Some(usage(if node == 1 { 5.2 } else { 2.9 })),
         cpu_us_per_write: Some(12.5),
         disk_bytes_per_write: Some(212.0),
+        syncs_per_write: Some(0.05),
         log: Some(LogUsage {
             syncs: 20_000,
             entries: 400_000,
@@ -129,6 +132,9 @@ fn new_run(quorum: u8) -> Run {
         shards: Vec::new(),
         rebalance: None,
         style: None,
+        ids: Vec::new(),
+        reads_missed: None,
+        stall_max_us: None,
         case,
     }
 }

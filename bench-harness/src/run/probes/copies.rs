@@ -14,15 +14,15 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use hdrhistogram::Histogram;
 use quorate_client::Client;
-use quorate_client::load::KeyPrefix;
+
 use smol::{LocalExecutor, Task};
 
-use super::{Orders, ProbeThread, histogram_ns};
-use crate::model::report::{Copies, Distribution};
+use super::{Orders, ProbeThread};
+use crate::model::report::Copies;
+use crate::systems::quorate::copies::Times;
+use crate::systems::quorate::keys::Keys;
 use crate::systems::quorate::nodes::Nodes;
-use crate::systems::quorate::verify::probe_key;
 
 /// How long to wait until all replicas hold a write. If a replica is down, the wait ends after this time, and
 /// the results include only the copies on the other replicas.
@@ -37,12 +37,12 @@ pub(in crate::run) fn start(
     per_second: u32,
     orders: Orders,
 ) -> anyhow::Result<ProbeThread<Results>> {
-    let (client, prefix) = (nodes.members.client_of_all()?.with_deadline(WRITE_TIME_MAX), nodes.prefix);
+    let (client, keys) = (nodes.members.client_of_all()?.with_deadline(WRITE_TIME_MAX), nodes.keys);
     ProbeThread::start("copies", move || {
         // The first write opens a connection and a session, so it takes longer than the others and is not
         // measured. If it fails, the next write opens them.
-        let _ = smol::block_on(client.set(probe_key(&prefix, "copies"), b"").progress().next());
-        let writes = Writes { client, prefix, orders, times: RefCell::default() };
+        let _ = smol::block_on(keys.set(&client, keys.of_probe("copies"), b"").progress().next());
+        let writes = Writes { client, keys, orders, times: RefCell::default() };
         let executor = LocalExecutor::new();
         smol::block_on(executor.run(writes.repeat(per_second, &executor)));
         Ok(writes.times.take().into_iter().map(|(case, times)| (case, times.into_copies())).collect())
@@ -52,7 +52,7 @@ pub(in crate::run) fn start(
 /// The extra writes that measure how soon replicas hold a write.
 struct Writes {
     client: Client,
-    prefix: KeyPrefix,
+    keys: Keys,
     orders: Orders,
     times: RefCell<BTreeMap<usize, Times>>,
 }
@@ -78,16 +78,18 @@ impl Writes {
 
     /// Makes one write, to a key of its own, and records after what time 1, 2 and more replicas held it.
     async fn write(&self, case: usize, number: u64) {
-        let key = probe_key(&self.prefix, format!("copies-{number}"));
-        let mut receipts = self.client.set(key, b"").progress();
+        let key = self.keys.of_probe(format!("copies-{number}"));
+        let mut receipts = self.keys.set(&self.client, key, b"").progress();
         let sent = Instant::now();
         let mut copies = 0;
         // If the write fails, the copies that were reported before the error stay recorded.
         while let Some(Ok(receipt)) = receipts.next().await {
             let holders = receipt.holders.len() as u8;
-            // When the probes are stopped, the harness undoes the run's faults.
-            if !self.orders.is_stopped() {
-                self.times.borrow_mut().entry(case).or_default().record(copies, holders, sent.elapsed());
+            // After the run, the harness undoes its faults.
+            if self.orders.case() == Some(case) {
+                let mut times = self.times.borrow_mut();
+                (copies + 1..=holders)
+                    .for_each(|copies| times.entry(case).or_default().record(copies, sent.elapsed()));
             }
             copies = copies.max(holders);
         }
@@ -98,43 +100,4 @@ impl Writes {
 /// process).
 fn random_pause(per_second: u32) -> Duration {
     Duration::from_secs_f64(-(1.0 - fastrand::f64()).ln() / f64::from(per_second.max(1)))
-}
-
-/// For each number of copies, the times in nanoseconds that writes took to get that many copies.
-#[derive(Default)]
-struct Times(BTreeMap<u8, Histogram<u64>>);
-
-impl Times {
-    /// Records that the number of replicas that hold a write rose from `before` to `copies`, `time` after the
-    /// write was sent. Each number from `before + 1` to `copies` gets this time.
-    fn record(&mut self, before: u8, copies: u8, time: Duration) {
-        for number in before + 1..=copies {
-            let times = self.0.entry(number).or_insert_with(|| histogram_ns(WRITE_TIME_MAX));
-            times.saturating_record(time.as_nanos() as u64);
-        }
-    }
-
-    fn into_copies(self) -> Vec<Copies> {
-        let times = self.0.into_iter();
-        times.map(|(copies, times)| Copies { copies, latency_us: Distribution::of_ns(&times) }).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_receipt_with_several_new_copies_counts_for_each_of_them() {
-        let mut times = Times::default();
-        times.record(0, 2, Duration::from_millis(3));
-        times.record(2, 3, Duration::from_millis(7));
-        times.record(0, 1, Duration::from_millis(1));
-        times.record(1, 1, Duration::from_millis(9)); // A write may end without another copy.
-        let copies = times.into_copies();
-        let counts: Vec<_> = copies.iter().map(|copies| (copies.copies, copies.latency_us.count)).collect();
-        assert_eq!(counts, [(1, 2), (2, 1), (3, 1)]);
-        let longest: Vec<_> = copies.iter().map(|copies| copies.latency_us.max.round()).collect();
-        assert_eq!(longest, [3_000.0, 3_000.0, 7_000.0]);
-    }
 }

@@ -1,5 +1,5 @@
 //! Probes: a few extra writes and reads that measure a cluster while it is under load. Each kind has a thread,
-//! which lives as long as the cluster, and works only during the turns of its cases.
+//! which lives as long as the cluster, and works only during the unbroken runs of its cases.
 
 pub(super) mod copies;
 pub(super) mod pulse;
@@ -24,7 +24,7 @@ pub(super) struct Orders(Arc<Mutex<Order>>);
 pub(super) enum Order {
     #[default]
     Wait,
-    /// The case at this position of the plan has its turn.
+    /// The case at this position of the plan is measured.
     Measure(usize),
     Stop,
 }
@@ -34,7 +34,7 @@ impl Orders {
         *self.order() = order;
     }
 
-    /// The position of the case that has its turn.
+    /// The position of the case that is measured.
     fn case(&self) -> Option<usize> {
         let Order::Measure(case) = *self.order() else { return None };
         Some(case)

@@ -13,7 +13,6 @@ use smol::LocalExecutor;
 
 use super::{Orders, ProbeThread};
 use crate::systems::quorate::nodes::Nodes;
-use crate::systems::quorate::verify::probe_key;
 
 /// Each of the two writers starts a write at this interval, or later if its previous write takes longer.
 const INTERVAL: Duration = Duration::from_millis(8);
@@ -30,7 +29,7 @@ const TIME_MAX: [Duration; 2] = [Duration::from_millis(20), Duration::from_milli
 /// order.
 pub(in crate::run) fn start(nodes: &Nodes, orders: Orders) -> anyhow::Result<ProbeThread<Vec<Instant>>> {
     let builder = nodes.members.builder_of_all().exactly_once(false).pause_max(PAUSE_MAX);
-    let key = probe_key(&nodes.prefix, "pulse");
+    let key = nodes.keys.of_probe("pulse");
     ProbeThread::start("pulse", move || {
         let (client, driver) = builder.build()?;
         let acknowledged = RefCell::default();

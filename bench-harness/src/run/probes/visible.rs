@@ -13,8 +13,8 @@ use quorate_client::Client;
 use smol::Timer;
 
 use super::{Orders, ProbeThread, histogram_ns};
+use crate::systems::quorate::keys::Keys;
 use crate::systems::quorate::nodes::Nodes;
-use crate::systems::quorate::verify::probe_key;
 
 /// How long a written key may take to appear at a follower before the probe counts as failed.
 const VISIBLE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -48,7 +48,13 @@ pub(in crate::run) fn start(
     let writer = nodes.members.client_of_all()?.with_deadline(CALL_TIME_MAX);
     let probe = |follower| {
         let reader = nodes.members.client(follower)?.with_deadline(CALL_TIME_MAX);
-        Ok(Probe { follower, writer: writer.clone(), reader, key: probe_key(&nodes.prefix, follower) })
+        Ok(Probe {
+            follower,
+            writer: writer.clone(),
+            reader,
+            keys: nodes.keys,
+            key: nodes.keys.of_probe(follower),
+        })
     };
     let probes = nodes.members.others(nodes.leader).map(probe).collect::<anyhow::Result<Vec<_>>>()?;
     ProbeThread::start("probes", move || {
@@ -68,6 +74,7 @@ struct Probe {
     follower: u8,
     writer: Client,
     reader: Client,
+    keys: Keys,
     key: Vec<u8>,
 }
 
@@ -78,7 +85,7 @@ impl Probe {
         while orders.wait_until(next).await {
             // A failed write says nothing about the follower, so it is ignored.
             if let Some(case) = orders.case()
-                && let Ok(written) = self.writer.set(&self.key, b"").await
+                && let Ok(written) = self.keys.set(&self.writer, self.key.clone(), b"").await
             {
                 let nothing = || Seen { times_ns: histogram_ns(VISIBLE_TIME_MAX + CALL_TIME_MAX), failed: 0 };
                 let seen = results.entry((case, self.follower)).or_insert_with(nothing);

@@ -40,8 +40,8 @@ pub struct LoadState {
     pub is_warmup: bool,
     /// Rate and latency of the calls in the last second.
     pub live: Live,
-    /// Whether this is the first turn of a case. Its figures come only when it has ended.
-    pub is_first_turn: bool,
+    /// Whether this load is too young for figures, though the measurement may be older.
+    pub has_just_begun: bool,
     /// Each follower with its lag in entries and in microseconds.
     pub lag: Vec<(u8, u64, u64)>,
     /// The faults that have happened so far.
@@ -52,7 +52,7 @@ impl LoadState {
     /// Rate and latency of the calls in the last second. None until the first values arrive. If none have
     /// arrived after two seconds, the result is zeros.
     fn figures(&self) -> Option<Live> {
-        let are_overdue = self.elapsed >= 2 * INTERVAL && !self.is_first_turn;
+        let are_overdue = self.elapsed >= 2 * INTERVAL && !self.has_just_begun;
         (self.live != Live::default() || are_overdue).then_some(self.live)
     }
 }
@@ -222,7 +222,7 @@ mod tests {
             |seconds| words(&LoadState { elapsed: Duration::from_secs(seconds), ..LoadState::default() });
         assert_eq!([at(1), at(2)], ["measuring 1 s", "measuring 2 s, no call was answered"]);
         let first =
-            LoadState { elapsed: Duration::from_secs(2), is_first_turn: true, ..LoadState::default() };
+            LoadState { elapsed: Duration::from_secs(2), has_just_begun: true, ..LoadState::default() };
         assert_eq!(words(&first), "measuring 2 s");
     }
 

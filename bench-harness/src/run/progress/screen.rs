@@ -263,7 +263,7 @@ mod tests {
         LoadState {
             elapsed: Duration::from_secs(second),
             is_warmup: false,
-            is_first_turn: false,
+            has_just_begun: false,
             live: Live { per_second, p50_us: p99_us / 2, p99_us },
             lag: vec![(2, 64, 700), (3, 97_500, 2_400_000)],
             events: vec!["3.0 s: pause 3".to_owned()],

@@ -103,4 +103,8 @@ impl load::Connection for PeerConnection {
     async fn read(&self, key: &[u8]) -> Result<(), CallError> {
         self.value(key).await.map(drop)
     }
+
+    async fn find(&self, key: &[u8]) -> Result<bool, CallError> {
+        self.value(key).await.map(|value| value.is_some())
+    }
 }

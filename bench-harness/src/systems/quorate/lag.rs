@@ -7,7 +7,6 @@
 //!
 //! The leader measures the lag with its own clock, so the clocks of the nodes need not agree.
 
-use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::time::Duration;
 
@@ -17,129 +16,70 @@ use hdrhistogram::serialization::Deserializer;
 use quorate_client::NodeStatus;
 use quorate_protocol::response::{DiskStatus, FollowerStatus};
 
-use crate::model::report::{Distribution, Follower, LogUsage, Stages, Values};
+use crate::model::report::{Distribution, Follower, LogUsage, Stages};
 
-/// The lag of every follower, added up over several times.
-#[derive(Debug, Default)]
-pub struct Lags(BTreeMap<u8, Lag>);
-
-#[derive(Debug, Default)]
-struct Lag {
-    /// The whole lag, and then its stages.
-    times: [Values; 6],
-    entries_behind_max: u64,
-    bytes_behind_max: u64,
-}
-
-/// The lag of every follower in the time between two statuses: see [`Lags::add`].
+/// The lag of every follower between two statuses of one leader in one term, without samples and probes. Both must
+/// have been requested with histograms. If `begin` is None, this is the time since the leader's term began.
 pub fn between(begin: Option<&NodeStatus>, end: &NodeStatus) -> anyhow::Result<Vec<Follower>> {
-    let mut lags = Lags::default();
-    lags.add(begin, end)?;
-    Ok(lags.followers())
+    let begin = begin.map(NodeStatus::view);
+    let of_follower = |after: &FollowerStatus<'_>| {
+        let before = begin.iter().flat_map(|begin| &begin.followers).find(|its| its.node == after.node);
+        follower(before, after).with_context(|| {
+            format!("the lag of node {} cannot be read from the leader's status", after.node)
+        })
+    };
+    end.view().followers.iter().map(of_follower).collect()
 }
 
-impl Lags {
-    /// Adds the time between two statuses of one leader in one term. Both must have been requested with
-    /// histograms. If `begin` is None, this is the time since the leader's term began.
-    pub fn add(&mut self, begin: Option<&NodeStatus>, end: &NodeStatus) -> anyhow::Result<()> {
-        let begin = begin.map(NodeStatus::view);
-        for after in &end.view().followers {
-            let before = begin.iter().flat_map(|begin| &begin.followers).find(|its| its.node == after.node);
-            self.0.entry(after.node.get()).or_default().add(before, after).with_context(|| {
-                format!("the lag of node {} cannot be read from the leader's status", after.node)
-            })?;
-        }
-        Ok(())
-    }
-
-    /// The lag of each follower, without samples and probes.
-    pub fn followers(&self) -> Vec<Follower> {
-        let follower = |(node, lag): (&u8, &Lag)| {
-            let [lag_us, queue_us, network_us, disk_us, sync_us, apply_us] =
-                lag.times.each_ref().map(|times| Distribution::of(&times.histogram()));
-            Follower {
-                node: *node,
-                stages: (lag_us.count > 0).then_some(Stages {
-                    queue_us,
-                    network_us,
-                    disk_us,
-                    sync_us,
-                    apply_us,
-                }),
-                lag_us: (lag_us.count > 0).then_some(lag_us),
-                entries_behind_max: lag.entries_behind_max,
-                bytes_behind_max: lag.bytes_behind_max,
-                visible_us: None,
-                probes_failed: 0,
-                samples: Vec::new(),
-            }
-        };
-        self.0.iter().map(follower).collect()
-    }
-}
-
-impl Lag {
-    fn add(&mut self, before: Option<&FollowerStatus<'_>>, after: &FollowerStatus<'_>) -> anyhow::Result<()> {
-        fn times<'a>(its: &FollowerStatus<'a>) -> [&'a [u8]; 6] {
-            [its.lag_us, its.queue_us, its.network_us, its.disk_us, its.sync_us, its.apply_us]
-        }
-        let gained = before.map(times).unwrap_or_default().into_iter().zip(times(after));
-        for (sum, (before, after)) in self.times.iter_mut().zip(gained) {
-            sum.add(&window(before, after)?);
-        }
-        let entries = window(before.map_or(&[], |before| before.lag_entries), after.lag_entries)?;
+fn follower<'a>(before: Option<&FollowerStatus<'a>>, after: &FollowerStatus<'a>) -> anyhow::Result<Follower> {
+    let gained = |of: fn(&FollowerStatus<'a>) -> &'a [u8]| {
+        window(before.map_or(&[], of), of(after)).map(|its| Distribution::of(&its))
+    };
+    let lag_us = Some(gained(|its| its.lag_us)?).filter(|lag| lag.count > 0);
+    let stages = Stages {
+        queue_us: gained(|its| its.queue_us)?,
+        network_us: gained(|its| its.network_us)?,
+        disk_us: gained(|its| its.disk_us)?,
+        sync_us: gained(|its| its.sync_us)?,
+        apply_us: gained(|its| its.apply_us)?,
+    };
+    Ok(Follower {
+        node: after.node.get(),
+        stages: lag_us.is_some().then_some(stages),
+        lag_us,
         // The histogram has no values from a follower that acknowledges nothing, though this follower may be
         // furthest behind. So the maximum also considers the entries that the follower lacks at the end.
-        self.entries_behind_max = self.entries_behind_max.max(entries.max()).max(after.entries_behind);
-        self.bytes_behind_max = self.bytes_behind_max.max(after.bytes_behind);
-        Ok(())
-    }
+        entries_behind_max: (gained(|its| its.lag_entries)?.max as u64).max(after.entries_behind),
+        bytes_behind_max: after.bytes_behind,
+        visible_us: None,
+        probes_failed: 0,
+        samples: Vec::new(),
+        learner: !after.voting,
+        down: !after.reachable,
+    })
 }
 
-/// How a node wrote its log, added up over several times.
-#[derive(Debug, Default)]
-pub struct LogWrites {
-    /// Syncs, entries, bytes, and microseconds in which the log was busy.
-    counters: [u64; 4],
-    batch_entries: Values,
-    sync_us: Values,
-    time: Duration,
-}
-
-impl LogWrites {
-    /// Adds the `time` between two statuses of the node. `begin` is None if the node did not answer the first
-    /// request. What it has done since its process started counts then.
-    pub fn add(
-        &mut self,
-        begin: Option<&NodeStatus>,
-        end: &NodeStatus,
-        time: Duration,
-    ) -> anyhow::Result<()> {
-        let counters = |disk: &DiskStatus<'_>| [disk.syncs, disk.entries, disk.bytes, disk.busy_us];
-        let (node, end) = (end.view().node, end.view().disk);
-        // If a counter has fallen, the node was restarted in between and counts from zero.
-        let is_same_process = |begin: &DiskStatus<'_>| {
-            counters(begin).iter().zip(counters(&end)).all(|(then, now)| *then <= now)
-        };
-        let begin = begin.map(|begin| begin.view().disk).filter(is_same_process);
-        let gained = begin.as_ref().map(counters).unwrap_or_default().into_iter().zip(counters(&end));
-        self.counters.iter_mut().zip(gained).for_each(|(sum, (then, now))| *sum += now - then);
-        let (batch_entries, sync_us) = begin.map(|its| (its.batch_entries, its.sync_us)).unwrap_or_default();
-        let unreadable = || format!("the log writes of node {node} cannot be read from its status");
-        self.batch_entries.add(&window(batch_entries, end.batch_entries).with_context(unreadable)?);
-        self.sync_us.add(&window(sync_us, end.sync_us).with_context(unreadable)?);
-        self.time += time;
-        Ok(())
-    }
-
-    /// The sum in the form of the report.
-    pub fn usage(&self) -> LogUsage {
-        let [syncs, entries, bytes, busy_us] = self.counters;
-        let busy = busy_us as f64 / self.time.as_micros().max(1) as f64;
-        let [batch_entries, sync_us] =
-            [&self.batch_entries, &self.sync_us].map(|values| Distribution::of(&values.histogram()));
-        LogUsage { syncs, entries, bytes, busy: (busy * 1e3).round() / 1e3, batch_entries, sync_us }
-    }
+/// How a node wrote its log in the `time` between two statuses. `begin` is None if the node did not answer the
+/// first request. What it has done since its process started counts then.
+pub fn log_usage(begin: Option<&NodeStatus>, end: &NodeStatus, time: Duration) -> anyhow::Result<LogUsage> {
+    let counters = |disk: &DiskStatus<'_>| [disk.syncs, disk.entries, disk.bytes, disk.busy_us];
+    let (node, end) = (end.view().node, end.view().disk);
+    // If a counter has fallen, the node was restarted in between and counts from zero.
+    let is_same_process =
+        |begin: &DiskStatus<'_>| counters(begin).iter().zip(counters(&end)).all(|(then, now)| *then <= now);
+    let begin = begin.map(|begin| begin.view().disk).filter(is_same_process).unwrap_or_default();
+    let unreadable = || format!("the log writes of node {node} cannot be read from its status");
+    let busy = (end.busy_us - begin.busy_us) as f64 / time.as_micros().max(1) as f64;
+    Ok(LogUsage {
+        syncs: end.syncs - begin.syncs,
+        entries: end.entries - begin.entries,
+        bytes: end.bytes - begin.bytes,
+        busy: (busy * 1e3).round() / 1e3,
+        batch_entries: Distribution::of(
+            &window(begin.batch_entries, end.batch_entries).with_context(unreadable)?,
+        ),
+        sync_us: Distribution::of(&window(begin.sync_us, end.sync_us).with_context(unreadable)?),
+    })
 }
 
 /// The values that a histogram gained from `before` to `after`. Both are serialised in HdrHistogram's V2

@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail};
-use quorate_client::{Builder, Client, Consistency, Durability, Error, ErrorKind, NodeStatus, Refusal, Role};
-use quorate_protocol::{Index, Leadership, Quorums, user};
+use anyhow::{Context, bail};
+use quorate_client::{Builder, Client, Consistency, NodeStatus, Role};
+use quorate_protocol::{Index, user};
 use smol::Timer;
 
-use crate::model::failure::Failure;
-use crate::model::plan::Case;
 use crate::model::units::format_duration;
 use crate::systems::access::{Access, Token};
 
@@ -38,21 +36,6 @@ pub struct Members {
     token: Option<Token>,
 }
 
-/// The settings and the leader of a cluster that is already running, as its nodes report them.
-#[derive(Clone, Debug)]
-pub struct ClusterInfo {
-    /// The nodes whose addresses the user gave.
-    pub members: Members,
-    /// The node that led when the nodes were asked.
-    pub leader: u8,
-    /// Number of replicas (m) and quorum (n).
-    pub quorums: Quorums,
-    /// Whether replicas sync entries to disk before they acknowledge them.
-    pub durability: Durability,
-    /// The configured leader. None if the nodes elect one.
-    pub configured: Option<u8>,
-}
-
 impl Members {
     /// Nodes with their client addresses.
     pub fn new(cluster: String, nodes: BTreeMap<u8, String>) -> Self {
@@ -63,6 +46,17 @@ impl Members {
     #[must_use]
     pub fn with_certificates(self, certificates: Option<PathBuf>) -> Self {
         Self { certificates, ..self }
+    }
+
+    /// Makes clients connect with these certificates and this token.
+    pub(super) fn with_access(self, access: &Access) -> Self {
+        Self { certificates: access.certificates.clone(), token: access.token.clone(), ..self }
+    }
+
+    /// These members, but for some.
+    pub(super) fn without(mut self, nodes: &[u8]) -> Self {
+        self.nodes.retain(|node, _| !nodes.contains(node));
+        self
     }
 
     /// The cluster's name.
@@ -107,7 +101,7 @@ impl Members {
         self.builder(self.nodes.values())
     }
 
-    fn builder<S: Into<String>>(&self, servers: impl IntoIterator<Item = S>) -> Builder {
+    pub(super) fn builder<S: Into<String>>(&self, servers: impl IntoIterator<Item = S>) -> Builder {
         self.credentials().servers(servers).discover(false).cluster(&self.cluster)
     }
 
@@ -169,6 +163,21 @@ impl Members {
         patience: Duration,
         check: &mut dyn FnMut() -> anyhow::Result<()>,
     ) -> anyhow::Result<u8> {
+        let (leader, commit) = self.committed(patience, check).await?;
+        for node in self.ids() {
+            wait_applied(&self.client(node)?, commit, patience, check)
+                .await
+                .with_context(|| format!("node {node} did not catch up with the leader"))?;
+        }
+        Ok(leader)
+    }
+
+    /// The leader, and an index of its log that covers every acknowledged write.
+    pub(super) async fn committed(
+        &self,
+        patience: Duration,
+        check: &mut dyn FnMut() -> anyhow::Result<()>,
+    ) -> anyhow::Result<(u8, Index)> {
         self.wait_leader(patience, check).await?;
         // A linearizable read returns a commit index that covers every acknowledged write, even if the leader
         // has just changed.
@@ -176,13 +185,7 @@ impl Members {
         let revision = read.context("the leader did not answer a read request")?.token.index();
         // In a shard, revisions can be higher than the indexes of its log.
         let (leader, status) = self.wait_leader(patience, check).await?;
-        let commit = revision.min(status.view().last);
-        for node in self.ids() {
-            wait_applied(&self.client(node)?, commit, patience, check)
-                .await
-                .with_context(|| format!("node {node} did not catch up with the leader"))?;
-        }
-        Ok(leader)
+        Ok((leader, revision.min(status.view().last)))
     }
 }
 
@@ -247,69 +250,4 @@ pub fn leader_of(statuses: &BTreeMap<u8, NodeStatus>) -> Option<u8> {
         (view.role == Role::Leader).then_some((view.term, *node))
     };
     statuses.iter().filter_map(leads).max().map(|(_, node)| node)
-}
-
-impl ClusterInfo {
-    /// Copies the cluster's settings into a case of the plan. It keeps its quorum only if that may be changed.
-    pub fn describe(&self, case: &mut Case, access: &Access) {
-        if !access.may_change_quorum || case.replicas == 0 {
-            case.quorum = self.quorums.quorum();
-        }
-        (case.replicas, case.durability) = (self.quorums.replicas(), self.durability);
-        case.leadership.leader = self.configured;
-    }
-
-    /// Asks the nodes at these addresses for their settings. All of them must answer, and one must lead.
-    pub async fn ask(addresses: &[String], access: &Access) -> Result<Self, Failure> {
-        Self::ask_each(addresses, access).await.map_err(|error| Failure::WrongUse(format!("{error:#}")))
-    }
-
-    async fn ask_each(addresses: &[String], access: &Access) -> anyhow::Result<Self> {
-        let Access { token, certificates, .. } = access;
-        let unnamed = Members::new(String::new(), BTreeMap::new()).with_certificates(certificates.clone());
-        let unnamed = Members { token: token.clone(), ..unnamed };
-        let mut nodes = BTreeMap::new();
-        let mut leading = None;
-        for address in addresses {
-            let client = connect(unnamed.builder([address]))?.with_deadline(ANSWER_TIME_MAX);
-            let status = client.status(false).await.map_err(|error| match error {
-                Error::Refused(Refusal::BadRequest(why)) if token.is_none() => anyhow!(
-                    "the node at {address} refuses the harness: {why}; give the token with --token-file FILE, or in \
-                     QUORATE_TOKEN"
-                ),
-                _ if error.kind() == ErrorKind::Refused => anyhow!("the node at {address} refuses the harness: {error}"),
-                _ => anyhow!("the node at {address} does not report its status: start it, or leave it out: {error}"),
-            })?;
-            let view = status.view();
-            if let Some(other) = nodes.insert(view.node.get(), address.clone()) {
-                bail!("{address} and {other} are the same node: name only one of them");
-            }
-            if view.role == Role::Leader {
-                if client.shards().map().await.is_ok_and(|map| map.is_some()) {
-                    bail!(
-                        "the cluster at {address} has shards, and the harness can verify only those that it starts: \
-                         use --shards instead of --connect"
-                    );
-                }
-                leading = Some(Self {
-                    members: Members { cluster: view.cluster.to_owned(), ..unnamed.clone() },
-                    leader: view.node.get(),
-                    quorums: view.quorums,
-                    durability: view.durability,
-                    configured: match view.leadership {
-                        Leadership::Configured(leader) => Some(leader.get()),
-                        Leadership::Elected => None,
-                    },
-                });
-            }
-        }
-        let Some(mut found) = leading else {
-            bail!(
-                "none of the nodes at {} leads: name all nodes of the cluster, or wait for an election",
-                addresses.join(", ")
-            );
-        };
-        found.members.nodes = nodes;
-        Ok(found)
-    }
 }

@@ -1,7 +1,9 @@
 //! Clusters of Quorate: those that the harness starts, and those that are running already.
 
 pub mod cluster;
-mod connected;
+pub mod connected;
+pub mod copies;
+pub mod keys;
 pub mod lag;
 pub mod members;
 pub mod node;

@@ -1,24 +1,24 @@
 //! The nodes of a cluster that is being measured. The connections to them stay open, as they are used between
-//! any two turns.
+//! any two slices.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use quorate_client::ReadFrom::Spread;
-use quorate_client::load::{KeyPrefix, QuorateTarget, Reads};
-use quorate_client::{Client, ConfigurationChange, Consistency, Error, NodeStatus};
+use quorate_client::load::{QuorateConnection, QuorateTarget, Reads, Target};
+use quorate_client::{Client, ConfigurationChange, Consistency, Error, NodeStatus, Role};
 use smol::Timer;
 
-use super::members::{ANSWER_TIME_MAX, Members, leader_of, statuses};
+use super::keys::Keys;
+use super::members::{ANSWER_TIME_MAX, Members, statuses};
 use crate::model::plan::{Load, ReadFrom};
 use crate::model::units::format_duration;
-use crate::systems::generator::Generator;
 
 /// How long a change of the quorum may take.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// How long followers may take to catch up after a turn.
+/// How long followers may take to catch up after a load.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Pause before the leader is asked again whether its followers have caught up.
@@ -30,8 +30,8 @@ pub struct Nodes {
     pub members: Members,
     /// The addresses at which the load reaches them.
     pub(super) served: Members,
-    /// All keys of the harness begin with this.
-    pub prefix: KeyPrefix,
+    /// The keys of the harness.
+    pub keys: Keys,
     /// The node that led when the nodes were last asked.
     pub leader: u8,
     /// A client of each node.
@@ -39,14 +39,14 @@ pub struct Nodes {
     /// A client that follows the leader.
     pub(super) client: Client,
     /// The cluster's quorum. None after a change whose outcome is unknown.
-    quorum: Option<u8>,
+    pub(super) quorum: Option<u8>,
 }
 
 impl Nodes {
-    pub(super) fn new(members: Members, leader: u8, quorum: u8, prefix: KeyPrefix) -> anyhow::Result<Self> {
+    pub(super) fn new(members: Members, leader: u8, quorum: u8, keys: Keys) -> anyhow::Result<Self> {
         let clients = members.clients(members.ids())?;
         let client = members.client_of_all()?.with_deadline(CHANGE_TIME_MAX);
-        Ok(Self { served: members.clone(), members, prefix, leader, clients, client, quorum: Some(quorum) })
+        Ok(Self { served: members.clone(), members, keys, leader, clients, client, quorum: Some(quorum) })
     }
 
     /// The status of every node that answers, with histograms.
@@ -54,8 +54,18 @@ impl Nodes {
         statuses(&self.clients, ANSWER_TIME_MAX, true).await
     }
 
-    /// Starts the clients of a load. If it reads from followers, reads go to all nodes except the leader.
-    pub(super) fn generator(&self, load: &Load) -> anyhow::Result<Generator> {
+    /// The status of the leader, without histograms. None if no leader answers within `time_max`.
+    pub(super) async fn leader_status(&self, time_max: Duration) -> Option<NodeStatus> {
+        self.client
+            .with_deadline(time_max)
+            .status(false)
+            .await
+            .ok()
+            .filter(|its| its.view().role == Role::Leader)
+    }
+
+    /// The target of a load. If it reads from followers, reads go to all nodes except the leader.
+    pub(super) fn target(&self, load: &Load) -> impl Target<Connection = QuorateConnection> + Send + use<> {
         let members = self.served.clone();
         let followers: Vec<_> =
             members.others(self.leader).map(|node| members.address(node).into()).collect();
@@ -74,7 +84,7 @@ impl Nodes {
             ReadFrom::Replicas => members.credentials().consistency(Consistency::Session).read_from(Spread),
             ReadFrom::Leader | ReadFrom::Followers => members.credentials(),
         };
-        Generator::start(target.with_builder(builder), self.prefix)
+        target.with_builder(builder)
     }
 
     /// Changes the quorum, unless it is this one already.
@@ -102,10 +112,9 @@ impl Nodes {
         let mut last = u64::MAX;
         while Instant::now() < deadline {
             check()?;
-            let statuses = statuses(&self.clients, ANSWER_TIME_MAX, false).await;
-            if let Some(leader) = leader_of(&statuses) {
-                let status = statuses[&leader].view();
-                (self.leader, last) = (leader, last.min(status.last));
+            if let Some(status) = self.leader_status(ANSWER_TIME_MAX).await {
+                let status = status.view();
+                (self.leader, last) = (status.node.get(), last.min(status.last));
                 if status.followers.iter().all(|follower| !follower.reachable || follower.durable >= last) {
                     return Ok(());
                 }
@@ -113,7 +122,7 @@ impl Nodes {
             Timer::after(POLL).await;
         }
         bail!(
-            "the followers did not catch up within {}: choose a lower load, or --in-order",
+            "the followers did not catch up within {}: choose a lower load",
             format_duration(CATCH_UP_TIME_MAX)
         )
     }

@@ -2,12 +2,14 @@
 //!
 //! The nodes are numbered through all shards. Lag is not measured, as each shard has a leader of its own.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::pin::Pin;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
-use quorate_client::Shards;
 use quorate_client::load::{Control, Record};
+use quorate_client::{NodeStatus, Shards};
 use quorate_protocol::shard::{SLOTS, Slots};
 use smol::Task;
 
@@ -76,7 +78,7 @@ impl Sharded {
         for ((shard, started), (_, report)) in (1..).zip(&mut self.started).zip(reports) {
             let report = report.with_context(|| format!("shard {shard} does not say which slots it has"))?;
             let owned = report.state.map_or_else(Slots::all, |state| state.owned);
-            started.settle(&self.case).await?;
+            started.catch_up().await?;
             let statuses = started.nodes.statuses().await;
             let leader = statuses.get(&started.nodes.leader).context("a leader does not answer")?.view();
             let (members, reserved) =
@@ -161,6 +163,31 @@ impl RunningSystem for Sharded {
         started.try_for_each(|(shard, its)| its.check_running().with_context(|| format!("shard {shard}")))
     }
 
+    fn statuses(&self) -> Pin<Box<dyn Future<Output = BTreeMap<u8, NodeStatus>> + '_>> {
+        Box::pin(async {
+            let mut all = BTreeMap::new();
+            for (shard, started) in (1..).zip(&self.started) {
+                all.extend(
+                    started
+                        .statuses()
+                        .await
+                        .into_iter()
+                        .map(|(node, its)| (number(&self.case, shard, node), its)),
+                );
+            }
+            all
+        })
+    }
+
+    fn catch_up(&mut self) -> Pending<'_, ()> {
+        Box::pin(async {
+            for started in &mut self.started {
+                started.catch_up().await?;
+            }
+            Ok(())
+        })
+    }
+
     fn limit(&self, capacity: Option<Capacity>) -> anyhow::Result<()> {
         self.started.iter().try_for_each(|its| its.limit(capacity))
     }
@@ -180,8 +207,6 @@ impl RunningSystem for Sharded {
             for started in &mut self.started {
                 started.settle(case).await?;
             }
-            // Cases that share these shards differ in their quorum, and verifying keeps the last one.
-            self.case.quorum = case.quorum;
             Ok(())
         })
     }

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use quorate_client::load::{KeyPrefix, Record};
+use quorate_client::load::Record;
 use quorate_protocol::NodeId;
 
 use super::cluster::{Cluster, Links, Program, Settings};
+use super::keys::Keys;
 use super::nodes::Nodes;
 use super::verify::verify;
 use crate::model::floor::{Floor, FloorInputs, follower_delays_us};
@@ -55,7 +56,7 @@ impl Started {
             links: if case.needs_proxy() { Links::Proxied { seed } } else { Links::Direct },
         })?;
         let leader = cluster.wait_ready(READY_TIME_MAX).await?;
-        let mut nodes = Nodes::new(cluster.members(), leader, case.quorum, KeyPrefix::DEFAULT)?;
+        let mut nodes = Nodes::new(cluster.members(), leader, case.quorum, Keys::default())?;
         nodes.served = cluster.advertised();
         let mut started = Self { nodes, cluster };
         started.place_leader(case).await?;
@@ -77,7 +78,7 @@ impl Started {
 
 impl RunningSystem for Started {
     fn generator(&self, load: &Load) -> anyhow::Result<Generator> {
-        self.nodes.generator(load)
+        Generator::start(self.nodes.target(load), self.nodes.keys.prefix)
     }
 
     fn nodes(&self) -> Option<&Nodes> {
@@ -100,10 +101,14 @@ impl RunningSystem for Started {
         self.cluster.limit(capacity)
     }
 
+    fn catch_up(&mut self) -> Pending<'_, ()> {
+        Box::pin(self.nodes.catch_up(|| self.cluster.check_running()))
+    }
+
     fn settle<'a>(&'a mut self, case: &'a Case) -> Pending<'a, ()> {
         Box::pin(async {
             self.nodes.set_quorum(case.quorum).await?;
-            self.nodes.catch_up(|| self.cluster.check_running()).await?;
+
             self.place_leader(case).await
         })
     }

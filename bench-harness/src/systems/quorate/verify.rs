@@ -5,7 +5,6 @@
 //! not the leader's. Nothing may be written during the check.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use quorate_protocol::{Index, limits};
 
 use crate::model::report::Verified;
 use crate::model::units::counted;
+use crate::systems::quorate::keys::PROBE;
 use crate::systems::quorate::members::Members;
 
 /// How long a follower may apply nothing new while it still lacks entries. After that, the check fails.
@@ -25,19 +25,10 @@ const CATCH_UP_PATIENCE: Duration = Duration::from_secs(60);
 /// How long one page of a scan may take.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Marks the keys that probes write, so that they differ from the keys of the load generator. A probe's key
-/// consists of the load generator's key prefix, this text and the name of the probe.
-const PROBE: &str = "-probe-";
-
 /// Whether this key was written by a probe. Such a key begins with `prefix`, the load generator's key prefix,
 /// followed by `-probe-`.
 fn is_probe(prefix: &KeyPrefix, key: &[u8]) -> bool {
     key.strip_prefix(prefix.as_bytes()).is_some_and(|rest| rest.starts_with(PROBE.as_bytes()))
-}
-
-/// The key that the probe with this name writes.
-pub fn probe_key(prefix: &KeyPrefix, name: impl Display) -> Vec<u8> {
-    [prefix.as_bytes(), PROBE.as_bytes(), name.to_string().as_bytes()].concat()
 }
 
 /// Waits until all followers have caught up, then checks every node. During the wait, `check_running` is
@@ -52,6 +43,16 @@ pub async fn verify(
     check_running: &mut dyn FnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<Verified> {
     let leader = members.wait_caught_up(CATCH_UP_PATIENCE, check_running).await?;
+    check_all(members, leader, record, everything).await
+}
+
+/// Like [`verify`], for nodes that are known to have caught up.
+pub(super) async fn check_all(
+    members: &Members,
+    leader: u8,
+    record: &Record,
+    everything: bool,
+) -> anyhow::Result<Verified> {
     let expected = |number: u64, stored: Option<(Index, &[u8])>| {
         record.check(number, stored).map_err(|violation| violation.to_string())
     };
@@ -232,7 +233,13 @@ impl<'a> Check<'a> {
     }
 
     fn result(self, keys: u64, differing: Vec<u8>) -> Verified {
-        Verified { keys, lost: self.wrong.len() as u64 + self.others, differing, first: self.first }
+        Verified {
+            keys,
+            lost: self.wrong.len() as u64 + self.others,
+            differing,
+            first: self.first,
+            unchecked: Vec::new(),
+        }
     }
 }
 

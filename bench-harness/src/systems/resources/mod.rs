@@ -94,13 +94,6 @@ impl Resources {
         });
         Self { harness, nodes, machine, others_share }
     }
-
-    /// Adds what the processes used in a later time. The figures of the machine become those of that time.
-    pub fn add(&mut self, later: Self) {
-        self.harness = Usage::joined(self.harness.take().into_iter().chain(later.harness));
-        later.nodes.into_iter().for_each(|(node, usage)| add_usage(&mut self.nodes, node, usage));
-        (self.machine, self.others_share) = (later.machine, later.others_share);
-    }
 }
 
 fn add_usage(nodes: &mut BTreeMap<u8, Usage>, node: u8, later: Usage) {

@@ -240,7 +240,13 @@ impl RunningSystem for Placed {
             let is_linearizable = matches!(self.replication.name, Style::Leader | Style::Abd);
             let wrong = lock(&self.history).wrong_keys(&contents, is_linearizable);
             let first = wrong.first().map(|key| format!("node 1 lacks a write to {}", key.escape_ascii()));
-            Ok(Some(Verified { keys: contents.len() as u64, lost: wrong.len() as u64, differing, first }))
+            Ok(Some(Verified {
+                keys: contents.len() as u64,
+                lost: wrong.len() as u64,
+                differing,
+                first,
+                unchecked: Vec::new(),
+            }))
         })
     }
 

@@ -6,37 +6,37 @@
 use super::bars::{self, Bar, BarChart, Group as Bars};
 use super::chart::WIDTH;
 use super::{described, short_us};
-use crate::analysis::answer::{Group, Line};
+use crate::analysis::answer::{AnswerRow, Group, Line};
 use crate::model::figures::{LAG_P50, READ_P50, WRITE_P50};
-use crate::views::summary::added;
+use crate::views::summary::{added, signed};
 
 /// Highest number of charts, and of cases in each.
 const CHARTS_MAX: usize = 8;
 const LINES_MAX: usize = 16;
 
 /// The parts of the bars, each with its CSS class.
-const PARTS: [(&str, &str); 3] = [
-    ("median latency", "b2"),
-    ("added, with its interval", "b0"),
-    ("median lag of the slowest follower", "b3"),
-];
+const PARTS: [(&str, &str); 3] =
+    [("median latency", "b2"), ("of it added", "b0"), ("median lag of the slowest follower", "b3")];
 
 /// Space between two charts, and room for the legend, in units of the drawing.
 const GAP: f64 = 24.0;
 
-/// A chart for each group, as SVG.
-pub(in crate::views) fn charts(groups: &[Group<'_>]) -> Vec<String> {
-    drawings(groups).enumerate().map(|(number, chart)| chart.svg(&format!("cost-{number}"))).collect()
+/// Charts that are read together, with the parts that their bars have.
+pub(in crate::views) struct Picture(Vec<BarChart>, &'static [(&'static str, &'static str)]);
+
+/// Each chart as SVG.
+pub(in crate::views) fn svgs(Picture(charts, _): &Picture) -> Vec<String> {
+    charts.iter().enumerate().map(|(number, chart)| chart.svg(&format!("cost-{number}"))).collect()
 }
 
-pub(in crate::views) fn legend() -> String {
-    bars::legend(&PARTS)
+pub(in crate::views) fn legend(Picture(_, parts): &Picture) -> String {
+    bars::legend(parts)
 }
 
 /// All charts and their legend in one drawing, two in each row.
-pub(in crate::views) fn side_by_side(groups: &[Group<'_>]) -> String {
-    let height = drawings(groups).map(|chart| chart.height()).fold(0.0, f64::max);
-    let charts = charts(groups);
+pub(in crate::views) fn side_by_side(picture @ Picture(charts, parts): &Picture) -> String {
+    let height = charts.iter().map(BarChart::height).fold(0.0, f64::max);
+    let charts = svgs(picture);
     let (width, bottom) = (2.0 * WIDTH + GAP, charts.len().div_ceil(2) as f64 * height);
     let mut svg = format!(
         "<svg viewBox=\"0 0 {width} {}\" role=\"img\"><title>Write latency and lag for each n</title>\n",
@@ -49,7 +49,7 @@ pub(in crate::views) fn side_by_side(groups: &[Group<'_>]) -> String {
         );
         svg += &(chart.replacen("<svg", &place, 1) + "\n");
     }
-    for ((name, class), x) in PARTS.iter().zip([4, 140, 330]) {
+    for ((name, class), x) in parts.iter().zip([4, 140, 260]) {
         svg +=
             &format!("<rect class=\"{class}\" x=\"{x}\" y=\"{}\" width=\"18\" height=\"8\"/>", bottom + 7.0);
         svg += &format!("<text x=\"{}\" y=\"{}\">{name}</text>\n", x + 24, bottom + 15.0);
@@ -57,24 +57,42 @@ pub(in crate::views) fn side_by_side(groups: &[Group<'_>]) -> String {
     svg + "</svg>"
 }
 
-fn drawings(groups: &[Group<'_>]) -> impl Iterator<Item = BarChart> {
-    let chart = |group: &Group<'_>| {
-        let groups: Vec<_> =
-            group.lines.iter().filter_map(|line| bars(line, group)).take(LINES_MAX).collect();
-        let (title, description) = (heading(group), described(groups.iter().map(|group| group.text.clone())));
-        let has_heading = !title.is_empty();
-        let title = if has_heading { title } else { "Latency and lag".to_owned() };
-        (!groups.is_empty()).then_some(BarChart {
-            title,
-            description,
-            label: "",
-            unit: short_us,
-            thickness: 6.0,
-            has_heading,
-            groups,
-        })
+/// A chart for each group.
+pub(in crate::views) fn of_groups(groups: &[Group<'_>]) -> Picture {
+    let of_group =
+        |group: &Group<'_>| chart(heading(group), group.lines.iter().filter_map(|line| bars(line, group)));
+    Picture(groups.iter().filter_map(of_group).take(CHARTS_MAX).collect(), &PARTS)
+}
+
+/// A chart for a running cluster, or for each of its shards.
+pub(in crate::views) fn of_answers(rows: &[AnswerRow]) -> Picture {
+    let [(_, base), (_, more), _] = PARTS;
+    let bars = |row: &AnswerRow| {
+        let median = row.p50_us?;
+        let amount = row.adds_us.unwrap_or(0.0).clamp(0.0, median);
+        let adds = row.adds_us.map(|us| format!(", adds {}", signed(us))).unwrap_or_default();
+        let bar = Bar { parts: vec![(median - amount, base), (amount, more)], ..Bar::default() };
+        Some(Bars { text: format!("n = {}: {}{adds}", row.quorum, WRITE_P50.show(median)), bars: vec![bar] })
     };
-    groups.iter().filter_map(chart).take(CHARTS_MAX)
+    let sections = rows.chunk_by(|one, next| one.section == next.section);
+    let charts = sections.filter_map(|rows| chart(rows[0].section.clone(), rows.iter().filter_map(bars)));
+    Picture(charts.take(CHARTS_MAX).collect(), &PARTS[..2])
+}
+
+fn chart(title: String, groups: impl Iterator<Item = Bars>) -> Option<BarChart> {
+    let groups: Vec<_> = groups.take(LINES_MAX).collect();
+    let (has_heading, description) =
+        (!title.is_empty(), described(groups.iter().map(|group| group.text.clone())));
+    let title = if has_heading { title } else { "Latency and lag".to_owned() };
+    (!groups.is_empty()).then_some(BarChart {
+        title,
+        description,
+        label: "",
+        unit: short_us,
+        thickness: 6.0,
+        has_heading,
+        groups,
+    })
 }
 
 /// The picture is also shown without the table, so it says itself that a place is emulated.
