@@ -113,7 +113,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: quorate:0.1.2
+          image: quorate:0.1.3
           args:
             - --id-from-hostname # quorate-0 is node 1
             - --quorum=2
