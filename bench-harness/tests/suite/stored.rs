@@ -1,4 +1,4 @@
-//! Reports and plans that earlier releases have written still open.
+//! Reports and plans that earlier releases have written still open, and their flags are still taken.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,7 +22,7 @@ fn keeps(now: &Value, then: &Value) -> bool {
 
 #[test]
 fn reports_and_plans_of_each_release_open_whole() {
-    for release in ["0.1.0", "0.1.1"] {
+    for (release, shown) in [("0.1.0", "caught up"), ("0.1.1", "caught up"), ("0.1.2", "n = 3")] {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(release);
         let output = tempfile::tempdir().unwrap();
         for (file, before, after) in [
@@ -37,6 +37,54 @@ fn reports_and_plans_of_each_release_open_whole() {
             assert!(keeps(&now, &then), "{file} of {release}");
         }
         let page = std::fs::read_to_string(output.path().join("report.html")).unwrap();
-        assert!(page.contains("caught up"), "{release}");
+        assert!(page.contains(shown), "{release}");
+    }
+}
+
+/// The flags of each command in release 0.1.2.
+const FLAGS: [(&str, &str); 10] = [
+    (
+        "",
+        "arrivals backlog busy-poll capacity change-quorum clients connect data-dir deadline dry-run \
+         durability duration election-timeout fail-if fault format heartbeat in-flight in-order \
+         key-distribution keys leader lease link live output plan probes quorum rate read-from reads \
+         repeats replicas resume scenario seed shards slo target tls token-file value-size verbose version \
+         warmup",
+    ),
+    (
+        "quorums",
+        "data-dir dry-run durability duration fail-if format link live output place quorum rate repeats \
+         replicas value-size verbose",
+    ),
+    ("scale", "capacity data-dir dry-run duration fail-if format keys live output replicas shards verbose"),
+    ("styles", "clock-skew cut data-dir dry-run duration fail-if format keys link live output rate verbose"),
+    ("predict", "data-dir format from leader link quorum replicas sync"),
+    (
+        "compare",
+        "against all alpha arrivals clients data-dir deadline durability duration figure format in-flight \
+         key-distribution keys output probes quorum rate read-from reads repeats replicas seed tolerance \
+         value-size warmup",
+    ),
+    (
+        "versus",
+        "arrivals clients data-dir deadline dry-run durability duration fail-if figures format in-flight \
+         key-distribution keys live output probes quorum rate read-from reads repeats replicas seed target \
+         update value-size verbose warmup",
+    ),
+    ("report", "format output update verbose"),
+    ("completions", ""),
+    ("man", ""),
+];
+
+#[test]
+fn every_released_flag_is_still_taken() {
+    for (command, flags) in FLAGS {
+        let help = Command::new(PROGRAM).args(command.split_whitespace()).arg("--help").output().unwrap();
+        assert!(help.status.success(), "{command}");
+        let help = text(&help.stdout);
+        let named: Vec<_> =
+            help.split([' ', '\n', ',', '=', '[']).filter_map(|word| word.strip_prefix("--")).collect();
+        let gone: Vec<_> = flags.split_whitespace().filter(|flag| !named.contains(flag)).collect();
+        assert!(gone.is_empty(), "{command}: {gone:?}");
     }
 }

@@ -385,23 +385,31 @@ fn a_load_is_described_as_before() {
     }
 }
 
-/// The flags of each command up to release 0.1.1, beside those that every command takes.
-const FLAGS: [(&str, &str); 15] = [
+/// The flags of each command up to release 0.1.2, beside those that every command takes.
+const FLAGS: [(&str, &str); 23] = [
     ("", "read version"),
-    ("set", "acks progress"),
+    ("set", "acks if-absent if-present if-revision if-value keep-ttl progress ttl"),
     ("get", "raw read token"),
-    ("delete", "acks"),
+    ("delete", "acks if-absent if-present if-revision if-value prefix"),
+    ("ttl", ""),
+    ("increment", "ttl"),
     ("cas", "acks revision"),
-    ("scan", "limit read token"),
-    ("watch", "after count key"),
+    ("scan", "keys-only limit read reverse token"),
+    ("watch", "after count key with-current"),
+    ("lock", "no-wait ttl wait"),
     ("export", "read token"),
-    ("import", "skip-bad"),
+    ("import", "from-redis redis-cluster-node redis-password-file redis-user skip-bad"),
     ("status", "verbose"),
-    ("hand-over", "to"),
     ("admit", ""),
+    ("hand-over", "to"),
     ("members", ""),
     ("quorum", ""),
     ("users", ""),
+    ("shards", ""),
+    ("regions", ""),
+    ("redis", "allow-flush certificate http key listen no-scripts trust-network"),
+    ("completions", ""),
+    ("man", ""),
 ];
 
 #[test]
@@ -410,7 +418,8 @@ fn the_command_line_takes_every_flag_of_the_release() {
         let arguments: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();
         let help = quorate("127.0.0.1:1", &arguments).printed();
         let words: BTreeSet<&str> = help.split([' ', '\n', ',', '=', '[']).collect();
-        let everywhere = ["servers", "timeout", "format", "tls", "token-file", "help"];
+        let everywhere =
+            "servers timeout format tls token-file shard leaderless rounds credentials help".split(' ');
         let gone: Vec<&str> = flags
             .split_whitespace()
             .chain(everywhere)

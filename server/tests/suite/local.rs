@@ -10,14 +10,14 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{PATIENCE, PROGRAM, Server, command, wait_for};
 
-fn local(directory: &Path, arguments: &str) -> Command {
+pub(crate) fn local(directory: &Path, arguments: &str) -> Command {
     let mut command = command(PROGRAM);
     command.arg("local").args(arguments.split(' ')).current_dir(directory);
     command
 }
 
 /// Starts a cluster. Returns its process, what it has printed, and a client of the addresses in that text.
-fn start(mut command: Command, directory: &Path) -> (Server, String, Client) {
+pub(crate) fn start(mut command: Command, directory: &Path) -> (Server, String, Client) {
     let log = directory.join("output");
     let output = File::create(&log).unwrap();
     command.stdout(output.try_clone().unwrap()).stderr(output);

@@ -7,15 +7,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::local;
 use crate::support::{AT_ONCE, Addresses, PATIENCE, PROGRAM, Server, client, command, wait_for};
 use quorate_client::blocking::{Wait, iter};
-use quorate_client::{Acks, Client, Consistency, Error, Expected, prefix};
+use quorate_client::{Acks, Client, Consistency, Error, Expected, Ttl, ValueKind, prefix};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 /// Each release, and the revision of the key `counter` in the cluster of three nodes whose data this release
 /// has written.
-const RELEASES: [(&str, u64); 2] = [("0.1.0", 83), ("0.1.1", 83)];
+const RELEASES: [(&str, u64); 3] = [("0.1.0", 83), ("0.1.1", 83), ("0.1.2", 83)];
 
 /// Keys with their values.
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -243,6 +244,32 @@ fn each_node_of_a_cluster_that_has_grown_keeps_its_keys_and_users() {
     }
 }
 
+#[test]
+fn shards_keep_their_keys_deadlines_and_kinds_and_can_move_them() {
+    for (release, _) in &RELEASES[2..] {
+        let stored = unpack(release);
+        let value = |key: usize| format!("value {key} of round 0 {}", "abcdefghij".repeat(key % 7));
+        let mut expected: Contents =
+            (0..2000).map(|key| (format!("key/{key:05}").into(), value(key).into())).collect();
+        expected.insert("lasting".into(), "1".into());
+        expected.insert("user:7".into(), "\x01\x04name\x03ann\x04city\x07Zürich".into());
+        for count in 1..=2 {
+            let command = local::local(stored.path(), "--port 0 --data sharded");
+            let (mut server, _, client) = local::start(command, stored.path());
+            expected.insert("counter".into(), count.to_string().into());
+            assert!(contents(&client) == expected, "{release}, start {count}: other keys");
+            assert!(matches!(client.ttl("lasting").wait().unwrap(), Ttl::Left(_)));
+            let hash = iter(client.scan(prefix(b"user:")).entries()).next().unwrap().unwrap();
+            assert_eq!(hash.kind, ValueKind::HASH);
+            client.increment("counter", 1).wait().unwrap();
+            // The release has left shard 2 with more than half of the slots.
+            assert_eq!(client.shards().plan().wait().unwrap().is_empty(), count == 2);
+            client.shards().rebalance().wait().unwrap();
+            stop(&mut server);
+        }
+    }
+}
+
 /// The kinds of files in a data directory, and their versions. Each file begins with both.
 fn formats(data: &Path) -> BTreeSet<(Vec<u8>, u32)> {
     let entries = ["", "log", "checkpoint"].map(|part| fs::read_dir(data.join(part)).unwrap());
@@ -287,15 +314,16 @@ fn a_release_can_have_its_files_back_as_long_as_no_member_has_changed() {
 
 /// The flags that each command had in a release. The first item has the flags that run a node; `restore` takes
 /// them, too.
-const FLAGS: [(&str, &str); 6] = [
+const FLAGS: [(&str, &str); 7] = [
     (
         "",
         "admit-replaced advertise busy-poll-us checkpoint-mib checkpoint-mib-per-second cluster config \
          connections data disk-stall-ms disk-timeout-ms durability election-timeout-ms heartbeat-ms http id \
          id-from-hostname join leader lease-ms listen listen-peers log-retention-mib memory-mib quorum \
          replica segment-mib session-timeout-ms slow-ms tls tls-optional transfer-mib-per-second \
-         watch-history-mib",
+         watch-history-mib shard unfinished-mib",
     ),
+    ("local", "data port quorum regions replicas shards"),
     ("check", "format"),
     ("dump", "batches checkpoint from full to"),
     ("backup", "every keep"),
