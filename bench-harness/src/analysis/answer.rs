@@ -470,7 +470,7 @@ mod tests {
         assert!(json.starts_with("{\n  \"answer\": {\n    \"sentence\": "), "{}", &json[..200]);
         assert_eq!(serde_json::from_str::<Report>(&json).unwrap(), whole());
         let read: serde_json::Value = serde_json::from_str(&json).unwrap();
-        let page = include_str!("../../../docs/measuring/report.md");
+        let page = include_str!("../../../docs/report-format.md");
         let row = read["answer"]["quorums"][1].as_object().unwrap();
         assert_eq!((row.len(), &row["quorum"], &row["durability"]), (17, &2.into(), &"fsync".into()));
         for name in row.keys() {

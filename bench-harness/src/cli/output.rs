@@ -1,7 +1,7 @@
 //! The directory in which a report is saved.
 //!
 //! All files are written again after each run, and each is replaced atomically. So finished runs are saved
-//! even if the harness is killed. docs/measuring/report.md explains every field.
+//! even if the harness is killed. docs/report-format.md explains every field.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -370,7 +370,7 @@ pub(crate) mod tests {
 
     #[test]
     fn every_field_and_column_is_explained() {
-        let page = include_str!("../../../docs/measuring/report.md");
+        let page = include_str!("../../../docs/report-format.md");
         let mut names = BTreeSet::new();
         for mut report in [sample::large(), sample::in_turns("slow-disk", [400.0, 420.0])] {
             report.plan.turns = Some(crate::model::plan::Turns::new(false));
