@@ -71,7 +71,7 @@ pub(crate) struct AnswerRow {
     pub(crate) adds_low_us: Option<f64>,
     /// The upper end of that interval.
     pub(crate) adds_high_us: Option<f64>,
-    /// Whether this quorum could go on under the load. None if the load had faults.
+    /// Whether this quorum could go on under the load. None if the load had faults, or does not show it.
     pub(crate) sustained: Option<bool>,
     /// Whether it sustains the load, and keeps the goal of the plan. None without a goal.
     pub(crate) keeps_goal: Option<bool>,
@@ -126,9 +126,9 @@ impl AnswerRow {
         }
     }
 
-    /// Whether nothing that was measured speaks against this quorum.
+    /// Whether this quorum was measured, and nothing speaks against it.
     pub(crate) fn fits(&self) -> bool {
-        self.sustained != Some(false) && self.keeps_goal != Some(false)
+        self.sustained.unwrap_or(self.writes_per_second.is_some()) && self.keeps_goal != Some(false)
     }
 
     /// Orders quorums by how much they survive: first failed nodes, and then the loss of one disk or follower. Further
@@ -429,6 +429,13 @@ mod tests {
         let by_chance = rows(&report_of(vec![run(2), late.clone()]))[0].highest_per_second;
         assert_eq!(by_chance, None, "fewer calls were due than the rate says, and all were acknowledged");
         late.generator.scheduled = 410_000;
+        assert_eq!(
+            rows(&report_of(vec![run(2), late.clone()]))[0].highest_per_second,
+            None,
+            "calls were only not sent"
+        );
+        late.writes.service_us.p90 = 1e6;
+        late.seconds.iter_mut().zip(1..).for_each(|(second, number)| second.p50_us = number * 100_000);
         assert_eq!(rows(&report_of(vec![run(2), late]))[0].highest_per_second, Some(39_000.0));
     }
 
@@ -472,7 +479,7 @@ mod tests {
         let read: serde_json::Value = serde_json::from_str(&json).unwrap();
         let page = include_str!("../../../docs/report-format.md");
         let row = read["answer"]["quorums"][1].as_object().unwrap();
-        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (17, &2.into(), &"fsync".into()));
+        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (24, &2.into(), &"fsync".into()));
         for name in row.keys() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

@@ -254,7 +254,7 @@ mod tests {
         for text in ["", "p99", "p98>5ms", "p99>=5ms", "p99>5", "writes/s<many", "unknown<-1", "refused>nan"]
         {
             let refused = text.parse::<Condition>().unwrap_err();
-            assert!(refused.contains("p99>5ms") && refused.contains("refused and unknown"), "{refused}");
+            assert!(refused.contains("p99>5ms") && refused.contains("unsent and failed"), "{refused}");
             assert_eq!(refused.lines().count(), 1, "{refused}");
         }
     }
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn what_was_not_measured_is_wrong_use_and_no_pass() {
-        let few = |run: &mut Run| run.writes.latency_us.count = 999;
+        let few = |run: &mut Run| run.writes.acknowledged = 999;
         for (condition, advice) in [
             ("stopped>1s", "choose --scenario leader-kill"),
             ("reads/s<1", "choose --reads"),

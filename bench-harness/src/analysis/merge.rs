@@ -295,7 +295,10 @@ mod tests {
             case.system = System::Connected(servers.clone());
         }
         report.plan.seed = after_ms;
-        report.runs.iter_mut().for_each(|run| run.began_unix_ms += after_ms);
+        for run in &mut report.runs {
+            run.began_unix_ms += after_ms;
+            run.ids = vec![fastrand::u64(..).to_string()];
+        }
         report
     }
 
@@ -303,6 +306,15 @@ mod tests {
         let Err(Failure::WrongUse(advice)) = merge(reports) else { panic!("they were merged") };
         assert_eq!(advice.lines().count(), 1, "{advice}");
         advice
+    }
+
+    #[test]
+    fn a_run_counts_once_also_as_a_part_of_a_merged_one_or_without_an_id() {
+        let mut twice = report(0);
+        let parts = [1, 2].map(|after_ms| merge(vec![twice.clone(), report(after_ms)]).unwrap());
+        assert!(refused(parts.into()).contains("comes twice"));
+        twice.runs.iter_mut().for_each(|run| run.ids.clear());
+        assert!(refused(vec![twice; 2]).contains("comes twice"));
     }
 
     #[test]

@@ -29,18 +29,27 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow
             adds_us: p50_us
                 .zip(known(quorum - 1, Percentile::P50))
                 .map(|(its, before)| rounded(its - before)),
-            sustained: Some(sustained),
-            keeps_goal: goal.zip(goal_us).map(|(goal, us)| sustained && goal.is_kept(us)),
+            sustained: shows(row, quorum).then_some(sustained),
+            keeps_goal: goal
+                .zip(goal_us)
+                .filter(|_| shows(row, quorum))
+                .map(|(goal, us)| sustained && goal.is_kept(us)),
             ..AnswerRow::new(row.case, quorum, row.case.place.clone(), Some(row))
         }
     };
     (1..=row.case.replicas).map(answer).collect()
 }
 
+/// A load that waits for the cluster's own n is sent late. It does not show what a smaller n would do.
+pub(crate) fn shows(row: &Row<'_>, quorum: u8) -> bool {
+    quorum >= row.case.quorum || row.runs.iter().all(|run| run.keeps_up())
+}
+
 /// The time to this number of copies. None if there were too few writes for the percentile.
 pub(crate) fn known_us(row: &Row<'_>, copies: u8, percentile: Percentile) -> Option<f64> {
     row.median(|run| {
-        (run.due(&run.writes) >= percentile.values_needed()).then(|| latency_us(run, copies, percentile))
+        (shows(row, copies) && run.due(&run.writes) >= percentile.values_needed())
+            .then(|| latency_us(run, copies, percentile))
     })
 }
 

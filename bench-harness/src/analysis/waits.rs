@@ -60,7 +60,14 @@ impl<'a> Wait<'a> {
 /// Whether the followers that a quorum needs have kept up. At n = 1 that is the quickest, as the data on one disk
 /// would otherwise grow without end.
 pub(super) fn keep_up(quorum: u8, run: &Run) -> bool {
-    Wait::at(quorum.max(2), run).and_then(|wait| run.backlog_of(wait.follower?)).is_none()
+    let behind = run
+        .followers
+        .iter()
+        .filter(|its| !its.learner && (its.down || run.backlog_of(its).is_some()))
+        .count();
+    let needed =
+        if quorum == 1 && run.followers.iter().any(|its| !its.learner && !its.down) { 2 } else { quorum };
+    behind + usize::from(needed) <= run.case.replicas.into()
 }
 
 impl Stage {

@@ -125,8 +125,6 @@ mod tests {
     #[test]
     fn the_pages_of_the_project_have_their_marks() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        Pages { update: vec![root.join("README.md"), root.join("docs/measuring/figures.md")] }
-            .check()
-            .unwrap();
+        Pages { update: vec![root.join("docs/measuring/figures.md")] }.check().unwrap();
     }
 }

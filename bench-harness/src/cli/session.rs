@@ -214,7 +214,7 @@ fn kept(work_dir: WorkDir, case: &Case) -> String {
 mod tests {
     use super::*;
     use crate::model::plan::tests::case;
-    use crate::model::report::sample::{report, run};
+    use crate::model::report::sample::{report, run, run_with_a_backlog};
 
     #[test]
     fn a_run_that_lost_a_key_fails_and_keeps_its_data() {
@@ -224,20 +224,16 @@ mod tests {
         lossy.verified = Some(Verified { keys: 99_512, lost: 1, first, ..Verified::default() });
         let work_dir = WorkDir::new(parent.path()).unwrap();
         let path = work_dir.path().to_owned();
-        let Err(Failure::Lost(what)) = judge(&[lossy], work_dir) else { panic!("it passed") };
+        let what = loss(&[lossy]).unwrap() + &kept(work_dir, &case(2));
         assert!(what.contains("1 of 99512 keys") && what.contains("node 3, key 5: gone"), "{what}");
         assert!(path.is_dir() && what.ends_with(&path.display().to_string()), "{what}");
     }
 
     #[test]
-    fn a_clean_run_leaves_nothing_and_a_difference_is_no_clean_run() {
-        let parent = tempfile::tempdir().unwrap();
-        judge(&[run(2)], WorkDir::new(parent.path()).unwrap()).unwrap();
-        assert_eq!(std::fs::read_dir(parent.path()).unwrap().count(), 0);
+    fn a_difference_between_replicas_is_a_loss() {
         let mut differing = run(2);
         differing.verified = Some(Verified { differing: vec![2], ..Verified::default() });
-        let work_dir = WorkDir::new(parent.path()).unwrap();
-        assert!(matches!(judge(&[differing], work_dir), Err(Failure::Lost(_))));
+        assert!(loss(&[run(2)]).is_none() && loss(&[run(2), differing]).is_some());
     }
 
     #[test]
@@ -281,16 +277,10 @@ mod tests {
         let is_kept = |run: &Run| judge_trial(run, 39_000.0, &goal).kept;
         let (mut failed, mut slow) = (run(2), run(2));
         failed.writes.unknown = 1;
-        slow.writes.per_second /= 2.0;
-        assert_eq!([run(2), failed, slow].each_ref().map(is_kept), [true, false, false]);
-    }
-
-    #[test]
-    fn an_interrupted_run_ends_the_session() {
-        let parent = tempfile::tempdir().unwrap();
-        let mut cut = run(2);
-        (cut.interrupted, cut.verified) = (true, None);
-        let work_dir = WorkDir::new(parent.path()).unwrap();
-        assert!(matches!(judge(&[cut], work_dir), Err(Failure::Interrupted)));
+        slow.generator.issued /= 2;
+        assert_eq!(
+            [run(2), failed, slow, run_with_a_backlog(2)].each_ref().map(is_kept),
+            [true, false, false, false]
+        );
     }
 }

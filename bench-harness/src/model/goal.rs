@@ -87,7 +87,7 @@ mod tests {
             assert!(text.parse::<LatencyGoal>().is_err(), "{text}");
         }
         let goal: LatencyGoal = "p99=5ms".parse().unwrap();
-        assert!(goal.is_kept(&Distribution { p99: 5000.0, ..Distribution::default() }));
-        assert!(!goal.is_kept(&Distribution { p99: 5000.1, ..Distribution::default() }));
+        assert!(goal.is_kept(5000.0));
+        assert!(!goal.is_kept(5000.1));
     }
 }

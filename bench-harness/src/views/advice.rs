@@ -60,7 +60,8 @@ fn verdict(report: &Report, section: &[AnswerRow]) -> String {
         return match section {
             [only] if only.fits() => format!("the cluster {verb}s {what} at n = {}.", only.quorum),
             [only] => format!("the cluster does not {verb} {what} at n = {}.", only.quorum),
-            _ => format!("no n {verb}s {what}."),
+            [first, ..] if first.sustained.is_none() && Question::of(report) == Question::Receipts => "measure again with a lower --rate: the cluster is too slow at its own n to show a smaller one.".to_owned(),
+_ => format!("no n {verb}s {what}."),
         };
     };
     let why = match &fit[..] {

@@ -38,7 +38,8 @@ pub(super) fn sentence(report: &Report) -> String {
         Question::Quorums | Question::Receipts => advice::choice(report),
         Question::Speed => of_each(speed),
         Question::Search => report.goal.iter().map(slo::sentence).collect(),
-        Question::Versus => versus::sentence(report).unwrap_or_else(|| of_each(stores)),
+        Question::Versus => versus::sentence(report)
+            .unwrap_or_else(|| of_each(|group| stores(group).or_else(|| speed(group)))),
         Question::Builds => of_each(builds),
         Question::Scale => scale::sentence(&lines(report)),
         Question::Styles => styles::conclusion(&columns(report)).join(" "),

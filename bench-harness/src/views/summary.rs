@@ -12,7 +12,7 @@ use crate::analysis::scale::lines;
 use crate::analysis::styles::columns;
 use crate::model::figures::{self, Figure};
 use crate::model::floor::link_between;
-use crate::model::plan::{Case, NodeLink};
+use crate::model::plan::{Case, NodeLink, PeerKind, System};
 use crate::model::report::Report;
 use crate::model::statistics::median;
 use crate::model::units::{NOT_MEASURED, count, counted, format_duration, listed, show_us, us};
@@ -165,7 +165,9 @@ fn is_given(Line { row, .. }: &Line<'_>) -> bool {
 
 /// The table of places has no room for what the disk does. The details have it.
 fn of_disk(line: &Line<'_>, figure: &Figure) -> String {
-    figure.show(line.row.figure(figure).filter(|_| line.row.case.place.is_empty()))
+    // The first process of PostgreSQL leaves its writes to others.
+    let is_known = line.row.case.system != System::Peer(PeerKind::Postgres);
+    figure.show(line.row.figure(figure).filter(|_| is_known && line.row.case.place.is_empty()))
 }
 
 fn if_any(line: &Line<'_>, figure: &Figure) -> String {

@@ -10,7 +10,9 @@ use super::html::Escaped;
 use super::terminal::WIDTH;
 use super::*;
 use crate::model::plan::{Arrivals, PeerKind, Spacing, System};
-use crate::model::report::sample::{in_turns, large, report, run, run_with_a_kill, run_with_a_pause, whole};
+use crate::model::report::sample::{
+    in_turns, large, report, run, run_with_a_backlog, run_with_a_kill, run_with_a_pause, whole,
+};
 use crate::model::report::{CatchUp, Event, Run, State, Verified};
 
 /// A report as `quorums` makes it.
@@ -54,17 +56,14 @@ fn words(report: &Report) -> String {
 }
 
 #[test]
-fn each_quorum_has_an_amount_or_a_bound_in_each_place_and_all_fits_a_screen() {
+fn each_quorum_has_an_amount_with_its_interval_in_each_place_and_all_fits_a_screen() {
     let text = printed(&places());
     let of_quorum = |start: &str| text.lines().filter(|line| line.starts_with(start)).collect::<Vec<_>>();
     let (two, three) = (of_quorum("n = 2 "), of_quorum("n = 3 "));
     assert_eq!((two.len(), three.len()), (4, 4), "{text}");
-    assert!(
-        two[0].contains(" %, ") && three[0].contains("less than ") && three[2].contains(" ms (±"),
-        "{text}"
-    );
+    assert!(two.iter().chain(&three).all(|line| line.contains("s ± ")), "{text}");
     assert!(two.iter().all(|line| line.ends_with("250,000")), "{text}");
-    assert!(text.contains("three regions (emulated links of 5ms and 35ms each way)\n"), "{text}");
+    assert!(text.contains("three regions (emulated 5ms and 35ms each way; round trip "), "{text}");
     assert!(text.lines().count() <= 35, "{text}");
 }
 
@@ -73,24 +72,62 @@ fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
     let text = words(&places());
     for sentence in [
         "Take n = 2 of 3: writes go on when any node fails (after 500 ms if it led), and a lost disk loses no data.",
-        "With three regions, n = 2 pays for the nearest follower, n = 3 for the farthest.",
-        "With one slow disk, only n = 3 waits for that disk.",
-        "At n = 3 of 3, writes stop while any node is down, and 2 lost disks lose no data.",
-        "of acknowledged writes (p99) are on one disk only",
+        "With three regions, n = 2 waits for node 3 (disk), n = 3 for node 2 (disk).",
+        "At n = 3, writes stop while any node is down, and 2 lost disks lose no data.",
+        "one disk alone has up to 512 writes",
     ] {
         assert!(text.contains(sentence), "{sentence}: {text}");
     }
-    let five = words(&in_turns("regions", [400.0, 10_400.0, 10_400.0, 70_400.0, 70_400.0]));
-    assert!(five.contains("n = 4 for the farthest") && five.contains("links of 5ms and 35ms each"), "{five}");
-    let unshown = words(&in_turns("regions", [400.0, 400.0, 400.0]));
-    assert!(!unshown.contains("pays for"), "only what was measured is told: {unshown}");
 }
 
 #[test]
-fn a_single_case_has_its_figures_once_and_legends_only_on_request() {
+fn a_goal_decides_which_quorum_to_take() {
+    for (goal, sentence, recommended) in [
+        ("p50=2ms", "Take n = 2: n = 1, 2 and 3 keep p50=2ms.", Some(2)),
+        ("p50=1220us", "Take n = 1 only if you can lose writes: no other n keeps", Some(1)),
+        ("p50=1ms", "No n keeps p50=1ms.", None),
+    ] {
+        let mut report = whole();
+        report.plan.slo = goal.parse().ok();
+        assert!(words(&report).starts_with(sentence), "{}", printed(&report));
+        assert_eq!(
+            answer::rows(&report).iter().find(|row| row.recommended).map(|row| row.quorum),
+            recommended
+        );
+    }
+}
+
+#[test]
+fn a_backlog_comes_first_and_rules_out_the_quorums_that_need_its_follower() {
+    let report = of_runs([1, 2, 3].map(run_with_a_backlog).into());
+    for text in [words(&report), headline::with_costs(&report)] {
+        assert!(text.starts_with("A backlog grows: node 3 (disk) cannot sustain 39,000 writes/s"), "{text}");
+        assert!(text.contains("Take n = 2: n = 1 and 2 sustain this load."), "{text}");
+    }
+}
+
+#[test]
+fn each_kind_of_report_has_its_own_title_and_first_sentence() {
+    let reports = ["quorums", "versus", "styles", "catch-up"].map(|name| {
+        Report::load(format!("{}/../results/reference/{name}.json", env!("CARGO_MANIFEST_DIR")).as_ref())
+            .unwrap()
+    });
+    let titles: BTreeSet<_> = reports.iter().map(|report| headline::title(Question::of(report))).collect();
+    assert_eq!(titles.len(), 4);
+    for (report, words) in
+        reports.iter().zip(["Take n = 2", "× that of Redis", "For the fastest", "Longest stop"])
+    {
+        assert!(headline::sentence(report).contains(words), "{}", headline::sentence(report));
+        let page = page(report);
+        assert!(page.find("class=\"lead\"").unwrap() < page.find("<svg").unwrap());
+    }
+}
+
+#[test]
+fn a_single_case_begins_with_its_figures_and_has_legends_only_on_request() {
     let report = of_runs(vec![run(2)]);
     let text = printed(&report);
-    assert!(text.lines().count() <= 15 && text.matches("39,000").count() == 1, "{text}");
+    assert!(text.lines().count() <= 15 && text.starts_with("At 39,000 writes a second"), "{text}");
     let verbose = terminal::render(&brief(&report, true), WIDTH);
     assert!(
         verbose.contains("What each node used")
@@ -134,7 +171,7 @@ fn single_runs_have_no_cost_and_a_faster_larger_quorum_has_another_cause() {
     let text = words(&whole());
     assert!(!text.contains("adds") && text.contains("--repeats 3"), "{text}");
     let text = words(&in_turns("", [400.0, 380.0]));
-    assert!(text.contains(" µs (-") && text.contains("how the nodes share this machine"), "{text}");
+    assert!(text.contains(" -") && text.contains("how the nodes share this machine"), "{text}");
 }
 
 #[test]
@@ -164,13 +201,10 @@ fn the_face_is_compared_with_redis_and_not_with_quorate() {
     let systems = [System::Quorate, System::Peer(PeerKind::Redis), System::Peer(PeerKind::Face)];
     for ((run, system), per_second) in runs.iter_mut().zip(systems).zip([4_000.0, 2_000.0, 3_000.0]) {
         (run.case.system, run.case.quorum) = (system, 2);
-        run.turns.iter_mut().for_each(|turn| turn.per_second = per_second);
+        run.writes.per_second = per_second;
     }
     let text = words(&of_runs(runs));
-    assert!(
-        text.starts_with("The face answers 1.50 × (1.50 to 1.50) as many calls as its baseline Redis."),
-        "{text}"
-    );
+    assert!(text.starts_with("The Redis proxy's throughput is 1.50 × that of redis."), "{text}");
 }
 
 #[test]
@@ -412,10 +446,7 @@ fn on_a_phone_and_a_laptop_nothing_is_too_wide_or_too_small() {
             assert!(seen["letters"].as_f64().unwrap() >= LETTERS_MIN, "{seen}");
             assert_eq!(seen["outside"], "", "letters outside of their picture: {seen}");
             let first = seen["first"].as_f64().unwrap();
-            assert!(
-                !is_small || first <= f64::from(height),
-                "the first screen has the picture and the advice: {seen}"
-            );
+            assert!(!is_small || first <= f64::from(height), "the first screen has the advice: {seen}");
         }
     }
 }

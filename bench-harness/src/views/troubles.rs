@@ -35,8 +35,8 @@ pub fn troubles(report: &Report) -> Vec<String> {
         let (name, trouble) = found.next()?;
         Some(match found.count() {
             _ if rows.len() == 1 => format!("{trouble}."),
-            0 => format!("{trouble} [{name}]."),
-            more => format!("{trouble} [{name}; and {}].", counted(more as u64, "more case")),
+            0 => format!("{trouble} ({name})."),
+            more => format!("{trouble} ({name}; and {}).", counted(more as u64, "more case")),
         })
     };
     KINDS.into_iter().filter_map(of_kind).collect()
@@ -88,11 +88,11 @@ fn follower_backlog(run: &Run) -> Option<String> {
         .max_by(|one, other| one.1.to_us.total_cmp(&other.1.to_us))
         .filter(|_| run.call_backlog().is_none())?;
     Some(format!(
-        "A backlog grows: {} cannot sustain {} writes/s. Its lag {}, and it lacked {} at the end",
+        "A backlog grows: {} cannot sustain {} writes/s. Its lag {}, and it lacked {} writes at the end",
         waited(&Wait::of(follower)),
         count(Some(run.writes.per_second)),
         rose(growth),
-        counted(follower.samples.last()?.entries, "write")
+        show_count(follower.samples.last()?.entries)
     ))
 }
 

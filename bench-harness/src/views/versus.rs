@@ -215,7 +215,10 @@ mod tests {
         report.runs[1].writes.unknown = 2;
         for text in texts(&report) {
             let (before, _) = text.split_once(BEHIND).unwrap();
-            assert!(before.contains("This is a debug build") && before.contains("2 calls failed"), "{text}");
+            assert!(
+                before.contains("This is a debug build") && before.contains("2 of 390,000 due calls"),
+                "{text}"
+            );
         }
     }
 

@@ -30,6 +30,7 @@ fn case(quorum: u8) -> Case {
         busy_poll: None,
         tls: false,
         load: Load {
+            key_bytes: None,
             clients: 64,
             in_flight: 1,
             arrivals: Arrivals::Closed,
@@ -50,6 +51,8 @@ fn case(quorum: u8) -> Case {
         preparation: None,
         shards: None,
         capacity: None,
+        volume: None,
+        receipts: false,
     }
 }
 
@@ -103,6 +106,9 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         shards: Vec::new(),
         rebalance: None,
         style: None,
+        ids: Vec::new(),
+        reads_missed: None,
+        stall_max_us: None,
     }
 }
 

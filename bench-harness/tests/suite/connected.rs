@@ -56,7 +56,8 @@ impl Host {
     }
 
     fn quorum(&self) -> u8 {
-        block_on(self.client.status(false)).unwrap().view().quorums.quorum()
+        let (_, status) = block_on(self.cluster.members().wait_leader(DEADLINE, &mut || Ok(()))).unwrap();
+        status.view().quorums.quorum()
     }
 }
 
@@ -101,7 +102,7 @@ fn one_address_gives_every_quorum_with_its_follower_and_changes_nothing() {
     let [near, far] = host.followers;
     host.cluster.set_link(near, "10ms".parse().unwrap()).unwrap();
     host.cluster.set_link(far, "100ms".parse().unwrap()).unwrap();
-    let members = block_on(host.client.members()).unwrap();
+
     let guest = host.guest("quorums --duration 1s --rate 100 --reads 20% --keys 50 --slo p50=199ms");
     let (said, directory) = guest.ends(0, &format!("node {} leads, n is 2 now", host.leader));
     assert_eq!(column(&directory, "waits_for_node"), json!([host.leader, near, far]), "{said}");
@@ -114,7 +115,7 @@ fn one_address_gives_every_quorum_with_its_follower_and_changes_nothing() {
         );
     }
     assert!(said.contains("Every replica") && run.reads_missed == Some(0), "{said}");
-    assert_eq!((block_on(host.client.members()).unwrap(), keys(&host.client)), (members, vec![]));
+    assert_eq!((block_on(host.client.members()).unwrap().index, keys(&host.client)), (0, vec![]));
 }
 
 #[test]

@@ -459,8 +459,8 @@ mod tests {
             let Load { duration, warmup, .. } = plan.cases[0].load;
             (plan.repeats, duration.as_millis(), warmup.as_millis(), plan.shuffle)
         };
-        assert_eq!(times("--quorum all"), (5, 2_000, 500, true));
-        assert_eq!(times("--quorum all --warmup 1s"), (5, 2_000, 1_000, true));
+        assert_eq!(times("--quorum all"), (5, 3_000, 500, true));
+        assert_eq!(times("--quorum all --warmup 1s"), (5, 3_000, 1_000, true));
         assert_eq!(times("--quorum all --duration 10s"), (1, 10_000, 2_000, false));
         assert_eq!(times("--quorum all --repeats 1"), (1, 10_000, 2_000, false));
         assert_eq!(times("--quorum all --scenario leader-kill"), (1, 10_000, 2_000, false));

@@ -52,46 +52,46 @@ const WARMUP: Duration = Duration::from_millis(300);
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = HELP)]
 pub struct QuorumSweep {
-    /// Measure the running cluster that has a node at one of these client addresses. Nothing of it is changed
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_server, help_heading = "Your cluster",
+    /// Measure the running cluster that has a node at one of these client addresses. No setting is changed
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_server, help_heading = "Running cluster",
         conflicts_with_all = ["replicas", "quorum", "place", "link", "volume", "durability", "data_dir"])]
     pub connect: Vec<String>,
 
     /// The directory with the certificates [default: the variable QUORATE_TLS]
-    #[arg(long, value_name = "DIR", requires = "connect", help_heading = "Your cluster")]
+    #[arg(long, value_name = "DIR", requires = "connect", help_heading = "Running cluster")]
     pub tls: Option<PathBuf>,
 
     /// A file with the token of a user who may read and write the keys that begin with bench- [default: the token
     /// in the variable QUORATE_TOKEN]
-    #[arg(long, value_name = "FILE", requires = "connect", help_heading = "Your cluster")]
+    #[arg(long, value_name = "FILE", requires = "connect", help_heading = "Running cluster")]
     pub token_file: Option<PathBuf>,
 
     /// Replicas of the cluster, the leader included
-    #[arg(long, value_name = "M", default_value = "3", value_parser = parse_replicas, help_heading = "Emulated clusters")]
+    #[arg(long, value_name = "M", default_value = "3", value_parser = parse_replicas, help_heading = "Cluster")]
     pub replicas: u8,
 
     /// The quorums to measure, each against the one before; 2,2 shows how much equal ones differ
-    #[arg(long, value_name = "N,N…|all", default_value = "all", help_heading = "Emulated clusters")]
+    #[arg(long, value_name = "N,N…|all", default_value = "all", help_heading = "Cluster")]
     pub quorum: Quorum,
 
     /// Where the nodes are: machine, zones, regions, slow-disk, or a name with the delay to each follower, each
     /// way, such as atlantic=1ms/40ms [default: the first four; only machine with --fail-if; none with --link]
-    #[arg(long, value_name = "PLACE,…", value_delimiter = ',', help_heading = "Emulated clusters")]
+    #[arg(long, value_name = "PLACE,…", value_delimiter = ',', help_heading = "Cluster")]
     pub place: Vec<Place>,
 
     /// A place of your own: delay and rate of the links to and from a node, each way, such as 3=5ms±1ms; give it
     /// once for each node. Node 1 leads
-    #[arg(long, value_name = "NODE=LINK", help_heading = "Emulated clusters")]
+    #[arg(long, value_name = "NODE=LINK", help_heading = "Cluster")]
     pub link: Vec<NodeLink>,
 
     /// An emulated cloud volume for each node: "cloud" for 3000iops,125MB/s,1ms, or your own limits in that form
-    #[arg(long, value_name = "LIMITS", help_heading = "Emulated clusters")]
+    #[arg(long, value_name = "LIMITS", help_heading = "Cluster")]
     pub volume: Option<Volume>,
 
     /// What a replica must do to hold a write: "fsync", sync it to its disk, or "os", hand it to the
     /// operating system
     #[arg(long, value_name = "fsync|os", default_value = "fsync", value_parser = durability_text::parse,
-        help_heading = "Emulated clusters")]
+        help_heading = "Cluster")]
     pub durability: Durability,
 
     /// Calls per second at which latency and lag are measured [default: 1000; with --connect 250, and at most 1MB/s]
@@ -326,10 +326,10 @@ mod tests {
                 "3 x 8 clients: three zones, link 2 = 500us, link 3 = 500us, 0 disks, 0 faults",
                 "3 x 8 clients: three regions, link 2 = 5ms, link 3 = 35ms, 0 disks, 0 faults",
                 "3 x 8 clients: one slow disk, 1 disks, 0 faults",
-                "3 x 64 clients: one machine, 0 disks, 0 faults",
+                "1 x 64 clients: one machine, 0 disks, 0 faults",
             ]
         );
-        assert_eq!(groups[8..], ["1 x 8 clients: one machine, 0 disks, 2 faults"; 3]);
+        assert_eq!(groups[16..], ["1 x 8 clients: one machine, 0 disks, 2 faults"; 3]);
     }
 
     #[test]
@@ -340,7 +340,7 @@ mod tests {
         );
         let own = groups("quorums --replicas 4 --quorum 2,2 --place far=1ms/9ms,machine");
         assert_eq!(own[0], "2 x 8 clients: far, link 2 = 1ms, link 3 = 9ms, link 4 = 1ms, 0 disks, 0 faults");
-        assert_eq!(own.len(), 6);
+        assert_eq!(own.len(), 8);
         assert_eq!(groups("quorums --fail-if p99>5ms"), groups("quorums --place machine"));
         assert!(groups("quorums --durability os").iter().all(|group| group.contains("0 disks")));
     }

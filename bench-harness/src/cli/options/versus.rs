@@ -204,7 +204,7 @@ mod tests {
                 (1, 1, 1.0, 2_000_000, [1, 1]),
             ]
         );
-        assert!(plan.cases.iter().all(|case| case.preparation.is_some() == (case.load.reads > 0.0)));
+        assert!(plan.cases.iter().all(|case| case.is_filled() == (case.load.reads > 0.0)));
     }
 
     #[test]

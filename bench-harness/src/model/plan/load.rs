@@ -132,12 +132,6 @@ impl FromStr for ValueBytes {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Some((min, max)) = text.split_once('-') else { return parse_bytes(text).map(Self::fixed) };
-        let is_bytes = |size: &str| size.trim().trim_end_matches(['B', 'b']).trim().parse::<u64>().is_ok();
-        if min.trim().parse::<f64>().is_ok() && !is_bytes(max) {
-            return Err(format!(
-                "{text:?} has a unit only for its second size: give the first one a unit, too"
-            ));
-        }
         let (min, max) = (parse_bytes(min)?, parse_bytes(max)?);
         if min > max {
             return Err(format!("{text:?} has its larger size first: write the smaller one first"));

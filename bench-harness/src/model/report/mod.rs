@@ -184,7 +184,7 @@ pub struct Turn {
 pub struct Copies {
     /// Number of replicas, the leader included.
     pub copies: u8,
-    /// Time from sending a write until this number of replicas held it, in microseconds.
+    /// Time from when a write was due until this number of replicas held it, in microseconds.
     pub latency_us: Distribution,
 }
 

@@ -189,6 +189,15 @@ fn generator(_: &Arrivals) -> Generator {
     }
 }
 
+/// A run in which node 3 stores only half as much as the leader.
+pub(crate) fn run_with_a_backlog(quorum: u8) -> Run {
+    let mut run = run(quorum);
+    for sample in &mut run.followers[1].samples {
+        (sample.entries, sample.lag_us) = ((sample.t_s * 19_500.0) as u64, (sample.t_s * 5e5) as u64);
+    }
+    run
+}
+
 /// A run in which a follower was paused from 2.5 s to 5 s and then caught up.
 pub(crate) fn run_with_a_pause() -> Run {
     let mut run = run(2);

@@ -11,7 +11,7 @@ use quorate_client::{Client, ConfigurationChange, Consistency, Error, NodeStatus
 use smol::Timer;
 
 use super::keys::Keys;
-use super::members::{ANSWER_TIME_MAX, Members, statuses};
+use super::members::{ANSWER_TIME_MAX, Members, leader_of, statuses};
 use crate::model::plan::{Load, ReadFrom};
 use crate::model::units::format_duration;
 
@@ -54,14 +54,16 @@ impl Nodes {
         statuses(&self.clients, ANSWER_TIME_MAX, true).await
     }
 
-    /// The status of the leader, without histograms. None if no leader answers within `time_max`.
-    pub(super) async fn leader_status(&self, time_max: Duration) -> Option<NodeStatus> {
-        self.client
-            .with_deadline(time_max)
-            .status(false)
-            .await
-            .ok()
-            .filter(|its| its.view().role == Role::Leader)
+    /// The status of the leader, without histograms. Each node has `time_max` to answer.
+    pub(super) async fn leader_status(&mut self, time_max: Duration) -> Option<NodeStatus> {
+        // Asking all nodes would wait for those that are down.
+        let known = self.clients[&self.leader].with_deadline(time_max).status(false).await;
+        if let Some(status) = known.ok().filter(|its| its.view().role == Role::Leader) {
+            return Some(status);
+        }
+        let mut all = statuses(&self.clients, time_max, false).await;
+        self.leader = leader_of(&all)?;
+        all.remove(&self.leader)
     }
 
     /// The target of a load. If it reads from followers, reads go to all nodes except the leader.
@@ -114,7 +116,7 @@ impl Nodes {
             check()?;
             if let Some(status) = self.leader_status(ANSWER_TIME_MAX).await {
                 let status = status.view();
-                (self.leader, last) = (status.node.get(), last.min(status.last));
+                last = last.min(status.last);
                 if status.followers.iter().all(|follower| !follower.reachable || follower.durable >= last) {
                     return Ok(());
                 }

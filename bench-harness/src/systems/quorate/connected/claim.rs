@@ -22,7 +22,7 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    pub(super) async fn take(nodes: &Nodes) -> anyhow::Result<Self> {
+    pub(super) async fn take(nodes: &mut Nodes) -> anyhow::Result<Self> {
         const TAKEN: &str = "another harness changes the quorum of this cluster: wait until it has ended";
         let client = nodes.client.with_deadline(PATIENCE);
         let lock = match client.lock(LOCK).try_once().await {
@@ -89,7 +89,7 @@ async fn release(lock: Option<LockGuard>) {
     }
 }
 
-async fn quorum(nodes: &Nodes) -> anyhow::Result<u8> {
+async fn quorum(nodes: &mut Nodes) -> anyhow::Result<u8> {
     Ok(nodes.leader_status(PATIENCE).await.context("no leader answers")?.view().quorums.quorum())
 }
 

@@ -83,7 +83,7 @@ impl Connected {
         let mut nodes = Nodes::new(found.members.clone(), found.leader, found.quorums.quorum(), keys)?;
         nodes.keys.expiry = expiry(&nodes, case, load_time).await?;
         let receipts = case.receipts.then(|| Receipts::new(&found));
-        let claim = if access.may_change_quorum { Some(Claim::take(&nodes).await?) } else { None };
+        let claim = if access.may_change_quorum { Some(Claim::take(&mut nodes).await?) } else { None };
         Ok(Self {
             shared: Arc::new(Shared { keys: nodes.keys, receipts, limit: Default::default() }),
             nodes,
