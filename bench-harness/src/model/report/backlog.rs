@@ -61,7 +61,10 @@ impl Run {
         // What the clients of a closed loop still wait for cannot pile up.
         let load = &self.case.load;
         let awaited = if load.arrivals == Arrivals::Closed { load.unanswered_max() } else { 0 };
-        let lags_us: Vec<_> = follower.samples.iter().map(|sample| sample.lag_us as f64).collect();
+        // The lag of a distant follower needs a round trip to rise from zero, which is no growth.
+        let least_us = follower.lag_us.as_ref().map_or(0.0, |lag| lag.min);
+        let lags_us: Vec<_> =
+            follower.samples.iter().map(|sample| least_us.max(sample.lag_us as f64)).collect();
         let is_behind = follower.samples.last()?.entries > awaited && !follower.down && !self.ends_a_fault();
         Growth::of(&lags_us).filter(|_| is_behind)
     }
