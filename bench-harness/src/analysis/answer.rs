@@ -131,13 +131,14 @@ impl AnswerRow {
         self.sustained.unwrap_or(self.writes_per_second.is_some()) && self.keeps_goal != Some(false)
     }
 
-    /// Orders quorums by how much they survive: first failed nodes, and then the loss of one disk or follower. Further
+    /// Orders quorums by how much they survive: first failed nodes, and then a lost disk, and a failed follower. Further
     /// copies cost time, so they count as a gain only if a goal allows for them.
-    pub(crate) fn merit(&self) -> (u8, bool, i16) {
+    pub(crate) fn merit(&self) -> (u8, bool, bool, i16) {
         let copies = i16::from(self.quorum);
         (
             self.node_losses,
-            (2..self.replicas).contains(&self.quorum),
+            self.quorum > 1,
+            self.quorum < self.replicas,
             if self.keeps_goal.is_some() { copies } else { -copies },
         )
     }

@@ -92,11 +92,10 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
                 )));
             };
             if condition.is_true(value) {
-                let is_endless = figure.percentile().is_some() && value.is_infinite();
-                let shown = if is_endless {
-                    "too much was never acknowledged".to_owned()
-                } else {
-                    figure.show(value)
+                let shown = match figure.percentile().filter(|_| value.is_infinite()) {
+                    None => figure.show(value),
+                    Some(_) if *figure == figures::LAG_P99 => "a follower is down or silent".to_owned(),
+                    Some(_) => "too many calls failed".to_owned(),
                 };
                 failures.push(format!("{condition}: {shown} with {name}"));
             }

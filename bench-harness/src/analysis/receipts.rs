@@ -23,7 +23,7 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow
         AnswerRow {
             writes_per_second: row
                 .median(|run| Some(run.writes.per_second))
-                .filter(|_| sustained || quorum == row.case.quorum),
+                .filter(|_| shows(row, quorum) && (sustained || quorum == row.case.quorum)),
             p50_us,
             p99_us: known(quorum, Percentile::P99),
             adds_us: p50_us
@@ -40,9 +40,10 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow
     (1..=row.case.replicas).map(answer).collect()
 }
 
-/// A load that waits for the cluster's own n is sent late. It does not show what a smaller n would do.
+/// Whether the runs show what this quorum would do. An outage spoils all, and a load that waits for the cluster's
+/// own n is sent too late to show a smaller one.
 pub(crate) fn shows(row: &Row<'_>, quorum: u8) -> bool {
-    quorum >= row.case.quorum || row.runs.iter().all(|run| run.keeps_up())
+    row.runs.iter().all(|run| run.kept_its_leader() && (quorum >= row.case.quorum || run.keeps_up()))
 }
 
 /// The time to this number of copies. None if there were too few writes for the percentile.

@@ -107,16 +107,36 @@ fn measure(options: &Measure) -> Result<(), Failure> {
 
 /// Measures every quorum: in emulated places, or in each shard of a running cluster.
 fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
-    let mut plan = options.plan(&[])?;
-    let access = options.access()?;
+    let (mut plan, access, mut down) = (options.plan(&[])?, options.access()?, Vec::new());
     if connects(&plan) {
         plan = options.plan(&smol::block_on(connected::shards(&options.connect, &access))?)?;
     }
-    if options.dry_run {
+    plan.cases.retain_mut(|case| {
+        let System::Connected(servers) = &mut case.system else { return true };
+        let found = smol::block_on(ClusterInfo::ask(servers, &access));
+        match &found {
+            // Generators that were given different nodes get the same plan, so that their reports can be merged.
+            Ok(found) => {
+                *servers = found.members.ids().map(|node| found.members.address(node).to_owned()).collect()
+            }
+            Err(why) if case.place.is_empty() => down.push(why.to_string()),
+            Err(why) => down.push(format!("{} cannot be measured: {why}", case.place)),
+        }
+        found.is_ok()
+    });
+    if plan.cases.is_empty() {
+        return Err(Failure::WrongUse(down.join("; ")));
+    }
+    let end = if options.dry_run {
         print(plan.json())
     } else {
         run(plan, &options.output_options, None, &access).map(drop)
+    };
+    if end.is_ok() && !down.is_empty() {
+        return Err(anyhow!(down.join("; ")).into());
     }
+    warn(down);
+    end
 }
 
 /// Carries out a subcommand that only makes a plan.
@@ -238,7 +258,11 @@ async fn meet_clusters(plan: &mut Plan, access: &Access) -> Result<(), Failure> 
             case.quorums().map_err(|error| Failure::WrongUse(format!("{error}; change --quorum")))?;
         }
         let changes = cases.iter().any(|case| case.quorum != own).then(|| {
-            format!("the harness changes n for all clients, and sets it to {own} again. If it is killed, run 'quorate quorum {own}'")
+            format!(
+                "the harness changes n for all clients, and sets it to {own} again. If it is killed, run \
+                 'quorate quorum {own}' and 'quorate delete {}'",
+                connected::ORIGINAL
+            )
         });
         let left = match found.slots {
             None => connected::left_behind(&found.members.client_of_all()?, own).await.unwrap_or_default(),

@@ -78,6 +78,7 @@ impl Session<'_> {
                 1 if !case.place.is_empty() && !case.faults.is_empty() => {
                     format!("failover at n = {}", case.quorum)
                 }
+                1 if case.receipts => format!("every quorum {}", case.place).trim_end().to_owned(),
                 1 => case.to_string(),
                 cases if case.place.is_empty() => format!("{} side by side", counted(cases as u64, "case")),
                 _ => case.place.clone(),

@@ -20,6 +20,7 @@ pub(super) fn choice(report: &Report) -> String {
     if let Some(best) = safest(report, &rows) {
         let name = format!("n = {} of {}", best.quorum, best.replicas);
         return match best.node_losses {
+            0 if best.replicas == 1 => format!("One replica leaves no choice: {}.", survives(best)),
             0 => {
                 format!("None of these quorums goes on whichever node fails. At {name}, {}.", survives(best))
             }
@@ -58,7 +59,8 @@ fn verdict(report: &Report, section: &[AnswerRow]) -> String {
         report.plan.slo.map_or(("sustain", "this load".to_owned()), |goal| ("keep", goal.to_string()));
     let Some(best) = section.iter().find(|row| row.recommended) else {
         return match section {
-            [only] if only.fits() => format!("the cluster {verb}s {what} at n = {}.", only.quorum),
+            [.., last] if last.sustained.is_none() && Question::of(report) == Question::Receipts => "measure again: the cluster lost its leader meanwhile.".to_owned(),
+[only] if only.fits() => format!("the cluster {verb}s {what} at n = {}.", only.quorum),
             [only] => format!("the cluster does not {verb} {what} at n = {}.", only.quorum),
             [first, ..] if first.sustained.is_none() && Question::of(report) == Question::Receipts => "measure again with a lower --rate: the cluster is too slow at its own n to show a smaller one.".to_owned(),
 _ => format!("no n {verb}s {what}."),

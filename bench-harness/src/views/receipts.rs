@@ -4,7 +4,7 @@ use super::document::{Block, Document};
 use super::troubles::waited;
 use super::{advice, charts};
 use crate::analysis::answer;
-use crate::analysis::receipts::{known_us, missed};
+use crate::analysis::receipts::{known_us, missed, shows};
 use crate::analysis::rows::{Row, rows};
 use crate::analysis::waits::Wait;
 use crate::model::figures::{READ_P50, READ_P99, READS_PER_S, WRITE_P50, WRITES_PER_S};
@@ -40,16 +40,17 @@ fn table(document: &mut Document, row: &Row<'_>, goal: Option<LatencyGoal>) {
             WRITE_P50.show(median),
             added.map_or(NOT_MEASURED.to_owned(), super::summary::signed),
             WRITE_P50.show(known_us(row, quorum, tail)),
-            if missed > 0 { show_count(missed) } else { NOT_MEASURED.to_owned() },
+            if missed > 0 && shows(row, quorum) { show_count(missed) } else { NOT_MEASURED.to_owned() },
             wait.as_ref().map_or(NOT_MEASURED.to_owned(), waited),
             lag(wait.and_then(|wait| wait.follower), P50),
             lag(wait.and_then(|wait| wait.follower), P99),
         ]
     };
-    let header = ["", "median", "adds", tail_name, "missed", "waits for", "its lag", "lag p99"];
+    let header = ["", "median", "adds", tail_name, "missed", "waits for", "lag", "p99"];
     document.table(&caption(row), header, quorums.clone().map(line));
     let shown: Vec<_> = quorums.filter_map(|quorum| Some(Wait::at(quorum, run)?.node)).collect();
-    for follower in run.followers.iter().filter(|follower| !shown.contains(&follower.node)) {
+    for follower in run.followers.iter().filter(|follower| !follower.down && !shown.contains(&follower.node))
+    {
         let [median, tail] = [P50, P99].map(|at| lag(Some(follower), at));
         document.text(format!(
             "No n waits for {}, which lags by {median} (p99 {tail}).",
@@ -71,7 +72,7 @@ fn caption(row: &Row<'_>) -> String {
         row.typical().leader().map_or("no node".to_owned(), |leader| format!("node {}", leader.node));
     let rate = row.shown(&WRITES_PER_S);
     format!(
-        "{shard}{leader} leads, n is {} now, {}, {rate} writes/s of {}",
+        "{shard}{leader} leads at n = {}, {}, {rate} writes/s of {}",
         case.quorum, case.durability, case.load.value_bytes
     )
 }

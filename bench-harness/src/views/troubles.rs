@@ -14,8 +14,8 @@ const STALL_MIN_US: f64 = 500_000.0;
 const STALL_FACTOR: f64 = 4.0;
 
 /// The worst comes first.
-const KINDS: [fn(&Run) -> Option<String>; 8] =
-    [lost, call_backlog, follower_backlog, failed, unchecked, stall, new_leader, missed];
+const KINDS: [fn(&Run) -> Option<String>; 9] =
+    [lost, no_leader, call_backlog, follower_backlog, failed, unchecked, stall, new_leader, missed];
 
 /// The troubles of all runs.
 pub fn troubles(report: &Report) -> Vec<String> {
@@ -59,8 +59,22 @@ fn lost(run: &Run) -> Option<String> {
     })
 }
 
+fn no_leader(run: &Run) -> Option<String> {
+    let silent: Vec<_> = run.nodes.iter().filter(|node| node.log.is_none()).map(|node| node.node).collect();
+    let silent = if silent.is_empty() {
+        String::new()
+    } else {
+        format!(", and {} did not answer", named_nodes(&silent))
+    };
+    let needs_one =
+        matches!(run.case.system, System::Quorate | System::Connected(_)) && run.case.faults.is_empty();
+    (needs_one && !run.nodes.is_empty() && run.leader().is_none())
+        .then(|| format!("No node led at the end{silent}"))
+}
+
 fn call_backlog(run: &Run) -> Option<String> {
-    let (Some(growth), Arrivals::Open { per_second, .. }) = (run.call_backlog(), run.case.load.arrivals)
+    let (Some(growth), Arrivals::Open { per_second, .. }) =
+        (run.call_backlog().filter(|_| no_leader(run).is_none()), run.case.load.arrivals)
     else {
         return None;
     };

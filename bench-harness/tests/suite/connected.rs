@@ -104,7 +104,7 @@ fn one_address_gives_every_quorum_with_its_follower_and_changes_nothing() {
     host.cluster.set_link(far, "100ms".parse().unwrap()).unwrap();
 
     let guest = host.guest("quorums --duration 1s --rate 100 --reads 20% --keys 50 --slo p50=199ms");
-    let (said, directory) = guest.ends(0, &format!("node {} leads, n is 2 now", host.leader));
+    let (said, directory) = guest.ends(0, &format!("node {} leads at n = 2", host.leader));
     assert_eq!(column(&directory, "waits_for_node"), json!([host.leader, near, far]), "{said}");
     assert_eq!(column(&directory, "keeps_goal")[2], false);
     let run = &saved(directory.path()).runs[0];
@@ -119,8 +119,8 @@ fn one_address_gives_every_quorum_with_its_follower_and_changes_nothing() {
 }
 
 #[test]
-fn each_shard_has_a_table() {
-    let shards = TestCluster::builder(2, 2).patience(DEADLINE).start_shards(2).unwrap();
+fn each_shard_has_a_table_and_one_that_is_down_is_named() {
+    let mut shards = TestCluster::builder(2, 2).patience(DEADLINE).start_shards(2).unwrap();
     let client = Client::builder().servers(shards[0].addresses()).deadline(DEADLINE).connect().unwrap();
     block_on(client.shards().add(shards[1].addresses())).unwrap();
     block_on(client.shards().rebalance()).unwrap();
@@ -136,6 +136,20 @@ fn each_shard_has_a_table() {
         );
     }
     assert!(keys(&client).is_empty());
+    drop(shards.pop());
+    let guest = Guest::start(&format!("quorums --duration 200ms --connect {}", shards[0].addresses()[0]));
+    let (_, directory) = guest.ends(1, "shard 2 cannot be measured");
+    assert_eq!(column(&directory, "recommended")[0], false, "one copy is no advice");
+}
+
+#[test]
+fn an_election_gives_no_advice() {
+    let host = Host::start(|program| program);
+    let guest = host.guest("quorums --rate 50 --duration 5m").measuring();
+    block_on(host.client.hand_over(None)).unwrap();
+    signal(&guest.0, Signal::INT);
+    let (_, directory) = guest.ends(130, "the cluster lost its leader");
+    assert_eq!(column(&directory, "recommended"), json!([false, false, false]));
 }
 
 #[test]
@@ -215,6 +229,6 @@ fn a_raised_quorum_is_taken_back_when_a_follower_dies_and_the_figures_are_kept()
     let guest = host.guest(&format!("{CHANGING} 3")).measuring();
     host.cluster.kill(host.followers[1]).unwrap();
     wait_for("a write of another client", || block_on(host.client.set("theirs", "")).ok());
-    let (_, directory) = guest.ends(1, "n = 3 would stop all writes");
+    let (_, directory) = guest.ends(1, "n = 3 would stop all writes; n is 2 again");
     assert!(host.quorum() == 2 && saved(directory.path()).runs[0].writes.acknowledged > 0);
 }

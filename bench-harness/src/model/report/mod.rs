@@ -613,6 +613,11 @@ impl Run {
         calls.latency_us.of_due(percentile, calls.acknowledged, self.due(calls))
     }
 
+    /// Whether one node has led all the time.
+    pub fn kept_its_leader(&self) -> bool {
+        self.leader().is_some() && self.leaders.is_empty()
+    }
+
     /// The node that led at the end.
     pub fn leader(&self) -> Option<&Node> {
         self.nodes.iter().find(|node| node.leader)

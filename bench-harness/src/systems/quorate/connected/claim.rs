@@ -11,7 +11,9 @@ use super::PATIENCE;
 use crate::systems::quorate::nodes::Nodes;
 
 const LOCK: &str = "bench-quorum-lock";
-const ORIGINAL: &str = "bench-quorum";
+
+/// The key that has the n of the operator.
+pub const ORIGINAL: &str = "bench-quorum";
 
 pub(super) struct Claim {
     /// None if the cluster is too old for locks. The key with the original n then keeps other harnesses out.
@@ -100,7 +102,7 @@ pub async fn left_behind(client: &Client, now: u8) -> Result<Option<String>, Err
     Ok(original.filter(|original| *original != now).map(|original| {
         format!(
             "n is {now}, and was {original} before a harness changed it. If that one no longer runs, restore n with \
-             'quorate quorum {original}', or keep it with 'quorate delete {ORIGINAL}'"
+             'quorate quorum {original}' or keep it, and run 'quorate delete {ORIGINAL}'"
         )
     }))
 }

@@ -19,7 +19,7 @@ use quorate_command_line::message;
 use quorate_protocol::limits;
 use quorate_protocol::shard::Slots;
 
-pub use claim::left_behind;
+pub use claim::{ORIGINAL, left_behind};
 pub use discovery::{ClusterInfo, shards};
 
 use super::keys::{Keys, TTL_MIN};
@@ -98,8 +98,13 @@ impl Connected {
     /// Fails if the load must not go on at this `quorum`. The cluster's other clients then get their n back at once.
     async fn check(&mut self, quorum: Option<u8>) -> anyhow::Result<()> {
         let Err(error) = self.judge(quorum).await else { return Ok(()) };
-        self.restore().await.map_err(|also| anyhow!("{error:#}; {also:#}"))?;
-        Err(error)
+        if self.claim.is_none() {
+            return Err(error);
+        }
+        match self.restore().await {
+            Ok(()) => bail!("{error:#}; n is {} again", self.found.quorums.quorum()),
+            Err(also) => bail!("{error:#}; {also:#}"),
+        }
     }
 
     async fn judge(&mut self, quorum: Option<u8>) -> anyhow::Result<()> {
@@ -137,14 +142,17 @@ impl Connected {
 
     /// Checks the members that have all writes by now, or soon.
     async fn verify_reachable(&self, record: &Record) -> anyhow::Result<Option<Verified>> {
-        let (leader, commit) = self.nodes.members.committed(PATIENCE, &mut || Ok(())).await?;
+        let answering = self.nodes.statuses().await;
+        let silent: Vec<_> = self.nodes.members.ids().filter(|node| !answering.contains_key(node)).collect();
+        let (leader, commit) =
+            self.nodes.members.clone().without(&silent).committed(PATIENCE, &mut || Ok(())).await?;
         let mut unchecked = self.found.absent.clone();
         for (node, client) in &self.nodes.clients {
             let began = Instant::now();
             let in_time = &mut || {
                 if began.elapsed() < PATIENCE { Ok(()) } else { Err(anyhow!("it is too far behind")) }
             };
-            if wait_applied(client, commit, PATIENCE, in_time).await.is_err() {
+            if silent.contains(node) || wait_applied(client, commit, PATIENCE, in_time).await.is_err() {
                 ensure!(*node != leader, "the leader does not answer, so nothing can be verified");
                 unchecked.push(*node);
             }
