@@ -17,7 +17,7 @@ use super::question::Question;
 use super::receipts;
 use super::rows::{Row, rows as cases};
 use super::waits::{self, Stage, Wait};
-use crate::model::figures::{LAG_P99, WRITE_P50, WRITE_P99, WRITES_PER_S};
+use crate::model::figures::{LAG_P99, WRITE_P99, WRITES_PER_S};
 use crate::model::goal::LatencyGoal;
 use crate::model::plan::{Arrivals, Case, System, durability_text};
 use crate::model::report::{FaultEffect, Report, Run};
@@ -317,7 +317,7 @@ impl<'a> Quorum<'a> {
         let added = row.and_then(|row| row.cost).map(|cost| cost.p50_us.added);
         AnswerRow {
             writes_per_second: figure(&WRITES_PER_S),
-            p50_us: figure(&WRITE_P50),
+            p50_us: row.and_then(Row::write_median_us).map(rounded),
             p99_us: figure(&WRITE_P99),
             highest_per_second: self.highest(usual).and_then(|row| row.figure(&WRITES_PER_S)).map(rounded),
 

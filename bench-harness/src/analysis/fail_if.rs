@@ -80,6 +80,9 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
             if *figure == figures::STOPPED && has_faults && case.faults.is_empty() {
                 continue;
             }
+            if figure.percentile().is_some() && case.is_only_for_its_fault() {
+                continue;
+            }
             // In a place, the highest rate has a case of its own. It also has the calls for rare percentiles.
             let is_slow = !case.place.is_empty() && !case.receipts && case.load.arrivals != Arrivals::Closed;
             if is_slow && (figure.unit == Unit::PerSecond || *figure == figures::WRITE_P99_9) {

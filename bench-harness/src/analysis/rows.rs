@@ -5,7 +5,7 @@
 
 use super::costs::Cost;
 use super::names::settings_and_loads;
-use crate::model::figures::Figure;
+use crate::model::figures::{Figure, WRITE_P50};
 use crate::model::plan::{Arrivals, Case};
 use crate::model::report::{Percentile, Report, Run};
 use crate::model::statistics::median;
@@ -125,6 +125,15 @@ impl<'a> Row<'a> {
             Some(Percentile::Max) => values.into_iter().reduce(f64::max),
             _ => figure.of_repeats(&values),
         }
+    }
+
+    /// The median latency of writes, to be read beside that of other cases. At a given rate it is that of the slices,
+    /// as the machine drifts between two unbroken runs by more than cases may differ.
+    pub(crate) fn write_median_us(&self) -> Option<f64> {
+        let slices = self.runs.iter().flat_map(|run| &run.turns).filter_map(|slice| slice.p50_us);
+        let unbroken = self.figure(&WRITE_P50)?;
+        let are_all_sliced = !self.is_closed() && self.runs.iter().all(|run| !run.turns.is_empty());
+        median(&slices.collect::<Vec<_>>()).filter(|_| are_all_sliced).or(Some(unbroken))
     }
 
     /// Returns a figure with its unit.

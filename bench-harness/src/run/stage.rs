@@ -73,7 +73,9 @@ impl Stage {
     pub(super) async fn settle(&mut self, case: &Case, context: &RunContext<'_>) -> Result<(), Failure> {
         context.interrupt.or(self.system.catch_up()).await?;
         // A change of the quorum is not dropped at an interrupt, as it could then overtake its undoing.
-        Ok(self.system.settle(case).await?)
+        self.system.settle(case).await?;
+        // The first writes would otherwise wait behind that change at a slow follower.
+        context.interrupt.or(self.system.catch_up()).await
     }
 
     /// Waits until the load has made all calls that are due, but at most for `time`.

@@ -70,8 +70,11 @@ fn speed(group: &Group<'_>) -> Option<String> {
         false => ("read", &READS_PER_S, &READ_P50),
     };
     if group.lines.len() > 1 {
-        let mut lines: Vec<_> =
-            group.lines.iter().filter_map(|line| Some((line.row.figure(latency)?, &line.name))).collect();
+        let mut lines: Vec<_> = group
+            .lines
+            .iter()
+            .filter_map(|line| Some((line.row.write_median_us().or(line.row.figure(latency))?, &line.name)))
+            .collect();
         lines.sort_by(|one, other| one.0.total_cmp(&other.0));
         let [least, most] =
             [lines.first()?, lines.last()?].map(|(us, name)| format!("{} ({name})", latency.show(*us)));

@@ -22,7 +22,7 @@ type Column = (&'static str, fn(&Line<'_>) -> String);
 /// The table leaves out those in which nothing was measured.
 const COLUMNS: [Column; 18] = [
     ("", |line| line.name.clone()),
-    ("median", |line| line.row.shown(&figures::WRITE_P50)),
+    ("median", |line| figures::WRITE_P50.show(line.row.write_median_us())),
     ("adds", |line| line.row.cost.map_or(NOT_MEASURED.to_owned(), |cost| added(cost.p50_us))),
     ("p99", |line| line.row.shown(&figures::WRITE_P99)),
     ("median lag", |line| line.row.shown(&figures::LAG_P50)),

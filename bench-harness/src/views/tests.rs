@@ -34,6 +34,7 @@ fn places() -> Report {
     }
     let mut killed = run_with_a_kill(2, 0.5);
     killed.case.place = "one machine".to_owned();
+    killed.writes.refused = 100_000;
     report.runs.push(killed);
     of_runs(report.runs)
 }
@@ -64,7 +65,7 @@ fn each_quorum_has_an_amount_with_its_interval_in_each_place_and_all_fits_a_scre
     assert!(two.iter().chain(&three).all(|line| line.contains("s ± ")), "{text}");
     assert!(two.iter().all(|line| line.ends_with("250,000")), "{text}");
     assert!(text.contains("three regions (emulated 5ms and 35ms each way; round trip "), "{text}");
-    assert!(text.lines().count() <= 35, "{text}");
+    assert!(text.starts_with("Take n = 2") && text.lines().count() <= 35, "{text}");
 }
 
 #[test]

@@ -23,11 +23,11 @@ pub fn troubles(report: &Report) -> Vec<String> {
     rows.sort_by_key(|row| row.case_number);
     let is_judged = |row: &Row<'_>| match (&report.goal, row.case.load.arrivals) {
         _ if row.runs.iter().any(|run| run.has_lost()) => true,
-        // A search overloads its cluster on purpose, and the cut of a style makes calls fail.
+        // A search overloads its cluster on purpose.
         (Some(goal), Arrivals::Open { per_second, .. }) => {
             goal.per_second.is_none_or(|found| found == per_second)
         }
-        _ => !matches!(row.case.system, System::Style(_)) || row.case.faults.is_empty(),
+        _ => !row.case.is_only_for_its_fault(),
     };
     let of_kind = |kind: fn(&Run) -> Option<String>| {
         let of_row = |row: &Row<'_>| Some((row.name.clone(), row.runs.iter().find_map(|run| kind(run))?));

@@ -132,7 +132,7 @@ pub struct Options {
 /// The subcommands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Command {
-    /// Say which quorum to take: on your own cluster in 20 s, or in emulated topologies in two minutes
+    /// Say which quorum to take: on your own cluster in 20 s, or in emulated topologies in three minutes
     Quorums(QuorumSweep),
     /// Measure how writes and memory scale with shards, and reads with replicas, in 90 s
     Scale(Scale),

@@ -156,7 +156,7 @@ Without it, places are emulated on this machine:
 
 In each place, each quorum gets an unbroken run at --rate for latency and lag, and one with 4,096 calls in flight for \
 the maximum throughput. Interleaved slices show what each n adds. In the first place, a leader is also killed at each \
-quorum. With 3 replicas all this takes two minutes.";
+quorum. With 3 replicas all this takes under three minutes.";
 
 impl QuorumSweep {
     /// Makes the plan. `shards` are those of the running cluster, if it has any.

@@ -44,7 +44,7 @@ pub struct Versus {
     #[command(flatten)]
     pub cluster: ClusterOptions,
 
-    /// Measure writes, reads, memory and restart beside Redis, in about seven minutes; changes the default
+    /// Measure writes, reads, memory and restart beside Redis, in about ten minutes; changes the default
     /// of --keys to 2000000
     #[arg(long, help_heading = "Plan")]
     pub figures: bool,

@@ -291,6 +291,11 @@ impl Case {
         self.leadership.server_options().into_iter().chain(busy_poll).chain(volume).collect()
     }
 
+    /// Whether this case only shows how long writes stop after a fault. Other cases have the figures of its place or style.
+    pub fn is_only_for_its_fault(&self) -> bool {
+        !self.faults.is_empty() && (!self.place.is_empty() || matches!(self.system, System::Style(_)))
+    }
+
     /// Whether every key is written before the load. The history of a style has to begin with an empty store.
     pub fn is_filled(&self) -> bool {
         self.preparation.is_some() || (self.load.reads > 0.0 && !matches!(self.system, System::Style(_)))

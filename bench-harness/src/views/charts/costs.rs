@@ -107,7 +107,7 @@ fn heading(group: &Group<'_>) -> String {
 /// The bars of a case. None if it has too few calls for a median.
 fn bars(Line { name, row, .. }: &Line<'_>, group: &Group<'_>) -> Option<Bars> {
     let [(_, base), (_, more), (_, lag)] = PARTS;
-    let median = row.figure(&WRITE_P50).or(row.figure(&READ_P50))?;
+    let median = row.write_median_us().or(row.figure(&READ_P50))?;
     let mut text = format!("{name}: {}", WRITE_P50.show(median));
     let mut latency = Bar { parts: vec![(median, base)], ..Bar::default() };
     if let Some(cost) = row.cost {
