@@ -4,8 +4,8 @@ mod ack_level;
 mod acknowledge;
 mod durable_positions;
 mod extension;
+mod placement;
 mod sessions;
-mod shared_keys;
 
 use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::Write;
@@ -27,7 +27,7 @@ use acknowledge::Acknowledgements;
 use extension::ExtensionInLog;
 use sessions::{EndingSessions, IdleSessions};
 
-pub(super) use shared_keys::serving_region;
+pub(super) use placement::{is_across_slots, serving_region};
 
 /// The writes that are in the log and not answered, and what the leader knows about the ends of sessions.
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl Writes {
             return Err(Refusal::NotReady("it is joining or leaving its regions: try again".into()));
         }
         if let Some(own) = storage.store.region() {
-            shared_keys::check(&storage.store, own, write)?;
+            placement::check(&storage.store, own, write)?;
         }
         if storage.store.renews_too_much(write) {
             return Err(Refusal::BadRequest(format!(
@@ -186,13 +186,6 @@ impl Writes {
         self.extension.truncated(after);
         self.acknowledgements.answer_truncated(after, effects);
     }
-}
-
-/// Whether the keys of a write are in more than one slot.
-#[inline(never)]
-pub(super) fn is_across_slots(write: &Write<'_>) -> bool {
-    let mut slots = write.steps().filter_map(|step| shard::slot_of(step.key));
-    write.steps().len() > 1 && slots.next().is_some_and(|first| slots.any(|slot| slot != first))
 }
 
 /// Refuses a write that no node would take.

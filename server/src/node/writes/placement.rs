@@ -3,6 +3,7 @@
 use quorate_protocol::extension::Write;
 use quorate_protocol::region::Stage;
 use quorate_protocol::response::Refusal;
+use quorate_protocol::shard;
 
 use crate::store::mutation::is_blind;
 use crate::store::{Region, Store};
@@ -42,4 +43,11 @@ pub(crate) fn serving_region<'a>(store: &'a Store, key: &[u8]) -> Result<&'a Reg
         Some(_) => "this region is being removed: write shared keys in another".into(),
     };
     Err(Refusal::BadRequest(why))
+}
+
+/// Whether the keys of a write are in more than one slot.
+#[inline(never)]
+pub(crate) fn is_across_slots(write: &Write<'_>) -> bool {
+    let mut slots = write.steps().filter_map(|step| shard::slot_of(step.key));
+    write.steps().len() > 1 && slots.next().is_some_and(|first| slots.any(|slot| slot != first))
 }
