@@ -181,7 +181,8 @@ fn propose(
     if !storage.memory.admits(turn.now, &storage.store, growth, false) {
         return Err(Obstacle::MemoryFull.into());
     }
-    let index = writes.extension.propose_region_step(turn, step, now)?;
+    let index =
+        writes.propose_step(turn, "regions", &extension::Payload::Region { now, step: step.into() })?;
     turn.base.storage.memory.appended(index, growth);
     Ok(index)
 }

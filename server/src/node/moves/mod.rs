@@ -4,7 +4,7 @@
 mod hold;
 mod progress;
 
-use quorate_protocol::extension::Outcome;
+use quorate_protocol::extension::{Outcome, Payload};
 use quorate_protocol::request::Token;
 use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::shard::{self, Answer, Report, Request, Step};
@@ -205,7 +205,7 @@ fn propose(turn: &mut Turn<'_>, writes: &mut Writes, step: Step) -> Result<Index
     if !storage.memory.admits(turn.now, &storage.store, growth, false) {
         return Err(Obstacle::MemoryFull.into());
     }
-    let index = writes.extension.propose_step(turn, step)?;
+    let index = writes.propose_step(turn, "shards", &Payload::Shard(step.into()))?;
     turn.base.storage.memory.appended(index, growth);
     Ok(index)
 }

@@ -302,7 +302,7 @@ impl Running {
         let led = std::mem::replace(&mut self.led, leads);
         if leads.is_some() && leads != led {
             base.storage.memory.count_unapplied(&self.replica, &base.storage.store);
-            self.writes.extension.begin_to_lead(&self.replica);
+            self.writes.begin_to_lead(&self.replica);
             self.writes.acknowledgements.begin_to_lead();
             base.access.begin_to_lead();
         }

@@ -7,11 +7,11 @@ mod extension;
 mod placement;
 mod sessions;
 
-use quorate_protocol::entry::Entry;
-use quorate_protocol::extension::Write;
+use quorate_protocol::entry::{self, Entry};
+use quorate_protocol::extension::{Payload, Write};
 use quorate_protocol::request::{Acks, WriteOptions};
 use quorate_protocol::response::{Obstacle, Refusal};
-use quorate_protocol::{Index, shard};
+use quorate_protocol::{Index, Term};
 
 use super::access::changes_users;
 use super::base::Turn;
@@ -21,10 +21,11 @@ use super::storage::growth;
 use crate::directory::Identity;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
-use crate::store::{Applied, History, Shard};
+use crate::store::{Applied, History, Store};
 use ack_level::{AckLevel, ack_level};
 use acknowledge::Acknowledgements;
 use extension::ExtensionInLog;
+use placement::{Intake, Placement};
 use sessions::{EndingSessions, IdleSessions};
 
 pub(super) use placement::{is_across_slots, serving_region};
@@ -34,6 +35,9 @@ pub(super) use placement::{is_across_slots, serving_region};
 pub(super) struct Writes {
     pub(super) acknowledgements: Acknowledgements,
     pub(super) extension: ExtensionInLog,
+    placement: Placement,
+    /// The last term in which this node has searched its log for `extension` and `placement`.
+    searched_in: Term,
     ending: EndingSessions,
     idle: IdleSessions,
 }
@@ -43,9 +47,47 @@ impl Writes {
         Self {
             acknowledgements: Acknowledgements::new(identity.node, identity.durability),
             extension: ExtensionInLog::default(),
+            placement: Placement::default(),
+            searched_in: 0,
             ending: EndingSessions::default(),
             idle: IdleSessions::default(),
         }
+    }
+
+    /// Notes the entries that earlier leaders have left unapplied, once in each term.
+    #[inline]
+    pub(super) fn begin_to_lead(&mut self, replica: &Replica) {
+        if self.searched_in != replica.term() {
+            self.search_log(replica);
+        }
+    }
+
+    #[cold]
+    fn search_log(&mut self, replica: &Replica) {
+        (self.searched_in, self.placement) = (replica.term(), Placement::default());
+        for entries in replica.unapplied() {
+            for entry in entry::iterate(&entries).flatten() {
+                // An entry that cannot be read stops the node when it is applied.
+                if let Some(Ok(payload)) = entry.extension() {
+                    self.extension.note(entry.index, &payload);
+                    self.placement.note(entry.index, &payload);
+                }
+            }
+        }
+    }
+
+    /// Appends a step of a shard or a region. `feature` names it in the refusal, if a member does not know it.
+    pub(super) fn propose_step(
+        &mut self,
+        turn: &mut Turn<'_>,
+        feature: &str,
+        step: &Payload<'_>,
+    ) -> Result<Index, Refusal> {
+        self.extension.check_members_know(turn, feature)?;
+        self.begin_to_lead(turn.replica);
+        let index = self.extension.append(turn, step)?;
+        self.placement.note(index, step);
+        Ok(index)
     }
 
     /// Answers a write at once if its session knows the result. Otherwise appends it, and lets its client wait.
@@ -59,7 +101,7 @@ impl Writes {
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
         if is_on(Mutant::OwnershipBeforeSession) && !turn.base.storage.store.owns_all(write) {
-            return Err(shard::moved());
+            return Err(quorate_protocol::shard::moved());
         }
         if let Some(known) = self.known_in_session(turn, options, write) {
             let (receipt, result) = known?;
@@ -105,27 +147,10 @@ impl Writes {
         };
         turn.base.check_disk(turn.now, turn.replica)?;
         let is_in_session = options.session.is_some();
+        self.begin_to_lead(turn.replica); // The node may have been elected in this turn.
+        let intake = self.placement.check(turn, write, ack_level)?;
         let storage = &mut turn.base.storage;
-        if self.extension.may_refuse_more(turn.replica) {
-            return Err(Refusal::NotReady("it is joining or leaving its regions: try again".into()));
-        }
-        if let Some(own) = storage.store.region() {
-            placement::check(&storage.store, own, write)?;
-        }
-        if storage.store.renews_too_much(write) {
-            return Err(Refusal::BadRequest(format!(
-                "one write can change the deadlines of at most {} MiB of keys and values: change fewer at once",
-                History::ENTRY_BYTES_MAX >> 20
-            )));
-        }
-        if storage.store.shard().is_some_and(Shard::is_divided) && is_across_slots(write) {
-            return Err(shard::across_slots());
-        }
-        // A write for another shard is appended, too. Its session then remembers that it was sent on, so a late
-        // copy is not executed if the slot comes back (R33).
-        if is_on(Mutant::WriteCheckedOnlyOnArrival) && !storage.store.owns_all(write) {
-            return Err(shard::moved());
-        }
+        check_renewals(&storage.store, write)?;
         let growth = growth(write, is_in_session, &storage.store);
         if !storage.memory.admits(turn.now, &storage.store, growth, is_in_session) {
             return Err(Obstacle::MemoryFull.into());
@@ -138,8 +163,7 @@ impl Writes {
                     ack_level = AckLevel::Commit { copies };
                 }
             }
-            // Nothing may be said before the commit if the write may still be sent on, or get another revision.
-            if !turn.base.storage.store.owns_all(write) || !self.extension.is_in_last_era(turn.replica) {
+            if intake == Intake::SilentUntilCommit {
                 ack_level = match copies < turn.replica.quorums().quorum() {
                     true => AckLevel::Commit { copies },
                     false => AckLevel::Copies { copies, progress: false },
@@ -186,6 +210,18 @@ impl Writes {
         self.extension.truncated(after);
         self.acknowledgements.answer_truncated(after, effects);
     }
+}
+
+/// Refuses a write whose new deadlines would not fit into the history for watches.
+#[inline]
+fn check_renewals(store: &Store, write: &Write<'_>) -> Result<(), Refusal> {
+    if store.renews_too_much(write) {
+        return Err(Refusal::BadRequest(format!(
+            "one write can change the deadlines of at most {} MiB of keys and values: change fewer at once",
+            History::ENTRY_BYTES_MAX >> 20
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses a write that no node would take.

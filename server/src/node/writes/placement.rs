@@ -1,16 +1,99 @@
-//! What a region refuses on the keys that it shares with others.
+//! What shards and regions mean for a write that the leader is about to append.
+//!
+//! The store knows only the applied steps of its shard or region, but a new write comes after all steps in the log.
+//! So the leader notes the steps that matter. The store checks the slot again when it applies the write (R33).
 
-use quorate_protocol::extension::Write;
-use quorate_protocol::region::Stage;
+use quorate_protocol::extension::{Payload, Write};
+use quorate_protocol::region::{self, Stage};
 use quorate_protocol::response::Refusal;
-use quorate_protocol::shard;
+use quorate_protocol::{Index, shard};
 
+use super::ack_level::AckLevel;
+use super::check_renewals;
+use crate::mutant::{Mutant, is_on};
+use crate::node::base::Turn;
 use crate::store::mutation::is_blind;
-use crate::store::{Region, Store};
+use crate::store::{Region, Shard, Store};
+
+/// The last steps in this leader's log that change what becomes of later writes; 0 if there is no such step.
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    /// The last entry that may change the shard's slots, and the offset of its revisions.
+    new_era: Index,
+    /// The last entry after which a region may refuse more writes.
+    new_stage: Index,
+}
+
+/// How a write is taken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Intake {
+    AsAsked,
+    /// The write may still be sent on, or get another revision. So its client hears nothing before the commit.
+    SilentUntilCommit,
+}
+
+impl Placement {
+    /// Refuses a write, or says how to take it.
+    #[inline]
+    pub(super) fn check(
+        &self,
+        turn: &Turn<'_>,
+        write: &Write<'_>,
+        ack_level: AckLevel,
+    ) -> Result<Intake, Refusal> {
+        let (store, applied) = (&turn.base.storage.store, turn.replica.applied());
+        if store.shard().is_none() && store.region().is_none() && self.new_era.max(self.new_stage) <= applied
+        {
+            return Ok(Intake::AsAsked);
+        }
+        self.check_keys(store, applied, write, ack_level)
+    }
+
+    /// This stands apart, so that the code of a write stays small in a plain cluster.
+    #[inline(never)]
+    fn check_keys(
+        &self,
+        store: &Store,
+        applied: Index,
+        write: &Write<'_>,
+        ack_level: AckLevel,
+    ) -> Result<Intake, Refusal> {
+        if self.new_stage > applied {
+            return Err(Refusal::NotReady("it is joining or leaving its regions: try again".into()));
+        }
+        if let Some(own) = store.region() {
+            check_shared(store, own, write)?;
+        }
+        if store.shard().is_some_and(Shard::is_divided) && is_across_slots(write) {
+            // A write that is also too large gets the same refusal as in a cluster without shards.
+            return check_renewals(store, write).and(Err(shard::across_slots()));
+        }
+        // A write for another shard is appended, too. Its session then remembers that it was sent on, so a late
+        // copy is not executed if the slot comes back (R33).
+        if is_on(Mutant::WriteCheckedOnlyOnArrival) && !store.owns_all(write) {
+            return Err(shard::moved());
+        }
+        Ok(match ack_level {
+            AckLevel::Copies { .. } if self.new_era > applied || !store.owns_all(write) => {
+                Intake::SilentUntilCommit
+            }
+            _ => Intake::AsAsked,
+        })
+    }
+
+    /// Notes that the log has this entry.
+    pub(super) fn note(&mut self, index: Index, payload: &Payload<'_>) {
+        match payload {
+            Payload::Shard(step) if begins_era(step) => self.new_era = index,
+            Payload::Region { step, .. } if refuses_more(step) => self.new_stage = index,
+            _ => {}
+        }
+    }
+}
 
 /// Refuses a write to shared keys that cannot be merged, or that the region cannot take now.
 #[cold]
-pub(super) fn check(store: &Store, own: &Region, write: &Write<'_>) -> Result<(), Refusal> {
+fn check_shared(store: &Store, own: &Region, write: &Write<'_>) -> Result<(), Refusal> {
     let mut shared = write.steps().filter(|step| own.shares(step.key)).peekable();
     shared.peek().map(|step| serving_region(store, step.key)).transpose()?;
     // A condition on a local key is decided in this region alone.
@@ -50,4 +133,13 @@ pub(crate) fn serving_region<'a>(store: &'a Store, key: &[u8]) -> Result<&'a Reg
 pub(crate) fn is_across_slots(write: &Write<'_>) -> bool {
     let mut slots = write.steps().filter_map(|step| shard::slot_of(step.key));
     write.steps().len() > 1 && slots.next().is_some_and(|first| slots.any(|slot| slot != first))
+}
+
+fn refuses_more(step: &region::Step) -> bool {
+    matches!(step, region::Step::Join { .. } | region::Step::Close)
+}
+
+fn begins_era(step: &shard::Step) -> bool {
+    use shard::Step::{Join, Release, Resume, Take};
+    matches!(step, Join { .. } | Release { .. } | Take(_) | Resume { .. })
 }
