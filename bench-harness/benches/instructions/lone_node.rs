@@ -53,7 +53,7 @@ impl LoneNode {
     /// Takes this many writes in one turn, and answers them.
     pub(crate) fn write(&mut self, request: &Request<'_>, count: u64) {
         for _ in 0..count {
-            let event = Event::Request { client: 1, request: black_box(request).clone() };
+            let event = Event::Request { client: 1, request: black_box(request).clone().into() };
             self.node.handle(Time::ZERO, event, &mut self.world);
         }
         self.finish();

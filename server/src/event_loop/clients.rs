@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
-use quorate_protocol::request::Request;
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{MessageError, frame, limits, parse, parse_prefix};
+use quorate_protocol::{MessageError, frame, limits, parse_prefix};
 use quorate_tls::TlsError;
 
 use super::EventLoop;
@@ -15,7 +14,7 @@ use super::effects::ClientLink;
 use crate::net::guard::{Permit, Port};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::{OUTPUT_BYTES_SOFT, STRANGER_IN_FLIGHT_MAX, tls};
-use crate::node::{ClientId, Credentials, Event};
+use crate::node::{ClientId, Credentials, Event, Request};
 use crate::replica::Time;
 
 /// The largest number of requests that the node takes from one connection in one turn (iteration) of the
@@ -191,24 +190,18 @@ fn request(
     link: &ClientLink,
     body: &[u8],
 ) -> Result<(), String> {
-    match parse::<Request<'_>>(body) {
+    match Request::parse(body) {
         Ok(request) => {
             link.in_flight.received(&request);
             event_loop.handle(now, Event::Request { client, request });
         }
-        Err(MessageError::Unknown) => match parse(body) {
-            Ok(request) => {
-                link.in_flight.received_extension(&request);
-                event_loop.handle(now, Event::Extension { client, request });
-            }
-            Err(_) => {
-                let why = "it does not know this operation, or a value in the request is out of range";
-                let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
-                let outcome = Outcome::Refused(Refusal::Unsupported(why.into()));
-                link.stream.push(|out| frame::encode(&Response { id, outcome }, out));
-                link.stream.flush(now);
-            }
-        },
+        Err(MessageError::Unknown) => {
+            let why = "it does not know this operation, or a value in the request is out of range";
+            let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
+            let outcome = Outcome::Refused(Refusal::Unsupported(why.into()));
+            link.stream.push(|out| frame::encode(&Response { id, outcome }, out));
+            link.stream.flush(now);
+        }
         Err(error) => return Err(error.to_string()),
     }
     Ok(())

@@ -6,8 +6,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use event_listener::Event as Signal;
-use quorate_protocol::extension;
-use quorate_protocol::request::{Operation, Request};
+
+use crate::node::{Operation, Request};
 
 #[derive(Default)]
 pub(super) struct InFlight {
@@ -27,16 +27,6 @@ impl InFlight {
             _ => {}
         }
         self.count.set(self.count.get() + 1);
-    }
-
-    /// Like [`received`](Self::received).
-    pub(super) fn received_extension(&self, request: &extension::Request<'_>) {
-        match request.operation {
-            extension::Operation::Watch { .. } | extension::Operation::WatchShard { .. } => {
-                self.begin_watch(request.id)
-            }
-            _ => self.count.set(self.count.get() + 1),
-        }
     }
 
     /// Call this at the last answer to a request.

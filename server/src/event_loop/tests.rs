@@ -90,7 +90,7 @@ fn turn_until(event_loop: &EventLoop, is_done: impl Fn(&IoEffects) -> bool) {
 fn write(event_loop: &EventLoop, write: Write<'_>) {
     let operation = Operation::Write { options: WriteOptions::default(), write };
     let request = Request { id: 1, deadline_ms: 60_000, operation };
-    event_loop.handle(event_loop.now(), Event::Request { client: 1, request });
+    event_loop.handle(event_loop.now(), Event::Request { client: 1, request: request.into() });
 }
 
 #[test]

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate_protocol::peer::{PeerMessage, Postscript};
-use quorate_protocol::request::Request;
-use quorate_protocol::{Member, MessageError, NodeId, extension};
+use quorate_protocol::{Member, MessageError, NodeId};
 use thiserror::Error;
 
 use super::effects::ClientId;
+use super::operation::Request;
 use super::transfer_worker::TransferEvent;
 use crate::checkpoint::{CheckpointError, CheckpointEvent};
 use crate::directory::DirectoryError;
@@ -25,13 +25,6 @@ pub enum Event<'a> {
         client: ClientId,
         /// The request.
         request: Request<'a>,
-    },
-    /// A client has sent a request that was added after release 0.1.1.
-    Extension {
-        /// The client's connection.
-        client: ClientId,
-        /// The request.
-        request: extension::Request<'a>,
     },
     /// This node has connected to another replica, and can now send to it. The value is the member that the
     /// replica claims to be.

@@ -15,8 +15,7 @@ use crate::replica::Time;
 pub(super) fn handle(base: &mut Base, now: Time, event: Event<'_>, effects: &mut impl Effects) {
     match event {
         Event::Tick if base.is_sweep_due(now) => base.sweep(now, base.members.formation.nodes(), false),
-        Event::Request { client, request } => take(base, now, client, &request.into(), effects),
-        Event::Extension { client, request } => take(base, now, client, &request.into(), effects),
+        Event::Request { client, request } => take(base, now, client, &request, effects),
         Event::Log(event) => _ = base.log_event(event),
         _ => {}
     }

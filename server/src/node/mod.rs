@@ -66,6 +66,8 @@ pub(crate) use members::{LinkFault, LinkState};
 pub use metrics::Calls;
 pub(crate) use metrics::{CallFigures, CallGroup};
 pub(crate) use moves::ShardFigures;
+pub(crate) use operation::Operation;
+pub use operation::Request;
 pub(crate) use running::Backlog;
 pub use settings::NodeSettings;
 pub(crate) use storage::{Evidence, can_be_repaired, members_at, must_have_log, must_reach_checkpoint};

@@ -3,11 +3,11 @@
 use quorate_protocol::extension::{self, Keys, Write};
 use quorate_protocol::request::{self, Consistency, Range, Token, WriteOptions};
 use quorate_protocol::shard::{self, Slots};
-use quorate_protocol::{ConfigurationChange, NodeId, SessionId, region, user};
+use quorate_protocol::{ConfigurationChange, MessageError, NodeId, SessionId, parse, region, user};
 
 /// What a client asks for. [`request::Operation`] and [`extension::Operation`] explain the variants.
 #[derive(Clone, Debug)]
-pub(super) enum Operation<'a> {
+pub(crate) enum Operation<'a> {
     Read {
         consistency: Consistency,
         query: Query<'a>,
@@ -65,7 +65,7 @@ impl Operation<'_> {
 
 /// What a read asks for.
 #[derive(Clone, Debug)]
-pub(super) enum Query<'a> {
+pub(crate) enum Query<'a> {
     Key(&'a [u8]),
     /// A shared key with its stamp.
     Version(Box<[u8]>),
@@ -79,20 +79,36 @@ pub(super) enum Query<'a> {
 
 /// Which keys of a range are on a page, and whether it has their values.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Paging {
+pub(crate) struct Paging {
     pub(super) items_max: u32,
     pub(super) reverse: bool,
     pub(super) values: bool,
 }
 
-/// One request.
-pub(super) struct Request<'a> {
-    pub(super) id: u64,
+/// A request of a client.
+#[derive(Debug)]
+pub struct Request<'a> {
+    pub(crate) id: u64,
     /// 0 stands for no deadline.
     pub(super) deadline_ms: u32,
     /// Whether the request came as an [`extension`], so that its result has to be one, too.
     pub(super) is_extension: bool,
-    pub(super) operation: Operation<'a>,
+    pub(crate) operation: Operation<'a>,
+}
+
+impl<'a> Request<'a> {
+    /// Reads the body of a frame. After [`MessageError::Unknown`] the connection can go on, as a client of a later
+    /// release may have sent the request.
+    #[inline]
+    pub fn parse(body: &'a [u8]) -> Result<Self, MessageError> {
+        match parse::<request::Request<'_>>(body) {
+            Ok(request) => Ok(request.into()),
+            Err(MessageError::Unknown) => {
+                parse::<extension::Request<'_>>(body).map(Self::from).map_err(|_| MessageError::Unknown)
+            }
+            Err(error) => Err(error),
+        }
+    }
 }
 
 impl<'a> From<request::Request<'a>> for Request<'a> {

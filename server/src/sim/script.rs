@@ -343,7 +343,7 @@ impl Clients {
             random_write(random, last, |write| {
                 let operation = Operation::Write { options: WriteOptions::default(), write };
                 let request = Request { id, deadline_ms: 0, operation };
-                node.handle(Event::Request { client: 1, request })
+                node.handle(Event::Request { client: 1, request: request.into() })
             })?;
         }
         Ok(())

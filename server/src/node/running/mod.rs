@@ -114,8 +114,7 @@ impl Running {
     ) {
         match event {
             Event::Tick => self.tick(base, now, effects),
-            Event::Request { client, request } => self.request(base, now, client, &request.into(), effects),
-            Event::Extension { client, request } => self.request(base, now, client, &request.into(), effects),
+            Event::Request { client, request } => self.request(base, now, client, &request, effects),
             Event::Connected(member) => self.step(base, now, Input::Connected(member)),
             Event::Disconnected(node) => self.step(base, now, Input::Disconnected(node)),
             Event::Accepted(_) | Event::Closed(_) => {}

@@ -306,7 +306,7 @@ fn elect_with_write(world: &mut World) -> u8 {
                 let is_elected = node.replica().is_some_and(Replica::is_leader);
                 if is_elected {
                     let request = Request { id: 1, deadline_ms: 1000, operation: set("a", "1") };
-                    node.handle(now, Event::Request { client: 1, request }, effects);
+                    node.handle(now, Event::Request { client: 1, request: request.into() }, effects);
                 }
                 world.finish(id);
                 if is_elected {

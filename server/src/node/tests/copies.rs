@@ -192,7 +192,7 @@ fn a_write_at_all_copies_does_not_wait_for_a_member_that_is_removed_meanwhile() 
     world.isolate(away);
     for (id, operation) in (1..).zip([at_all(), progress()]) {
         let request = Request { id, deadline_ms: 100_000, operation };
-        world.event(leader, Event::Request { client: 1, request });
+        world.event(leader, Event::Request { client: 1, request: request.into() });
     }
     world.settle();
     assert!(world.answers(leader).iter().all(|answer| !answer.outcome().is_last()), "one copy is missing");
@@ -330,7 +330,7 @@ fn without_a_deadline_the_wait_for_a_replica_that_stays_away_ends_nevertheless()
     let mut world = World::formed(3, 2);
     world.isolate(3);
     let request = Request { id: 1, deadline_ms: 0, operation: progress() };
-    world.event(1, Event::Request { client: 1, request });
+    world.event(1, Event::Request { client: 1, request: request.into() });
     world.settle();
     assert!(all_told(&mut world, 1).iter().all(|(how, ..)| *how == "progress"));
     for _ in 0..59 {
@@ -351,7 +351,7 @@ fn a_leader_that_is_deposed_says_what_it_knew_of_what_is_committed() {
     world.isolate(away);
     for (id, operation) in (1..).zip([at_all(), progress()]) {
         let request = Request { id, deadline_ms: 100_000, operation };
-        world.event(leader, Event::Request { client: 1, request });
+        world.event(leader, Event::Request { client: 1, request: request.into() });
     }
     world.settle();
     world.answers(leader);
@@ -373,7 +373,7 @@ fn a_leader_that_is_deposed_calls_unknown_what_is_cut_and_written_what_another_c
         let (mut world, leader) = World::elected(3, 2);
         for (id, operation) in (1..).zip([at(1), at_all(), progress()]) {
             let request = Request { id, deadline_ms: 100_000, operation };
-            world.event(leader, Event::Request { client: 1, request });
+            world.event(leader, Event::Request { client: 1, request: request.into() });
         }
         let others: Vec<_> = world.ids().filter(|id| *id != leader).collect();
         let index = world.machine(leader).node.replica().unwrap().last();
@@ -430,7 +430,7 @@ fn writes_that_wait_for_other_counts_are_bounded_and_those_of_clients_that_left_
     for id in 0..16 << 10 {
         let machine = world.machine(1);
         let request = Request { id, deadline_ms: 0, operation: at_all() };
-        machine.handle(now, Event::Request { client: 1, request });
+        machine.handle(now, Event::Request { client: 1, request: request.into() });
     }
     world.finish(1);
     world.settle();

@@ -9,7 +9,10 @@ fn at_all_copies(operation: Operation<'static>) -> Operation<'static> {
 }
 
 fn wait_patiently(world: &mut World, node: u8, id: u64, operation: Operation<'_>) {
-    world.event(node, Event::Request { client: 1, request: Request { id, deadline_ms: 100_000, operation } });
+    world.event(
+        node,
+        Event::Request { client: 1, request: Request { id, deadline_ms: 100_000, operation }.into() },
+    );
 }
 
 /// Lets time pass until an isolated leader steps down.

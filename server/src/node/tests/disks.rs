@@ -106,7 +106,7 @@ fn a_node_that_has_failed_answers_no_read_that_comes_before_it_has_ended() {
     let now = world.now;
     let machine = world.machine(2);
     let request = Request { id: 1, deadline_ms: 0, operation: get(session, "a") };
-    machine.handle(now, Event::Request { client: 1, request });
+    machine.handle(now, Event::Request { client: 1, request: request.into() });
     let Some(Effect::Respond { client, message }) = machine.effects.take().pop() else { panic!("no answer") };
     assert_eq!(Answer { client, bytes: message }.refusal(), Refusal::Stopping);
     assert_eq!(machine.node.introduction().stored, None);

@@ -112,7 +112,7 @@ fn reads_that_are_refused_after_their_search_count_towards_the_work_of_a_turn() 
     for id in 0..100 {
         let operation = Operation::Scan { consistency: Consistency::Linearizable, range, items_max: 10_000 };
         let request = Request { id, deadline_ms: 1000, operation };
-        world.machine(1).handle(now, Event::Request { client: 1, request });
+        world.machine(1).handle(now, Event::Request { client: 1, request: request.into() });
     }
     world.finish(1);
     assert!(world.machine(1).answers.len() < 50);

@@ -103,7 +103,7 @@ fn without_a_successor_a_refusal_waits_for_a_bounded_time() {
     world.isolate(other);
     lose(&mut world, leader, LinkFault::NotListening);
     let hurried = Request { id: 1, deadline_ms: 40, operation: set("a", "1") };
-    world.event(follower, Event::Request { client: 1, request: hurried });
+    world.event(follower, Event::Request { client: 1, request: hurried.into() });
     world.request(follower, 1, 2, set("a", "2"));
     assert_eq!(named(&mut world, follower), []);
     world.advance(Duration::from_millis(20));

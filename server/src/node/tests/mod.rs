@@ -433,13 +433,16 @@ impl World {
     }
 
     fn request(&mut self, node: u8, client: ClientId, id: u64, operation: Operation<'_>) {
-        self.event(node, Event::Request { client, request: Request { id, deadline_ms: 1000, operation } });
+        self.event(
+            node,
+            Event::Request { client, request: Request { id, deadline_ms: 1000, operation }.into() },
+        );
     }
 
     fn request_extension(&mut self, node: u8, client: ClientId, operation: extension::Operation<'_>) {
         let mut request = extension::Request::new(operation);
         (request.id, request.deadline_ms) = (1, 1000);
-        self.event(node, Event::Extension { client, request });
+        self.event(node, Event::Request { client, request: request.into() });
     }
 
     /// Like [`ask`](Self::ask).

@@ -178,7 +178,7 @@ fn a_removed_node_sends_its_watches_and_reads_to_other_nodes() {
     let seen = |index| get(Consistency::Session(Token { term, index }), "a");
     for (id, operation) in [(1, watch()), (2, seen(index + 1000))] {
         let request = Request { id, deadline_ms: u32::MAX, operation };
-        world.event(removed, Event::Request { client: 7, request });
+        world.event(removed, Event::Request { client: 7, request: request.into() });
     }
     members(&configure(&mut world, leader, ConfigurationChange::Remove { node: node_id(removed) }));
     wait(&mut world);

@@ -29,7 +29,7 @@ fn request_together(world: &mut World, node: u8, operations: impl IntoIterator<I
     let machine = world.machine(node);
     for (id, operation) in (1..).zip(operations) {
         let request = Request { id, deadline_ms: 1000, operation };
-        machine.handle(now, Event::Request { client: 1, request });
+        machine.handle(now, Event::Request { client: 1, request: request.into() });
     }
     world.finish(node);
 }

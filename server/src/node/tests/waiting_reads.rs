@@ -13,7 +13,7 @@ fn behind() -> (World, Consistency) {
 
 fn ask_patiently(world: &mut World, client: ClientId, id: u64, consistency: Consistency) {
     let request = Request { id, deadline_ms: u32::MAX, operation: get(consistency, "a") };
-    world.event(3, Event::Request { client, request });
+    world.event(3, Event::Request { client, request: request.into() });
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_turn_answers_few_large_reads_and_the_next_ones_the_others() {
         let machine = world.machine(1);
         for client in 1..=50 {
             let request = Request { id: 1, deadline_ms: 0, operation: get(consistency, "a") };
-            machine.handle(now, Event::Request { client, request });
+            machine.handle(now, Event::Request { client, request: request.into() });
         }
         let (mut turns, mut clients) = (Vec::new(), BTreeSet::new());
         while turns.is_empty() || world.machine(1).node.has_more_to_do() {

@@ -171,7 +171,7 @@ fn a_watch_that_wants_to_go_on_behind_what_is_not_applied_waits_until_its_deadli
     world.advance(Duration::from_millis(1000));
     assert_eq!(end(&mut world, 2, 70), Refusal::Behind { applied: 1 });
     let request = Request { id: 72, deadline_ms: 0, operation: watch(Some(Token { term: 1, index: 3 })) };
-    world.event(2, Event::Request { client: 7, request });
+    world.event(2, Event::Request { client: 7, request: request.into() });
     for value in ["1", "2", "3"] {
         world.advance(Duration::from_secs(100));
         world.settle();
@@ -401,7 +401,7 @@ fn a_watch_behind_a_checkpoint_that_was_installed_is_told_that_its_history_is_lo
     assert_eq!(seen(&mut world, 3, 70).0.unwrap().index, applied);
     let last = world.machine(1).node.replica().unwrap().applied();
     let request = Request { id: 71, deadline_ms: 0, operation: watch(Some(Token { term: 1, index: last })) };
-    world.event(3, Event::Request { client: 7, request });
+    world.event(3, Event::Request { client: 7, request: request.into() });
     catch_up(&mut world);
     let answers = world.answers(3);
     let checkpoint = world.status(3).status().checkpoint;

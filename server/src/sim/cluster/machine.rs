@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::peer::POSTSCRIPT_VERSION;
-use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, REPLICA_VERSION, Term, parse};
+use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, REPLICA_VERSION, Term};
 
 use super::clocks::WallClock;
 use super::directories::Unused;
@@ -21,7 +21,7 @@ use super::schedule::{LifeNumber, MICROSECOND, MILLISECOND, Moment, Place};
 use crate::checkpoint::CheckpointEvent;
 use crate::disk::simulated::{Call, Failure, Fault, Kept, Room, SimDisk};
 use crate::log::{LogCommand, LogEvent};
-use crate::node::{ClientId, Event, NodeError, RecoveryError, TransferEvent};
+use crate::node::{ClientId, Event, NodeError, RecoveryError, Request, TransferEvent};
 use crate::replica::{LogRead, Promise, ReadFor, Replica, Time};
 use crate::sim::Random;
 use crate::sim::effects::{Effect, Stored};
@@ -534,10 +534,9 @@ impl Life {
             Arrived::Message { from, ref message } => {
                 Event::message(from, message).expect("what a node sends can be read")
             }
-            Arrived::Request { client, ref message } => match parse(message) {
-                Ok(request) => Event::Request { client, request },
-                Err(_) => Event::Extension { client, request: parse(message).expect("a client sent it") },
-            },
+            Arrived::Request { client, ref message } => {
+                Event::Request { client, request: Request::parse(message).expect("a client sent it") }
+            }
             Arrived::ClientClosed(client) => Event::ClientClosed(client),
             Arrived::Log(event) => Event::Log(event),
             Arrived::LogRead { to, read } => Event::LogRead { to, read },

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_protocol::entry::Entry;
-use quorate_protocol::{Durability, Incarnation, Index, Leadership, Member, Quorums, REPLICA_VERSION, parse};
+use quorate_protocol::{Durability, Incarnation, Index, Leadership, Member, Quorums, REPLICA_VERSION};
 
 use super::seed::{MILLISECOND, Moment, any, below, instant, now, wall_clock};
 use super::{Cluster, Notice, Plan, Scenario, World};
@@ -12,7 +12,7 @@ use crate::checkpoint::CheckpointEvent;
 use crate::directory::DirectorySettings;
 use crate::disk::simulated::{Kept, SimDisk};
 use crate::log::{LogCommand, LogSettings, SEGMENT_BYTES_MIN};
-use crate::node::{ClientId, Event, NodeSettings, TransferEvent};
+use crate::node::{ClientId, Event, NodeSettings, Request, TransferEvent};
 use crate::sim::effects::Effect;
 use crate::sim::node::node_id;
 use crate::sim::process::{self, Process};
@@ -241,12 +241,9 @@ impl<S: Scenario> World<S> {
             match arrived {
                 Arrived::Event(event) => process.handle(time, event),
                 Arrived::Message(from, bytes) => process.handle(time, Event::message(from, &bytes).unwrap()),
-                Arrived::Request(client, bytes) => match parse(&bytes) {
-                    Ok(request) => process.handle(time, Event::Request { client, request }),
-                    Err(_) => {
-                        process.handle(time, Event::Extension { client, request: parse(&bytes).unwrap() })
-                    }
-                },
+                Arrived::Request(client, bytes) => {
+                    process.handle(time, Event::Request { client, request: Request::parse(&bytes).unwrap() })
+                }
             }
         }
         process.finish_turn(time).unwrap();
