@@ -44,8 +44,13 @@ impl Requester {
     }
 
     pub(super) fn tell(&self, outcome: Outcome<'_>, effects: &mut impl Effects) {
+        self.tell_about(None, outcome, effects);
+    }
+
+    /// Sends an answer about the log entry with this index, which the line about a slow request needs.
+    pub(super) fn tell_about(&self, entry: Option<Index>, outcome: Outcome<'_>, effects: &mut impl Effects) {
         if let Some(calls) = effects.calls() {
-            calls.answered(&self.call, &outcome);
+            calls.answered(&self.call, entry, &outcome);
         }
         effects.respond(self.client, &Response { id: self.request, outcome });
     }
@@ -66,28 +71,38 @@ impl Requester {
                     effects,
                 );
             }
-            outcome => {
-                if let Some(calls) = effects.calls() {
-                    calls.answered_extension(&self.call, &outcome);
-                }
-                effects.respond_extension(self.client, &extension::Response::new(self.request, outcome));
-            }
+            outcome => self.tell_extension(None, outcome, effects),
         }
+    }
+
+    fn tell_extension(
+        &self,
+        entry: Option<Index>,
+        outcome: extension::Outcome<'_>,
+        effects: &mut impl Effects,
+    ) {
+        if let Some(calls) = effects.calls() {
+            calls.answered_extension(&self.call, entry, &outcome);
+        }
+        effects.respond_extension(self.client, &extension::Response::new(self.request, outcome));
     }
 
     /// Tells the client that its write is committed. `found` is the value on which a condition has failed.
     #[inline]
     pub(super) fn tell_written(
         &self,
+        entry: Index,
         (receipt, result): (Receipt, WriteResult),
         found: Option<&[u8]>,
         effects: &mut impl Effects,
     ) {
         match result.released() {
-            _ if self.is_extension => {
-                self.tell_result(extension::Outcome::Written { receipt, result, found }, effects)
-            }
-            Some(result) => self.tell(Outcome::Written { receipt, result }, effects),
+            _ if self.is_extension => self.tell_extension(
+                Some(entry),
+                extension::Outcome::Written { receipt, result, found },
+                effects,
+            ),
+            Some(result) => self.tell_about(Some(entry), Outcome::Written { receipt, result }, effects),
             // This is the result of another write with the same number, and by chance the same checksum.
             None => self.refuse(SessionError::SequenceReused.into(), effects),
         }

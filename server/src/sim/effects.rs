@@ -16,7 +16,7 @@ use crate::checkpoint::{Block, BlockPace, CheckpointHeader};
 use crate::directory::{self, DirectoryError, Identity, VoteFile};
 use crate::disk::simulated::SimDisk;
 use crate::log::LogCommand;
-use crate::node::{ClientId, Effects, TransferCommand};
+use crate::node::{Calls, ClientId, Effects, TransferCommand};
 use crate::replica::{Membership, Promise, ReadFor};
 use crate::store::{EndedSnapshot, Store};
 
@@ -97,6 +97,8 @@ pub(crate) struct Recorder {
     pub(crate) snapshots_discarded: usize,
     /// What the wall clock shows. It stands still unless the test sets it.
     pub(crate) wall_clock: Timestamp,
+    /// Answers are counted only if a test sets this.
+    pub(crate) calls: Option<Calls>,
 }
 
 impl Recorder {
@@ -113,6 +115,7 @@ impl Recorder {
             looks_for_room: Cell::new(0),
             snapshots_discarded: 0,
             wall_clock: 1_000_000_000_000,
+            calls: None,
         }
     }
 
@@ -158,6 +161,10 @@ impl Effects for Recorder {
 
     fn wall_clock(&self) -> Timestamp {
         self.wall_clock
+    }
+
+    fn calls(&mut self) -> Option<&mut Calls> {
+        self.calls.as_mut()
     }
 
     fn has_room(&self, client: ClientId) -> bool {

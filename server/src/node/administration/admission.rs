@@ -78,7 +78,9 @@ impl Admissions {
             let knows = turn.replica.follower(its.node).is_some_and(|progress| progress.applied >= its.index);
             knows || !turn.goes_on_leading() || its.requester.is_overdue(turn.now)
         };
-        self.0.extract_if(.., is_due).for_each(|its| its.requester.tell_written(its.outcome, None, effects));
+        self.0
+            .extract_if(.., is_due)
+            .for_each(|its| its.requester.tell_written(its.outcome.0.index, its.outcome, None, effects));
     }
 
     pub(crate) fn forget(&mut self, client: ClientId) {

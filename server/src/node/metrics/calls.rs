@@ -117,40 +117,43 @@ impl Calls {
         }
     }
 
-    /// Records an answer. Only the last answer to a request counts.
-    pub(crate) fn answered(&mut self, call: &Call, outcome: &Outcome<'_>) {
-        let entry = match outcome {
-            Outcome::Written { receipt, .. } | Outcome::Stored { receipt } => Some(receipt.index),
-            Outcome::Unknown { index, .. } => Some(*index),
+    /// Records an answer. Only the last answer to a request counts. `entry` is the index of the request's log entry.
+    /// A receipt does not tell it, as a shard adds an offset there.
+    pub(crate) fn answered(&mut self, call: &Call, mut entry: Option<Index>, outcome: &Outcome<'_>) {
+        match outcome {
+            Outcome::Unknown { index, .. } => entry = Some(*index),
             Outcome::Refused(refusal) => {
                 self.figures.moved += u64::from(refusal.is_moved());
                 self.figures.across_slots += u64::from(refusal.is_across_slots());
-                None
             }
-            _ => None,
-        };
+            _ => {}
+        }
         if outcome.is_last() {
             self.record(call, Ending::of(outcome), !matches!(outcome, Outcome::Refused(_)), entry);
         }
     }
 
     /// Like [`answered`](Self::answered), for the result of an extension.
-    pub(crate) fn answered_extension(&mut self, call: &Call, outcome: &extension::Outcome<'_>) {
+    pub(crate) fn answered_extension(
+        &mut self,
+        call: &Call,
+        entry: Option<Index>,
+        outcome: &extension::Outcome<'_>,
+    ) {
         use extension::WriteResult::{Applied, ConditionFailed, Counted};
-        let (ending, entry) = match outcome {
-            extension::Outcome::Written { receipt, result, .. } => match result {
-                Applied { .. } | Counted(_) => (Ending::Ok, Some(receipt.index)),
-                ConditionFailed { .. } => (Ending::ConditionFailed, Some(receipt.index)),
-                _ => (Ending::Refused, Some(receipt.index)),
+        let ending = match outcome {
+            extension::Outcome::Written { result, .. } => match result {
+                Applied { .. } | Counted(_) => Ending::Ok,
+                ConditionFailed { .. } => Ending::ConditionFailed,
+                _ => Ending::Refused,
             },
-            _ => (Ending::Ok, None),
+            _ => Ending::Ok,
         };
         if outcome.is_last() {
             self.record(call, ending, true, entry);
         }
     }
 
-    /// `entry` is the index of a write in the log.
     #[inline]
     fn record(&mut self, call: &Call, ending: Ending, was_tried: bool, entry: Option<Index>) {
         self.figures.answers[call.kind.group() as usize][ending as usize] += 1;
@@ -245,10 +248,10 @@ mod tests {
     fn each_answer_is_counted_by_its_outcome_and_only_calls_that_were_tried_are_measured() {
         let mut calls = Calls::new(Time::ZERO);
         calls.begin_event(ms(30));
-        calls.answered(&write(ms(10)), &Outcome::Unknown { index: 1, copies: 1 });
-        calls.answered(&write(ms(20)), &Outcome::Refused(Refusal::Stopping));
-        calls.answered(&read(Consistency::Local), &Outcome::Refused(Refusal::TokenLost));
-        calls.answered(&read(Consistency::Linearizable), &Outcome::Pong);
+        calls.answered(&write(ms(10)), None, &Outcome::Unknown { index: 1, copies: 1 });
+        calls.answered(&write(ms(20)), None, &Outcome::Refused(Refusal::Stopping));
+        calls.answered(&read(Consistency::Local), None, &Outcome::Refused(Refusal::TokenLost));
+        calls.answered(&read(Consistency::Linearizable), None, &Outcome::Pong);
         let figures = calls.figures();
         let counted = |group| figures.by_outcome(group).filter(|(_, count)| *count > 0).collect::<Vec<_>>();
         assert_eq!(counted(CallGroup::Writes), [("unknown", 1), ("stopping", 1)]);

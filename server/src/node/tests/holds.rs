@@ -152,3 +152,35 @@ fn a_cluster_becomes_a_shard_only_once_all_members_know_shards() {
     assert_eq!(world.machine(1).node.replica_version_min(), SHARDS_VERSION, "before the entry is committed");
     assert_eq!(state(&world.only_answer(1)).owned, Slots::all());
 }
+
+/// The lines that this thread logs during `work`.
+fn logged(work: impl FnOnce()) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    // With only one subscriber, `tracing` switches a line off for all threads if another test reaches it first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
+    tracing::subscriber::with_default(
+        tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish(),
+        work,
+    );
+    std::fs::read_to_string(file).unwrap()
+}
+
+#[test]
+fn the_line_of_a_slow_write_has_its_times_after_a_move_has_raised_the_revisions() {
+    let mut world = World::formed(3, 2);
+    step(&mut world, join(false));
+    let (id, secret, revision) = (MoveId { from: 2, number: 1 }, [7; 16], 1_000_000_u64);
+    step(&mut world, Step::Expect { id, slots: slots("a"), secret });
+    let mut seal = [0; 16];
+    blake3::Hasher::new().update(&secret).update(&revision.to_le_bytes()).finalize_xof().fill(&mut seal);
+    step(&mut world, Step::Take(shard::Ticket { id, revision, seal }));
+    assert!(world.ask(1, set("a", "1")).receipt().index > revision);
+
+    world.machine(1).effects.calls = Some(Calls::new(Duration::from_millis(10)));
+    world.request(1, 1, 1, set("a", "2"));
+    world.request(1, 2, 1, with_acks(Acks::All, set("a", "3")));
+    world.request_extension(1, 3, steps([put(b"a", Expiry::Never)]));
+    let lines = logged(|| pass(&mut world, 1));
+    let line = "slow write: answered after 50 ms; on this node's disk: after 50 ms; committed: after 50 ms";
+    assert_eq!(lines.matches(line).count(), 3, "{lines}");
+}

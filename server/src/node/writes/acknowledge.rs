@@ -262,9 +262,11 @@ impl Acknowledgements {
                 }
                 // The receipt of a new session has its id, which is an index and no revision.
                 Ok((receipt, result)) if self.eras.is_some() && entry.any_write().is_some() => {
-                    requester.tell_written((self.public(receipt), result), found, effects)
+                    requester.tell_written(receipt.index, (self.public(receipt), result), found, effects)
                 }
-                Ok(written) => requester.tell_written(written, found, effects),
+                Ok((receipt, result)) => {
+                    requester.tell_written(receipt.index, (receipt, result), found, effects)
+                }
                 Err(refusal) => requester.refuse(refusal, effects),
             }
         } else if !self.tracked.is_empty() && self.tracked.contains_key(&entry.index) {
@@ -374,11 +376,12 @@ impl Acknowledgements {
             let update = write.next_update(!learns || is_on_all);
             let is_committed = write.result.is_some();
             let receipt = self.public(self.receipt(replica, write.place, write.holders, is_committed));
+            let (requester, (_, entry)) = (&write.requester, write.place);
             match update {
                 AckUpdate::Nothing => {}
-                AckUpdate::Progress => write.requester.tell(Outcome::Progress { receipt }, effects),
-                AckUpdate::Stored => write.requester.tell(Outcome::Stored { receipt }, effects),
-                AckUpdate::Written(result) => write.requester.tell_written((receipt, result), None, effects),
+                AckUpdate::Progress => requester.tell(Outcome::Progress { receipt }, effects),
+                AckUpdate::Stored => requester.tell_about(Some(entry), Outcome::Stored { receipt }, effects),
+                AckUpdate::Written(result) => requester.tell_written(entry, (receipt, result), None, effects),
             }
             if matches!(update, AckUpdate::Stored | AckUpdate::Written(_)) {
                 answered.push(*index);
@@ -490,7 +493,7 @@ impl Acknowledgements {
         match result {
             Some(result) => {
                 let receipt = self.public(self.receipt(replica, place, holders, true));
-                requester.tell_written((receipt, result), None, effects);
+                requester.tell_written(place.1, (receipt, result), None, effects);
             }
             None => requester.tell_unknown(index, holders.len() as u8, effects),
         }

@@ -106,7 +106,12 @@ impl Writes {
         if let Some(known) = self.known_in_session(turn, options, write) {
             let (receipt, result) = known?;
             let found = turn.base.storage.store.found(write, result);
-            requester.tell_written((self.acknowledgements.public(receipt), result), found, effects);
+            requester.tell_written(
+                receipt.index,
+                (self.acknowledgements.public(receipt), result),
+                found,
+                effects,
+            );
             return Ok(());
         }
         let changes_users = changes_users(write);
