@@ -1,7 +1,7 @@
 //! A replica of Quorate, a small replicated key-value store: one leader takes the writes, appends them to a
 //! log, and sends the log to every replica; a write is acknowledged when n of the m replicas hold it durably.
 //!
-//! docs/architecture.md explains how the modules work together. Numbers such as R8 are the rules in
+//! docs/internals/architecture.md explains how the modules work together. Numbers such as R8 are the rules in
 //! `docs/internals/rules.md`. The modules, from the inside out:
 //!
 //! - [`replica`]: every replication decision, as a pure state machine.

@@ -18,6 +18,16 @@
 //! - `certificate_warnings`: logs which clients have a certificate that expires soon.
 //! - `pulse`, `figures`: show other threads that the loop runs, and the state of the node.
 //!
+//! # Threads
+//!
+//! Other threads write the log, zero its next segment, write a checkpoint, read files for followers, and take the
+//! page faults of a large store while it is loaded. One answers HTTP, even if the loop hangs. The program adds one
+//! for log lines and one for signals. The loop waits for a disk only to store a small file, such as a vote, and no
+//! longer than `--disk-timeout-ms`.
+//!
+//! Three things do not belong on the path of a request: a timer of its own, a task on another thread, and a wait
+//! for a socket before a send was tried. Work for another thread is handed over once for a whole batch.
+//!
 //! # Invariants
 //!
 //! - No task awaits while it borrows the node or [`IoEffects`].

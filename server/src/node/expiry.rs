@@ -3,6 +3,9 @@
 //! Such an entry has the leader's time and some keys. Applying it removes those whose deadline is before that
 //! time. So it does no harm if a key is renewed meanwhile or named twice, and a key that is written all the time
 //! still expires.
+//!
+//! A time to live stays relative in a write, so that a repeated write has the same bytes. Each replica adds it to
+//! the time in the entry.
 
 use quorate_protocol::extension::{Keys, Payload, Timestamp};
 use quorate_protocol::response::Refusal;

@@ -7,7 +7,11 @@
 //! simulator runs the same code as production.
 //!
 //! A node is *forming* until all replicas have met, and *running* from then on. Only a running node has a
-//! replica. Each folder owns its state: `docs/architecture.md` lists them in the order of their imports.
+//! replica. Each part owns its state, and imports only the parts after it:
+//!
+//! - `running`, `forming`: the order of work. `running/waiting.rs` alone knows all kinds of requests that wait.
+//! - `reads`, `redirects`, `moves`, `regions`, `writes`, `expiry`, `administration`: the work that is under way.
+//! - `base`: what a forming node has, too. That is `access`, `members`, `storage` and `metrics`.
 //!
 //! # Invariants
 //!

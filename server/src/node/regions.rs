@@ -1,5 +1,13 @@
 //! A leader's part in sharing keys with other regions. The store applies the steps, and an exchange outside the
-//! cluster carries the pages. `docs/internals/regions.md` tells the whole story.
+//! cluster carries the pages. `docs/internals/architecture.md` has an outline.
+//!
+//! # Tombstones
+//!
+//! The last page of a run says up to where the sender has merged the receiver's changes. Once all others have
+//! confirmed a tombstone in this way, no older version can come from them, as late pages are refused. The leader
+//! then waits for the roster's time by its own timer, which a new leader begins again, and appends `Tidy`. That
+//! removes the tombstones, and raises the store's *floor* to their stamps. Only a client can still bring an older
+//! value. So a client's value at or below the floor is refused, unless the key has a value (R38).
 
 use quorate_protocol::extension::{self, Timestamp};
 use quorate_protocol::region::{

@@ -8,6 +8,10 @@
 //!
 //! A request that changes nothing and removes no node only waits until the configuration is committed. At
 //! n = m, a change cannot settle while a node is dead, and such a request is a step of replacing that node.
+//!
+//! `replica/configure.rs` decides whether a change may begin, `replica/membership.rs` knows the members at each
+//! index, and `replica/voting.rs` counts among them. `event_loop/links.rs` connects to them, `server/joining.rs`
+//! starts a new node, and `node/members/removal.rs` notices that this one was removed.
 
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{

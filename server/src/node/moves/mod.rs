@@ -1,5 +1,5 @@
 //! A leader's part in the moves of slots between shards. The store applies the steps, and a mover outside the
-//! cluster says which come next. `docs/internals/shards.md` tells the whole story.
+//! cluster says which come next. `docs/internals/architecture.md` has an outline.
 
 mod hold;
 mod progress;

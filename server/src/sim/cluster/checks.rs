@@ -1,5 +1,8 @@
 //! Checks of the nodes after each of their turns: what is committed, what they say to each other, and what
 //! gives them the right to say it.
+//!
+//! - Enough disks of members hold each committed entry, and every acknowledgement is true.
+//! - A term has one leader, which has all committed entries and the votes of e members. No promise goes back.
 
 use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::peer::{Ack, Append, PeerMessage, RequestVote, Vote};

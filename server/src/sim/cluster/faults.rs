@@ -1,4 +1,8 @@
 //! The faults of a run, and their repair.
+//!
+//! Links break, are cut one way or both, and deliver late, twice and out of order. Processes are killed, stopped
+//! and paused, and machines lose power. Disks stall, fail, fill up, rot, are replaced and come back. An address may
+//! lead to another node. A run never does more damage at once than its cluster survives: `harm` has the limits.
 
 use quorate_protocol::NodeId;
 use quorate_protocol::request::{Operation, Request};

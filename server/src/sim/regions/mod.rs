@@ -7,6 +7,17 @@
 //! - `campaign`: many seeds, and the known bugs.
 //! - `log`: one store without a node. `merges` and `schedules` use it for tests that need no lucky seed.
 //!
+//! # What must hold
+//!
+//! - A write beats all that its region has seen. No version falls, no page is skipped, and no deleted value is
+//!   back.
+//! - Each conflict is between concurrent writes. Each plain write that loses was overwritten knowingly, or is kept
+//!   as a conflict in some region. That is not one conflict for each concurrent pair, as a page has only the latest
+//!   version of a key.
+//! - Calls with two rounds are linearizable. A refused leaderless write never happens, and one that two members
+//!   hold outlives a disk.
+//! - After the faults, all regions have the highest version that any of them had. Then all tombstones go.
+//!
 //! # Omissions
 //!
 //! - Disks that fail, changes of a cluster's members, and sessions. `cluster` has these.

@@ -7,6 +7,17 @@
 //! - `oracle`: follows the logs, and knows who owns each slot and what each key holds.
 //! - `campaign`: many seeds, and the known bugs.
 //!
+//! # What must hold
+//!
+//! - No slot has two owners. After each step, start and install, a store has the model's slots, keys, revisions and
+//!   deadlines.
+//! - A write happens in at most one shard, with the result that its client is told. A refused write never happens.
+//! - A shard answers a read only for slots that it owns. No linearizable read and no session read is stale.
+//! - Each page of a scan has exactly the keys of the part that it covers, and a watch reports exactly the changes
+//!   of each slot, in order.
+//! - After the faults, every slot is served without a mover. Once the moves are settled, no replica has keys of
+//!   another shard.
+//!
 //! # Omissions
 //!
 //! - Disks that fail, changes of the members, and sessions that end. `cluster` has these.

@@ -1,4 +1,8 @@
 //! How a shared key gets its next version: by a write, by its expiry, or by a merge.
+//!
+//! A write gets its stamp when it is applied: the time in its entry, or just above the latest that the store has
+//! seen. The higher time wins, then the higher writer, then a tombstone. A merge is a *conflict* if the winner's
+//! stamp does not include the loser.
 
 use quorate_protocol::extension::{Expiry, Timestamp};
 use quorate_protocol::region::{

@@ -6,6 +6,8 @@
 //!
 //! Only the leader that has begun the move has a copy. If it is lost, the move is aborted and begins again.
 //!
+//! The cursor passes the keys of all slots, as an index by slot would cost memory for each key.
+//!
 //! # Invariant
 //!
 //! The pages so far, applied in order, give the present state of each key of the slots that the cursor has passed

@@ -1,4 +1,7 @@
 //! [`Eras`]: the offset of a shard's revisions and its slots, at each of its latest entries.
+//!
+//! Receipts, tokens and changes have revisions. The status, the ids of sessions and the numbers in refusals are
+//! indexes. A watch from before the oldest era has lost its history.
 
 use quorate_protocol::Index;
 use quorate_protocol::request::Token;
