@@ -8,7 +8,7 @@ mod placement;
 mod sessions;
 
 use quorate_protocol::entry::{self, Entry};
-use quorate_protocol::extension::{Payload, Write};
+use quorate_protocol::extension::Write;
 use quorate_protocol::request::{Acks, WriteOptions};
 use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::{Index, Term};
@@ -74,20 +74,6 @@ impl Writes {
                 }
             }
         }
-    }
-
-    /// Appends a step of a shard or a region. `feature` names it in the refusal, if a member does not know it.
-    pub(super) fn propose_step(
-        &mut self,
-        turn: &mut Turn<'_>,
-        feature: &str,
-        step: &Payload<'_>,
-    ) -> Result<Index, Refusal> {
-        self.extension.check_members_know(turn, feature)?;
-        self.begin_to_lead(turn.replica);
-        let index = self.extension.append(turn, step)?;
-        self.placement.note(index, step);
-        Ok(index)
     }
 
     /// Answers a write at once if its session knows the result. Otherwise appends it, and lets its client wait.

@@ -9,7 +9,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, shard};
 
 use super::ack_level::AckLevel;
-use super::check_renewals;
+use super::{Writes, check_renewals};
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
 use crate::store::mutation::is_blind;
@@ -88,6 +88,22 @@ impl Placement {
             Payload::Region { step, .. } if refuses_more(step) => self.new_stage = index,
             _ => {}
         }
+    }
+}
+
+impl Writes {
+    /// Appends a step of a shard or a region. `feature` names it in the refusal, if a member does not know it.
+    pub(in crate::node) fn propose_step(
+        &mut self,
+        turn: &mut Turn<'_>,
+        feature: &str,
+        step: &Payload<'_>,
+    ) -> Result<Index, Refusal> {
+        self.extension.check_members_know(turn, feature)?;
+        self.begin_to_lead(turn.replica);
+        let index = self.extension.append(turn, step)?;
+        self.placement.note(index, step);
+        Ok(index)
     }
 }
 
