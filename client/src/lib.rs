@@ -225,6 +225,7 @@ pub use model::token::{InvalidToken, SessionToken};
 pub use quorate_protocol::extension::ValueKind;
 pub use quorate_protocol::handshake::HelloRefusal;
 pub use quorate_protocol::health::{Health, Problem, ProblemKind};
+pub use quorate_protocol::reason::Reason;
 pub use quorate_protocol::request::{Acks, Expected, InvalidRequest, Mutation, Range, RangeEnd};
 pub use quorate_protocol::response::{Obstacle, Receipt, Refusal, Role, SessionError, Status, WriteResult};
 pub use quorate_protocol::{

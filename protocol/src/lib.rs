@@ -9,6 +9,7 @@
 //!   incomplete frame is a normal result.
 //! - [`handshake`]: the first message on a connection, and its answer.
 //! - [`request`] and [`response`]: what clients ask, and what they are answered.
+//! - [`reason`]: why a request was refused, and the texts that say so.
 //! - [`extension`]: what was added after release 0.1.1: deadlines, conditions, counters, and a node's [`health`].
 //! - [`shard`]: slots, the map of the shards, and the messages with which slots move.
 //! - [`peer`]: the messages between replicas.
@@ -40,6 +41,7 @@ mod ids;
 pub mod limits;
 mod message;
 pub mod peer;
+pub mod reason;
 pub mod region;
 pub mod request;
 pub mod response;

@@ -13,6 +13,8 @@
 
 #[path = "golden/extensions.rs"]
 mod extensions;
+#[path = "golden/reasons.rs"]
+mod reasons;
 #[path = "golden/shards.rs"]
 mod shards;
 

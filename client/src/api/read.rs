@@ -51,9 +51,7 @@ impl Client {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         let (count, max) = (keys.len(), limits::BATCH_MUTATIONS_MAX);
         if count > max {
-            return Err(Error::bad_request(format!(
-                "a read of {count} keys is over the limit of {max}: split it"
-            )));
+            return Err(quorate_protocol::reason::too_many_keys(count, max).into());
         }
         keys.iter().try_for_each(|key| check_key(&key.0))?;
         let (routing, deadline) = (&self.handle.routing, open_call.deadline);

@@ -22,7 +22,7 @@ use crate::cluster::shared::Shared;
 use crate::model::error::Appended;
 use crate::model::reply::Reply;
 use crate::shards::HOME;
-use crate::{Client, Error, Refusal, Written};
+use crate::{Client, Error, Written};
 
 impl Client {
     /// Sets the value of a key. The key then does not expire, unless you give it a [`ttl`](WriteCall::ttl).
@@ -256,9 +256,7 @@ impl WriteParameters<'_> {
 /// Older nodes refuse steps with words that do not say what to do. A newer leader's own words do, so they stay.
 pub(super) fn explained(error: Error) -> Error {
     match &error {
-        Error::Refused(Refusal::Unsupported(why)) if why.starts_with("it does not know this operation") => {
-            of_older_server(error)
-        }
+        Error::Refused(refusal) if refusal.is_unknown_operation() => of_older_server(error),
         _ => error,
     }
 }

@@ -7,9 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_command_line::message;
 
-use crate::cluster::link::NOT_ENCRYPTED;
-use crate::model::error::OUT_OF_REACH;
-use crate::{Error, ErrorKind, IncrementError, Refusal, SessionError, Unknown, Why};
+use crate::{Error, ErrorKind, IncrementError, Reason, Refusal, SessionError, Unknown, Why};
 
 /// The program's name. Every message on standard error begins with it.
 pub(super) const PROGRAM: &str = "quorate";
@@ -90,10 +88,10 @@ impl From<Error> for Failure {
                 "; allow more time with --timeout; if no replica ever reaches that entry, the token is from \
                  another cluster"
             }
-            Error::Unreachable(reason) if reason.contains(NOT_ENCRYPTED) || reason.contains(OUT_OF_REACH) => {
-                ""
+            // The other reasons bring their own advice.
+            Error::Unreachable(_) if error.reason() == Reason::Unavailable => {
+                "; check --servers, and that the nodes run"
             }
-            Error::Unreachable(_) => "; check --servers, and that the nodes run",
             Error::Refused(Refusal::NotLeader { leader: None }) => "; `quorate status` says which",
             Error::Deadline => "; allow more time with --timeout, or ask `quorate status` who leads",
             _ => "",

@@ -19,7 +19,7 @@ use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
 use crate::cluster::trace;
-use crate::model::error::{Error, OUT_OF_REACH};
+use crate::model::error::Error;
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
 use crate::model::settings::Settings;
@@ -314,12 +314,7 @@ impl Shared {
             let (at, answered) = (servers.route.leader_out_of_reach()?, servers.route.reached_node()?);
             let (leader, link) = (servers.route.node(at)?, servers.links.get(at)?.clone());
             drop(servers);
-            let why = link.why_unreachable()?;
-            let text = format!(
-                "node {answered} has answered, but the leader, node {leader}, {OUT_OF_REACH}: {why}; if that node \
-                 runs, correct its --advertise, or name an address that leads to it"
-            );
-            Some(Error::Unreachable(text.into()))
+            Some(Error::out_of_reach(answered, leader, &link.why_unreachable()?))
         };
         match error {
             Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => {

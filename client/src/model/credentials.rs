@@ -8,7 +8,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::user;
 use quorate_tls::{Owner, Session, Tls, TlsError};
 
-use crate::model::error::Error;
+use crate::model::error::{Error, NO_TOKEN};
 use crate::model::lock;
 
 /// A token, which should have the form `NAME.SECRET`. Its `Debug` output has only the name.
@@ -28,9 +28,7 @@ impl AccessToken {
         if user::name_in_token(&self.0).is_some() {
             return Ok(());
         }
-        let why = "the token does not have the form NAME.SECRET: give it as 'quorate users add' or 'new-token' has \
-                   printed it";
-        Err(Error::Refused(Refusal::BadRequest(why.into())))
+        Err(Error::Refused(Refusal::BadRequest(NO_TOKEN.into())))
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {

@@ -1,23 +1,32 @@
 //! Errors of calls, grouped by what the caller can do next.
+//!
+//! [`Error`](enum@Error) cannot get new variants or fields, so some reasons, and the name of a shard or region, are
+//! text. Only this file reads that text. As in [`reason`], only its beginning counts.
 
 use std::fmt::Display;
 use std::sync::Arc;
 
 use quorate_protocol::handshake::HelloRefusal;
+use quorate_protocol::reason::{self, Reason, after};
 use quorate_protocol::request::InvalidRequest;
 use quorate_protocol::response::{Obstacle, Refusal, SessionError};
 use quorate_protocol::shard::ShardId;
-use quorate_protocol::{Index, limits};
+use quorate_protocol::{Index, NodeId, limits};
 use thiserror::Error;
 
+/// How [`Error::Unreachable`] begins, unless its text says more.
+const NO_SERVER: &str = "no server could be reached within the deadline: ";
+
 /// What [`Error::Unreachable`] says of the leader if other nodes have answered.
-pub(crate) const OUT_OF_REACH: &str = "advertises an address that cannot be reached from here";
+const OUT_OF_REACH: &str = "advertises an address that cannot be reached from here";
 
-/// How an error begins that names its shard.
-const OF_SHARD: &str = "shard ";
-const OF_REGION: &str = "region ";
+/// The beginning of every error message about TLS.
+pub(crate) const NOT_ENCRYPTED: &str = "no encrypted connection: ";
 
-/// Why a call has no result.
+pub(super) const NO_TOKEN: &str = "the token does not have the form NAME.SECRET: give it as 'quorate users add' or 'new-token' has printed it";
+
+/// Why a call has no result. Decide by its [`kind`](Self::kind) and its [`reason`](Self::reason), and show its
+/// message to people.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Error {
     /// The client was given no servers.
@@ -49,7 +58,7 @@ pub enum Error {
     },
     /// The client could not connect to any server before the deadline, or not to the leader, and no server gave
     /// a more specific reason. Nothing was done. Holds the error of the last attempt.
-    #[error("{}{}", if .0.contains(OUT_OF_REACH) || .0.starts_with(OF_SHARD) || .0.starts_with(OF_REGION) { "" } else { "no server could be reached within the deadline: " }, .0)]
+    #[error("{}{}", if after_leader(.0).or(after_place(.0)).is_some() { "" } else { NO_SERVER }, .0)]
     Unreachable(Arc<str>),
     /// A limit was reached: on requests in flight, on the open writes of a session, or on the bytes that wait
     /// for the socket. If the call was allowed to wait, it has waited until its deadline. Nothing was sent.
@@ -163,8 +172,28 @@ impl Error {
     }
 
     /// Returns the error for a request that can never succeed, and for which no other variant stands.
-    pub(crate) fn bad_request(reason: impl Display) -> Self {
-        Self::Refused(Refusal::BadRequest(reason.to_string()))
+    pub(crate) fn bad_request(why: impl Display) -> Self {
+        let why = why.to_string();
+        // The text may begin with a name or a path, which must not pass for a reason.
+        let is_plain = why_refused(&why) == Reason::Other;
+        Self::Refused(Refusal::BadRequest(if is_plain { why } else { format!("{why:?}") }))
+    }
+
+    /// Returns the error for a leader that cannot be reached, although another node has answered.
+    pub(crate) fn out_of_reach(answered: NodeId, leader: NodeId, why: &str) -> Self {
+        let text = format!(
+            "node {answered} has answered, but the leader, node {leader}, {OUT_OF_REACH}: {why}; if that node runs, \
+             correct its --advertise, or name an address that leads to it"
+        );
+        Self::Unreachable(text.into())
+    }
+
+    /// Returns the error for a move that was given up because its target is full.
+    pub(crate) fn target_full(to: ShardId) -> Self {
+        Self::Refused(Refusal::BadRequest(format!(
+            "shard {to} has no memory for more keys: restart its nodes with a larger --memory-mib, or move fewer \
+             slots to it"
+        )))
     }
 
     /// Whether a shard has refused the call because it does not own its slots.
@@ -180,19 +209,43 @@ impl Error {
 
     /// Says in the message which shard has failed.
     pub(crate) fn of_shard(self, shard: ShardId) -> Self {
-        if shard == 0 { self } else { self.of(format_args!("{OF_SHARD}{shard}")) }
+        if shard == 0 { self } else { self.of(format_args!("shard {shard}")) }
     }
 
     /// Says in the message which region has failed.
     pub(crate) fn of_region(self, name: &str) -> Self {
-        self.of(format_args!("{OF_REGION}{name}"))
+        // The name may not have been checked yet, and a colon would end it early.
+        self.of(format_args!("region {}", name.replace(':', "\\x3a")))
     }
 
     fn of(self, part: impl Display) -> Self {
         match self.kind() {
             ErrorKind::Retryable => Self::Unreachable(format!("{part}: {self}").into()),
-            ErrorKind::Refused => Self::bad_request(format!("{part}: {self}")),
+            ErrorKind::Refused => Refusal::BadRequest(format!("{part}: {self}")).into(),
             ErrorKind::OutcomeUnknown => self,
+        }
+    }
+
+    /// Returns why the call has failed, also if the message names a shard or a region. The
+    /// [crate's page](crate#errors) shows how to handle each class.
+    pub fn reason(&self) -> Reason {
+        use InvalidRequest::{BatchTooLong, KeyTooLong, ValueTooLong};
+        match self {
+            Self::Refused(Refusal::BadRequest(text)) => why_refused(text),
+            Self::Refused(refusal) => refusal.reason(),
+            Self::Unreachable(text) => why_unreachable(text),
+            Self::Invalid(KeyTooLong(_) | ValueTooLong(_) | BatchTooLong(_)) | Self::RequestTooLong(_) => {
+                Reason::TooLarge
+            }
+            Self::HelloRefused { refusal: HelloRefusal::TooManyConnections, .. } => {
+                Reason::TooManyConnections
+            }
+            Self::TooManyWatches => Reason::TooManyWatches,
+            _ => match self.kind() {
+                ErrorKind::Retryable => Reason::Unavailable,
+                ErrorKind::Refused => Reason::Other,
+                ErrorKind::OutcomeUnknown => Reason::OutcomeUnknown,
+            },
         }
     }
 
@@ -218,6 +271,47 @@ impl Error {
             | Self::BadAnswer
             | Self::Closed => ErrorKind::Refused,
         }
+    }
+}
+
+/// The rest of a text that begins with the name of a shard or region.
+fn after_place(text: &str) -> Option<&str> {
+    after("shard *: ", text).or_else(|| Some(text.strip_prefix("region ")?.split_once(": ")?.1))
+}
+
+/// The cause in a text of [`Error::out_of_reach`].
+fn after_leader(text: &str) -> Option<&str> {
+    after("node * has answered, but the leader, node *, ", text)?
+        .strip_prefix(OUT_OF_REACH)?
+        .strip_prefix(": ")
+}
+
+fn why_refused(text: &str) -> Reason {
+    match after_place(text) {
+        Some(rest) => why_refused(rest),
+        None if after("shard * has no memory ", text).is_some() => Reason::MemoryFull,
+        None if text == NO_TOKEN => Reason::Unauthenticated,
+        None => reason::of_message(text).unwrap_or(Reason::Other),
+    }
+}
+
+/// The reason in the text of [`Error::Unreachable`].
+pub(crate) fn why_unreachable(text: &str) -> Reason {
+    if let Some(rest) = after_place(text).or(text.strip_prefix(NO_SERVER)) {
+        return why_unreachable(rest);
+    }
+    let of_leader = after_leader(text);
+    let (_address, cause) = of_leader.unwrap_or(text).split_once(": ").unwrap_or_default();
+    if cause.starts_with(NOT_ENCRYPTED) {
+        Reason::Tls
+    } else if reason::of_message(cause) == Some(Reason::TooManyConnections) {
+        Reason::TooManyConnections
+    } else if of_leader.is_some() {
+        Reason::LeaderOutOfReach
+    } else if text == Error::TooManyWatches.to_string() {
+        Reason::TooManyWatches
+    } else {
+        reason::of_message(text).unwrap_or(Reason::Unavailable)
     }
 }
 
@@ -256,4 +350,56 @@ pub(crate) fn passes(refusal: &Refusal) -> bool {
 /// Whether the server will refuse the client's next connection for the same reason.
 pub(crate) fn is_permanent(refusal: &HelloRefusal) -> bool {
     !matches!(refusal, HelloRefusal::TooManyConnections | HelloRefusal::Stopping)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_survives_the_names_of_shards_and_regions() {
+        let (node, refusal) = (NodeId::try_from(1).unwrap(), HelloRefusal::TooManyConnections);
+        let crowded = failure_at("[::1]:7401", &refusal);
+        for (error, expected) in [
+            (Error::Deadline, Reason::Unavailable),
+            (Error::Unreachable(failure_at("moved:1", "it broke")), Reason::Unavailable),
+            (Refusal::NotReady(reason::no_credentials().to_string()).into(), Reason::Unavailable),
+            (Error::bad_answer_to_write(None), Reason::OutcomeUnknown),
+            (reason::invalid_token("app").into(), Reason::Unauthenticated),
+            (Refusal::BadRequest(NO_TOKEN.into()).into(), Reason::Unauthenticated),
+            (reason::not_allowed("app", "read", "--admin").into(), Reason::NotAllowed),
+            (InvalidRequest::KeyTooLong(9).into(), Reason::TooLarge),
+            (Error::RequestTooLong(9), Reason::TooLarge),
+            (Error::Refused(Obstacle::MemoryFull.into()), Reason::MemoryFull),
+            (Error::Refused(Obstacle::DiskFull.into()), Reason::DiskFull),
+            (Error::out_of_reach(node, node, &crowded), Reason::TooManyConnections),
+            (Error::Unreachable(crowded), Reason::TooManyConnections),
+            (Error::HelloRefused { server: "a:1".into(), refusal }, Reason::TooManyConnections),
+            (Error::TooManyWatches, Reason::TooManyWatches),
+            (reason::too_many_watches(64).into(), Reason::TooManyWatches),
+            (Refusal::HistoryLost { after: 1, oldest: 2 }.into(), Reason::HistoryLost),
+            (reason::across_slots().into(), Reason::AcrossSlots),
+            (reason::moved().into(), Reason::Moved),
+            (reason::unknown_operation().into(), Reason::Unsupported),
+            (Error::Unreachable(failure_at("a:1", NOT_ENCRYPTED)), Reason::Tls),
+            (Error::out_of_reach(node, node, "a:1: it broke"), Reason::LeaderOutOfReach),
+            (Error::target_full(2), Reason::MemoryFull),
+            (Error::Closed, Reason::Other),
+        ] {
+            assert_eq!(error.reason(), expected, "{error}");
+            let named = error.clone().of_shard(2).of_region("eu to us");
+            assert_eq!((named.reason(), named.kind()), (expected, error.kind()), "{named}");
+        }
+    }
+
+    #[test]
+    fn a_name_cannot_fake_a_reason() {
+        for name in ["moved: ", "eu: the token of user ", "shard 2: moved: ", "a: b: no encrypted connection"]
+        {
+            assert_eq!(Error::Closed.of_region(name).reason(), Reason::Other);
+            assert_eq!(Error::Deadline.of_region(name).reason(), Reason::Unavailable);
+            assert_eq!(Error::InvalidServer(name.into()).of_shard(2).reason(), Reason::Other);
+            assert_eq!(Error::bad_request(format!("{name} is named twice")).reason(), Reason::Other);
+        }
+    }
 }

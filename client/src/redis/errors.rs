@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::resp::Reply;
-use crate::{Error, ErrorKind, Obstacle, Refusal};
+use crate::{Error, ErrorKind, Reason};
 
 const fn said(text: &'static str) -> Reply {
     Reply::Error(Cow::Borrowed(text))
@@ -50,22 +50,19 @@ pub(super) fn quoted(word: &[u8]) -> Cow<'_, str> {
 
 /// The answer to a command whose call to the cluster has failed.
 pub(super) fn of_call(error: &Error) -> Reply {
-    let text = error.to_string();
-    let word = match error.kind() {
-        ErrorKind::OutcomeUnknown => "UNKNOWN",
-        ErrorKind::Retryable => "UNAVAILABLE",
-        _ if error.is_across_slots() => return CROSS_SLOT,
-        _ if *error == Error::Refused(Refusal::Blocked(Obstacle::MemoryFull)) => "OOM",
-        _ if is_stranger(error) => "NOAUTH",
-        _ if text.contains("an administrator can allow it") => "NOPERM",
+    let word = match error.reason() {
+        _ if error.kind() == ErrorKind::Retryable => "UNAVAILABLE",
+        Reason::OutcomeUnknown => "UNKNOWN",
+        Reason::AcrossSlots => return CROSS_SLOT,
+        Reason::MemoryFull => "OOM",
+        Reason::Unauthenticated => "NOAUTH",
+        Reason::NotAllowed => "NOPERM",
         _ => "ERR",
     };
-    Reply::error(format!("{word} {text}"))
+    Reply::error(format!("{word} {error}"))
 }
 
-/// Whether the cluster has refused a call because the client belongs to no user. Only its words say that.
+/// Whether a call has failed because the client belongs to no user.
 pub(super) fn is_stranger(error: &Error) -> bool {
-    let starts =
-        ["this cluster takes only clients", "the client has the certificate of", "the token of user"];
-    matches!(error, Error::Refused(Refusal::BadRequest(why)) if starts.iter().any(|start| why.starts_with(start)))
+    error.reason() == Reason::Unauthenticated
 }

@@ -12,7 +12,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::response::{Obstacle, Refusal};
+use quorate_protocol::reason::Reason;
+use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{
     Answer, Map, Move, MoveId, Report, Request, Secret, ShardId, Slots, Stage, Standing, State, Step,
 };
@@ -170,7 +171,7 @@ impl Mover<'_> {
         let mut progress = MoveProgress { from, to, slots: slots.clone(), stage, keys: 0, bytes: 0 };
         let copied = self.copy(*id, &mut progress).await;
         // An open move would keep the target full, and every later command would fail in the same way.
-        let is_full = copied.as_ref().is_err_and(is_memory_full);
+        let is_full = copied.as_ref().is_err_and(|error| error.reason() == Reason::MemoryFull);
         let released = if is_full { None } else { copied? };
         let source = match released {
             Some(released) => released,
@@ -189,10 +190,7 @@ impl Mover<'_> {
         progress.stage = if ticket.is_some() { MoveStage::Moved } else { MoveStage::Aborted };
         (self.progress)(&progress);
         if is_full && ticket.is_none() {
-            return Err(Error::bad_request(format!(
-                "shard {to} has no memory for more keys: restart its nodes with a larger --memory-mib, or move \
-                 fewer slots to it"
-            )));
+            return Err(Error::target_full(to));
         }
         Ok(ticket.is_some())
     }
@@ -267,13 +265,9 @@ impl std::fmt::Debug for Mover<'_> {
     }
 }
 
-/// Says which shard has failed, unless the error gets or has its name in another way.
+/// Says which shard has failed, unless the error names it already.
 fn named(shard: ShardId, error: Error) -> Error {
-    if is_memory_full(&error) || error == unknown(shard) { error } else { error.of_shard(shard) }
-}
-
-fn is_memory_full(error: &Error) -> bool {
-    matches!(error, Error::Refused(Refusal::Blocked(Obstacle::MemoryFull)))
+    if error == unknown(shard) { error } else { error.of_shard(shard) }
 }
 
 fn restored(shard: ShardId) -> Error {

@@ -38,6 +38,7 @@ mod places;
 mod programs;
 mod proxy;
 mod ranges;
+mod reasons;
 mod redis;
 mod regions;
 mod released;

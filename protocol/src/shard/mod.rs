@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::bounded;
 use crate::request::Token;
-use crate::response::Refusal;
 use crate::{ClusterId, Index, Term, limits};
 
+pub use crate::reason::{across_slots, moved};
 pub use map::{Location, Map, Owner, Standing};
 pub use slots::{InvalidSlots, SLOTS, Slot, Slots, slot_of};
 pub use step::{Copied, Departure, MoveId, Page, Secret, Step, Ticket};
@@ -30,10 +30,6 @@ pub const SHARD_MAX: ShardId = 4095;
 
 /// A term has this many bits. Those above them are the mark.
 const TERM_BITS: u32 = 40;
-
-/// How the texts of two refusals begin. Programs rely on this.
-const MOVED: &str = "moved:";
-const ACROSS_SLOTS: &str = "across slots:";
 
 /// A term, as this shard tells it to clients.
 pub fn mark(term: Term, shard: ShardId) -> Term {
@@ -49,35 +45,6 @@ pub fn unmark(term: Term) -> (Term, Option<ShardId>) {
 /// The shard whose log a token is about. A token without a mark is from before the cluster was divided.
 pub fn shard_of(token: Token) -> ShardId {
     unmark(token.term).1.unwrap_or(1)
-}
-
-/// The refusal of a request for a slot that the shard does not own. For a write in a session it is the result,
-/// so no other try with the same number is ever executed. Only clients that do not know shards show its text.
-pub fn moved() -> Refusal {
-    Refusal::BadRequest(format!(
-        "{MOVED} the cluster is sharded, and this shard does not have all that the request needs: use a client of \
-         release 0.1.2 or newer, which finds the other shards"
-    ))
-}
-
-/// The refusal of a batch whose keys are in several slots.
-pub fn across_slots() -> Refusal {
-    Refusal::BadRequest(format!(
-        "{ACROSS_SLOTS} in a sharded cluster, all keys of a batch must be in one slot: give them the same tag in \
-         braces, as in {{user/7}}/name and {{user/7}}/email"
-    ))
-}
-
-impl Refusal {
-    /// Whether this is the refusal [`moved`].
-    pub fn is_moved(&self) -> bool {
-        matches!(self, Self::BadRequest(why) if why.starts_with(MOVED))
-    }
-
-    /// Whether this is the refusal [`across_slots`].
-    pub fn is_across_slots(&self) -> bool {
-        matches!(self, Self::BadRequest(why) if why.starts_with(ACROSS_SLOTS))
-    }
 }
 
 /// What a client or a mover asks of a shard. All of these can be sent again.

@@ -19,7 +19,7 @@ pub(super) fn node(QueriedServer { server, answer, .. }: &QueriedServer) -> Json
             status["problems"] = problems.map_or(Json::Null, Json::from_iter);
             status
         }
-        Err(error) => json!({ "server": server, "reached": false, "error": error }),
+        Err(error) => json!({ "server": server, "reached": false, "error": error.to_string() }),
     }
 }
 

@@ -25,10 +25,9 @@ use super::arguments::{Arguments, Format};
 use super::builder;
 use super::exit::{Exit, Failure};
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::NOT_ENCRYPTED;
 use crate::{
     Builder, Client, Configuration, Error, ErrorKind, Health, NodeId, NodeSet, NodeStatus, Obstacle, Problem,
-    ProblemKind, Refusal, Role, Status,
+    ProblemKind, Reason, Refusal, Role, Status,
 };
 
 pub(super) use self::summary::{checkpoint_words, entries_words, time};
@@ -46,7 +45,17 @@ struct QueriedServer {
     server: String,
     /// Whether the server is in `--servers`. Otherwise another server has given its address.
     is_named: bool,
-    answer: Result<Answer, String>,
+    answer: Result<Answer, NoAnswer>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum NoAnswer {
+    #[error(transparent)]
+    Failed(#[from] Error),
+    #[error("connection refused: no node listens there")]
+    PortClosed,
+    #[error("node {0} advertises this address, but another node answers there")]
+    OtherNode(NodeId),
 }
 
 struct Answer {
@@ -154,9 +163,7 @@ async fn survey(
             let answer =
                 answer.and_then(|its| match (its.status.view().node, its.cluster) == (node, cluster) {
                     true => Ok(its),
-                    false => {
-                        Err(format!("node {node} advertises this address, but another node answers there"))
-                    }
+                    false => Err(NoAnswer::OtherNode(node)),
                 });
             nodes.push(QueriedServer { server, is_named: false, answer });
         }
@@ -188,7 +195,7 @@ fn unasked(asked: &[QueriedServer]) -> BTreeMap<NodeId, Arc<str>> {
 /// Says what to check if no node has answered, and none has refused.
 fn no_answer(asked: &[QueriedServer]) -> &'static str {
     let mut errors = asked.iter().filter_map(|asked| asked.answer.as_ref().err());
-    match errors.any(|error| error.contains(NOT_ENCRYPTED)) {
+    match errors.any(|error| matches!(error, NoAnswer::Failed(error) if error.reason() == Reason::Tls)) {
         true => "no node has answered; check that --tls fits the nodes",
         false => "no node has answered; check --servers, and that the nodes run",
     }
@@ -204,12 +211,12 @@ async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedSer
             let reason = error.to_string();
             refusal = match error {
                 _ if error.kind() != ErrorKind::Refused => None,
-                Error::Refused(_) => Some(Failure::new(Exit::Refused, reason.clone())),
+                Error::Refused(_) => Some(Failure::new(Exit::Refused, reason)),
                 // Scripts expect the exit code `Later` whenever no node has reported its status.
-                Error::HelloRefused { .. } => Some(Failure::new(Exit::Later, reason.clone())),
+                Error::HelloRefused { .. } => Some(Failure::new(Exit::Later, reason)),
                 _ => None,
             };
-            reason
+            NoAnswer::Failed(error)
         })
     };
     let answer = future::or(answer, refused(&server)).await;
@@ -270,12 +277,10 @@ fn has_member_without_vote(status: &Status<'_>) -> bool {
 
 /// Returns an error if the server refuses the connection. Otherwise, this future never ends. The client
 /// itself would keep trying until its deadline, but `status` should show at once which nodes are down.
-async fn refused<T>(server: &str) -> Result<T, String> {
+async fn refused<T>(server: &str) -> Result<T, NoAnswer> {
     Timer::after(PATIENCE).await;
     match TcpStream::connect(server).await {
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            Err("connection refused: no node listens there".into())
-        }
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Err(NoAnswer::PortClosed),
         _ => future::pending().await,
     }
 }

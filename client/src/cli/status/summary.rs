@@ -10,9 +10,8 @@ use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
 
 use super::super::safety::{count, nodes as nodes_words};
 use super::rows::{Row, UP, UP_UNSEEN, rows};
-use super::{Answer, COLUMNS, QueriedServer, obstacle, wrapped};
-use crate::model::error::OUT_OF_REACH;
-use crate::{NodeSet, Problem, ProblemKind, Role};
+use super::{Answer, COLUMNS, NoAnswer, QueriedServer, obstacle, wrapped};
+use crate::{Error, NodeSet, Problem, ProblemKind, Role};
 
 /// Returns a sentence, a table and the problems for each cluster. Then come the warnings of the nodes, and the
 /// errors of the servers that were not reached.
@@ -28,20 +27,27 @@ pub(super) fn text(asked: &[QueriedServer]) -> String {
                 let lines = warnings.iter().map(|warning| wrapped("", &format!("node {node}: {warning}")));
                 text.extend(lines);
             }
-            Err(error) if error.starts_with(&format!("{server} ")) => text += &wrapped("", error),
-            Err(error) => {
-                // The line already begins with the server's address, so remove it from the error.
-                let named = error.rsplit_once(&format!("{server}: "));
-                let reason = named.map_or(error.as_str(), |(_, reason)| reason);
-                text += &wrapped("", &format!("{server}: {reason}"));
+            // These two name the server themselves.
+            Err(NoAnswer::Failed(error @ Error::HelloRefused { .. })) => {
+                text += &wrapped("", &error.to_string())
             }
+            Err(NoAnswer::Failed(Error::Unreachable(why))) => text += &wrapped("", why),
+            Err(error) => text += &wrapped("", &format!("{server}: {error}")),
         }
     }
     text
 }
 
-/// Returns the sentence about the servers of one cluster.
-pub(super) fn verdict(asked: &[QueriedServer]) -> String {
+pub(super) enum Verdict {
+    Well,
+    /// The cluster takes writes, but a node has a problem or could not be asked.
+    HasProblems,
+    /// The cluster is not known to take writes, or the data of its nodes differs.
+    Unusable,
+}
+
+/// Returns the verdict on the servers of one cluster, and its sentence.
+pub(super) fn verdict(asked: &[QueriedServer]) -> (Verdict, String) {
     Cluster::new(&Vec::from_iter(asked)).verdict()
 }
 
@@ -116,7 +122,7 @@ impl<'a> Cluster<'a> {
                 row.disk().into(),
             ]);
         }
-        format!("{}{table}\n{}", wrapped("", &self.verdict()), self.causes())
+        format!("{}{table}\n{}", wrapped("", &self.verdict().1), self.causes())
     }
 
     /// Returns the problems that the nodes report, in their own words. Nodes that say the same share a line.
@@ -146,32 +152,41 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns a sentence that says whether the cluster accepts writes, and what is wrong with it.
-    fn verdict(&self) -> String {
-        let verdict = self.leader.as_ref().map_or_else(|| self.without_leader(), |its| self.with_leader(its));
+    fn verdict(&self) -> (Verdict, String) {
+        let (verdict, words) = match &self.leader {
+            Some(leader) => self.with_leader(leader),
+            None => (Verdict::Unusable, self.without_leader()),
+        };
         let kinds = [ProblemKind::Outvoted, ProblemKind::Diverged];
         match self.nodes(|row| kinds.iter().any(|kind| row.problem(*kind).is_some())).is_empty() {
-            true => verdict,
-            false => format!("the data of the nodes differs: repair it as said below; {verdict}"),
+            true => (verdict, words),
+            false => (
+                Verdict::Unusable,
+                format!("the data of the nodes differs: repair it as said below; {words}"),
+            ),
         }
     }
 
-    fn with_leader(&self, leader: &Status<'_>) -> String {
+    fn with_leader(&self, leader: &Status<'_>) -> (Verdict, String) {
         let leads = format!("node {} leads in term {}", leader.node, leader.term);
         if let Some(found) = leader.obstacle {
-            return format!("takes no writes: {} at node {}; {leads}", obstacle(found), leader.node);
+            let words = format!("takes no writes: {} at node {}; {leads}", obstacle(found), leader.node);
+            return (Verdict::Unusable, words);
         }
         // The leader learns of a follower's obstacle only with the next write.
         let blocked = self.nodes(|row| !row.is_outside && row.obstacle().is_some());
         let stores = |its: &&FollowerStatus<'_>| its.reachable && its.voting && !blocked.contains(its.node);
         let (there, needed) = (1 + leader.followers.iter().filter(stores).count(), leader.quorums.quorum());
         if there < needed.into() {
-            return format!("takes no writes: {needed} nodes must store a write, only {there} can; {leads}");
+            let words =
+                format!("takes no writes: {needed} nodes must store a write, only {there} can; {leads}");
+            return (Verdict::Unusable, words);
         }
         // The leader reports on all members. So a server without a known node is no problem of the cluster.
         let is_ill = |row: &Row<'_>| row.id.is_some() && ![UP, UP_UNSEEN].contains(&&*row.state);
         let (ill, unseen) = (self.nodes(is_ill), self.nodes(|row| row.state == UP_UNSEEN));
         let all = usize::from(leader.quorums.replicas()) + self.nodes(|row| row.is_learner).len();
-        let verdict = match self.rows.iter().find(|row| is_ill(row)) {
+        let words = match self.rows.iter().find(|row| is_ill(row)) {
             Some(row) if ill.len() == 1 => {
                 format!(
                     "takes writes, but has a problem ({}: {}); {leads}",
@@ -187,11 +202,12 @@ impl<'a> Cluster<'a> {
             None if all == 1 => format!("well: {leads}, and is the only node"),
             None => format!("well: {leads}, and all {all} nodes are up"),
         };
-        match self.rows.iter().filter(|row| row.id.is_none()).collect::<Vec<_>>()[..] {
-            [] => verdict,
-            [only] => format!("{verdict}; {} was not reached: check --servers", only.server),
-            ref several => format!("{verdict}; {} servers were not reached: check --servers", several.len()),
-        }
+        let words = match self.rows.iter().filter(|row| row.id.is_none()).collect::<Vec<_>>()[..] {
+            [] => words,
+            [only] => format!("{words}; {} was not reached: check --servers", only.server),
+            ref several => format!("{words}; {} servers were not reached: check --servers", several.len()),
+        };
+        (if ill.is_empty() && unseen.is_empty() { Verdict::Well } else { Verdict::HasProblems }, words)
     }
 
     /// Describes a cluster whose leader has not answered, or that has no leader.
@@ -215,8 +231,8 @@ impl<'a> Cluster<'a> {
             return match self.rows.iter().any(|row| row.is_named && row.id == Some(*node)) {
                 true => format!("{leads}, and was not reached: see the errors below"),
                 false => format!(
-                    "{leads}, but {OUT_OF_REACH}, {address}: if it runs, correct its --advertise, or add an \
-                     address that leads to it to --servers"
+                    "{leads}, but advertises an address that cannot be reached from here, {address}: if it runs, \
+                     correct its --advertise, or add an address that leads to it to --servers"
                 ),
             };
         }

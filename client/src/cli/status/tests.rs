@@ -6,9 +6,11 @@ use quorate_protocol::response::{
 };
 use quorate_protocol::{ClusterId, Durability, Leadership, Member, Quorums, frame};
 
-use super::{Answer, COLUMNS, Format, QueriedServer, details, json, summary};
+use super::{Answer, COLUMNS, Format, NoAnswer, QueriedServer, details, json, summary};
 use crate::model::reply::{self, Reply};
-use crate::{Health, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role};
+use crate::{
+    Error, Health, HelloRefusal, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role,
+};
 
 fn id(node: u8) -> NodeId {
     node.try_into().unwrap()
@@ -115,11 +117,7 @@ fn answered(status: Status<'_>) -> QueriedServer {
 }
 
 fn silent(node: u8) -> QueriedServer {
-    QueriedServer {
-        server: address(node),
-        is_named: true,
-        answer: Err("connection refused: no node listens there".into()),
-    }
+    QueriedServer { server: address(node), is_named: true, answer: Err(NoAnswer::PortClosed) }
 }
 
 /// The answer of a node that reports its health. The incarnation of each member is its number.
@@ -361,7 +359,7 @@ fn what_is_wrong_with_the_machine_of_a_node_is_told_below_the_table() {
 #[test]
 fn a_server_that_says_nothing_is_named_once_with_the_reason() {
     let reason = "127.0.0.1:7403: a program listens, but no Quorate server has answered";
-    let error = format!("no server could be reached within the deadline: {reason}");
+    let error = Error::Unreachable(reason.into()).into();
     let text = summary::text(&[answered(status(1)), QueriedServer { answer: Err(error), ..silent(3) }]);
     assert!(text.ends_with(&format!("┘\n{reason}\n")), "{text}");
 }
@@ -369,14 +367,19 @@ fn a_server_that_says_nothing_is_named_once_with_the_reason() {
 #[test]
 fn a_server_that_refuses_the_connection_is_named_once() {
     let error = "127.0.0.1:7403 refused the connection: this port is for replicas";
-    let refusing = QueriedServer { answer: Err(error.into()), ..silent(3) };
+    let refused = Error::HelloRefused {
+        server: address(3).into(),
+        refusal: HelloRefusal::WrongRole("replicas".into()),
+    };
+    let refusing = QueriedServer { answer: Err(refused.into()), ..silent(3) };
     let text = summary::text(&[answered(status(1)), refusing]);
     assert!(text.ends_with(&format!("┘\n{error}\n")), "{text}");
 }
 
 #[test]
 fn nodes_that_fail_to_encrypt_are_not_said_to_be_down() {
-    let error = format!("{}the other side does not use TLS", crate::cluster::link::NOT_ENCRYPTED);
+    let error =
+        Error::Unreachable("a:1: no encrypted connection: the other side does not use TLS".into()).into();
     let plain = QueriedServer { answer: Err(error), ..silent(2) };
     assert!(super::no_answer(&[silent(1), plain]).contains("--tls"));
     assert!(super::no_answer(&[silent(1)]).contains("that the nodes run"));

@@ -14,7 +14,7 @@ use super::super::builder;
 use super::super::exit::{Exit, Failure};
 use super::super::safety::{count, numbered, size};
 use super::super::shards::{move_json, move_words};
-use super::summary::{self, answers};
+use super::summary::{self, Verdict, answers};
 use super::{COLUMNS, QueriedServer, details, supported, survey, wrapped};
 use crate::shards::join_all;
 use crate::{Client, Error, ErrorKind, Role};
@@ -273,7 +273,6 @@ impl Shard {
         const REPAIR: &str = "run `quorate shards repair` with an address of each restored shard";
         let is_replaced =
             answers(&self.nodes).any(|its| its.cluster.is_some_and(|its| its != self.location.cluster));
-        let verdict = summary::verdict(&self.nodes);
         let (health, note) = match (&self.report, self.state()) {
             (_, Some(state)) if state.is_restored => {
                 ("restored", format!("it was restored, and serves nothing: {REPAIR}"))
@@ -291,9 +290,11 @@ impl Shard {
                 "not reached",
                 format!("no node answers: start its nodes; if they are lost, restore a backup, and {REPAIR}"),
             ),
-            (Ok(_), _) if verdict.starts_with("well") => return (WELL, None),
-            (Ok(_), _) if verdict.starts_with("takes writes") => (HAS_PROBLEMS, verdict),
-            (Ok(_), _) => ("takes no writes", verdict),
+            (Ok(_), _) => match summary::verdict(&self.nodes) {
+                (Verdict::Well, _) => return (WELL, None),
+                (Verdict::HasProblems, words) => (HAS_PROBLEMS, words),
+                (Verdict::Unusable, words) => ("takes no writes", words),
+            },
             (Err(error), _) => ("not reached", error.to_string()),
         };
         (health, Some(note))

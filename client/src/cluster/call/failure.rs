@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::handshake::HelloRefusal;
+use quorate_protocol::reason::Reason;
 use quorate_protocol::response::{Refusal, SessionError};
 
 use super::{Call, Policy, Target, opening};
@@ -10,7 +10,7 @@ use crate::cluster::backoff::Pauses;
 use crate::cluster::link::Link;
 use crate::cluster::retry::{RetryDecision, TryFailure};
 use crate::cluster::route::Route;
-use crate::model::error::Error;
+use crate::model::error::{Error, why_unreachable};
 use crate::model::reply::{Answer, Awaited};
 
 impl Call<'_> {
@@ -25,9 +25,7 @@ impl Call<'_> {
                 return Err(Error::Refused(refusal.clone()));
             }
             // Each further try would make another connection to the server that already has too many.
-            (Policy::Brief, Answer::Unsent(why))
-                if why.ends_with(&HelloRefusal::TooManyConnections.to_string()) =>
-            {
+            (Policy::Brief, Answer::Unsent(why)) if why_unreachable(why) == Reason::TooManyConnections => {
                 return Err(Error::Unreachable(why.clone()));
             }
             _ => {}

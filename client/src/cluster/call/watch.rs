@@ -67,8 +67,8 @@ impl Call<'_> {
                 Ok(Err(answer)) => answer,
                 Ok(Ok(begun)) => return Ok(begun),
             };
-            if let Answer::Refused(Refusal::Overloaded(why)) = &answer {
-                link.learn_watches_max(why);
+            if let Answer::Refused(refusal) = &answer {
+                link.learn_watches_max(refusal);
             }
             if let Answer::Refused(refusal) = &answer
                 && missing_history.add(link.at, refusal)

@@ -17,6 +17,7 @@ use thiserror::Error;
 
 use super::tls::Channel;
 use crate::cluster::deadline;
+use crate::model::error::NOT_ENCRYPTED;
 use crate::model::settings::Settings;
 
 /// A connection on which requests may be sent.
@@ -26,9 +27,6 @@ pub(super) struct Connected {
     pub(super) channel: Option<Channel>,
     pub(super) welcome: Welcome,
 }
-
-/// The beginning of every error message about TLS.
-pub(crate) const NOT_ENCRYPTED: &str = "no encrypted connection: ";
 
 #[derive(Debug, Error)]
 pub(crate) enum ConnectError {

@@ -34,8 +34,6 @@ use crate::model::reply::{Answer, Awaited};
 use crate::model::settings::Settings;
 
 pub(crate) use connection::{Listener, drive};
-#[cfg(feature = "cli")]
-pub(crate) use handshake::NOT_ENCRYPTED;
 pub(crate) use handshake::ask_for_welcome;
 use liveness::{LOOK, Liveness};
 pub(crate) use outgoing::{Outgoing, encode_extension};

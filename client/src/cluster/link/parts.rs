@@ -1,9 +1,10 @@
 //! [`Parts`]: a request with several answers, such as a watch.
 
 use std::future::poll_fn;
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::task::Poll;
+
+use quorate_protocol::response::Refusal;
 
 use super::slots::Part;
 use super::{Answers, Link, Outgoing};
@@ -24,11 +25,10 @@ impl Link {
         lock(&self.state).takes_watch()
     }
 
-    /// Notes the server's limit of watches, if `why` it has refused one names that limit. Releases before 0.1.2
+    /// Notes the server's limit of watches, if its refusal names that limit. Releases before 0.1.2
     /// have a lower limit, and say so in no other way.
-    pub(crate) fn learn_watches_max(&self, why: &str) {
-        let named = why.strip_prefix("a connection can have ").and_then(|rest| rest.split_once(" watches"));
-        if let Some(Ok(max)) = named.map(|(max, _)| max.parse::<NonZeroUsize>()) {
+    pub(crate) fn learn_watches_max(&self, refusal: &Refusal) {
+        if let Some(max) = refusal.watches_max() {
             lock(&self.state).watches_max = max.get();
         }
     }

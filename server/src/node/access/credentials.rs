@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_protocol::reason;
+use quorate_protocol::response::Refusal;
 use quorate_protocol::user::{self, ANONYMOUS, User};
 
 /// What a client has shown when it connected.
@@ -68,26 +70,12 @@ impl Credentials {
     }
 
     /// Tells a client that belongs to no user what to do.
-    pub(super) fn unknown(&self) -> String {
+    pub(super) fn unknown(&self) -> Refusal {
         match self {
-            Self::None => {
-                "this cluster takes only clients with a token or the certificate of a client: an administrator can \
-                 make a token with 'quorate users add NAME'"
-                    .into()
-            }
-            Self::Certificate(name) => format!(
-                "the client has the certificate of \"{name}\", but there is no such user: an administrator can add it \
-                 with 'quorate users add {name} --no-token'"
-            ),
-            Self::Malformed => {
-                "the client's token is not complete, or has other characters: give it as 'quorate users' has printed it, \
-                 NAME.SECRET"
-                    .into()
-            }
-            Self::Token { name, .. } => format!(
-                "the token of user \"{name}\" is not valid: an administrator can make a new one with 'quorate users \
-                 new-token {name}', or add the user if there is none"
-            ),
+            Self::None => reason::no_credentials(),
+            Self::Certificate(name) => reason::unknown_certificate(name),
+            Self::Malformed => reason::malformed_token(),
+            Self::Token { name, .. } => reason::invalid_token(name),
         }
     }
 }

@@ -141,7 +141,7 @@ impl Access {
     }
 
     /// If a client may not carry out an operation, returns the reason, and logs the refusal.
-    fn refuse(&mut self, client: ClientId, operation: &Operation<'_>) -> Option<String> {
+    fn refuse(&mut self, client: ClientId, operation: &Operation<'_>) -> Option<Refusal> {
         let unregistered;
         let client = match self.clients.get(&client) {
             Some(client) => client,
@@ -318,9 +318,9 @@ impl Access {
 }
 
 /// The refusal of an operation for lack of a right. It is final if this node knows the present users.
-fn refusal(why: String, operation: &Operation<'_>, is_current: bool) -> Refusal {
+fn refusal(why: Refusal, operation: &Operation<'_>, is_current: bool) -> Refusal {
     match is_current || is_about_this_node(operation) {
-        true => Refusal::BadRequest(why),
+        true => why,
         false => {
             Refusal::NotReady(format!("it may lack the latest changes of users, and without them {why}"))
         }

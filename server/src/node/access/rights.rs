@@ -3,10 +3,9 @@
 //! [`check`] has one `match` over all operations, without a wildcard. So the compiler demands that each new
 //! operation is added here.
 
-use std::borrow::Cow;
-
-use quorate_protocol::user::{self, ANONYMOUS, Right, User};
-use quorate_protocol::{region, shard};
+use quorate_protocol::response::Refusal;
+use quorate_protocol::user::{self, Right, User};
+use quorate_protocol::{reason, region, shard};
 
 use crate::node::operation::{Operation, Query};
 use crate::store::mutation::{read_key, written_key};
@@ -116,23 +115,13 @@ fn folder(key: &[u8]) -> &[u8] {
 
 impl MissingRight<'_> {
     /// Tells a client what its user may not do, and how an administrator can allow it.
-    pub(super) fn told_to(self, name: &str) -> String {
+    pub(super) fn told_to(self, name: &str) -> Refusal {
         let (act, flag, prefix) = match self {
             Self::Read(prefix) => ("read", "--read", prefix),
             Self::Write(prefix) => ("write", "--write", prefix),
-            Self::WriteAny => {
-                return format!(
-                    "{} may not write any key: an administrator can allow it with 'quorate users allow {name} \
-                     --write PREFIX'",
-                    subject(name)
-                );
-            }
+            Self::WriteAny => return reason::not_allowed(name, "write any key", "--write PREFIX"),
             Self::Any | Self::Administer => {
-                return format!(
-                    "{} may not administer the cluster: an administrator can allow it with 'quorate users allow \
-                     {name} --admin'",
-                    subject(name)
-                );
+                return reason::not_allowed(name, "administer the cluster", "--admin");
             }
         };
         let prefix = &prefix[..prefix.len().min(SHOWN_BYTES)];
@@ -140,18 +129,7 @@ impl MissingRight<'_> {
             [] => "all keys".into(),
             prefix => format!("keys that begin with {:?}", String::from_utf8_lossy(prefix)),
         };
-        format!(
-            "{} may not {act} {keys}: an administrator can allow it with 'quorate users allow {name} {flag} {}'",
-            subject(name),
-            argument(prefix)
-        )
-    }
-}
-
-fn subject(name: &str) -> Cow<'static, str> {
-    match name {
-        ANONYMOUS => "a client without a token".into(),
-        name => format!("user \"{name}\"").into(),
+        reason::not_allowed(name, &format!("{act} {keys}"), &format!("{flag} {}", argument(prefix)))
     }
 }
 
@@ -214,7 +192,7 @@ mod tests {
         let missing = check(Some(&app()), &set).unwrap_err();
         assert_eq!(missing, MissingRight::Write(b"orders/2024/"));
         assert_eq!(
-            missing.told_to("app"),
+            missing.told_to("app").to_string(),
             "user \"app\" may not write keys that begin with \"orders/2024/\": an administrator can allow it with \
              'quorate users allow app --write orders/2024/'"
         );
@@ -223,17 +201,18 @@ mod tests {
             consistency: Consistency::Local,
             query: Query::Range(everything, Paging { items_max: 1, reverse: false, values: true }, None),
         };
-        let told = check(Some(&app()), &scan).unwrap_err().told_to(ANONYMOUS);
+        let told = check(Some(&app()), &scan).unwrap_err().told_to(user::ANONYMOUS).to_string();
         assert!(told.starts_with("a client without a token may not read all keys"), "{told}");
         assert!(told.ends_with("'quorate users allow anonymous --read \"\"'"), "{told}");
-        let told = check(Some(&app()), &Operation::HandOver { to: None }).unwrap_err().told_to("app");
+        let told =
+            check(Some(&app()), &Operation::HandOver { to: None }).unwrap_err().told_to("app").to_string();
         assert!(told.contains("may not administer") && told.contains("allow app --admin"), "{told}");
     }
 
     #[test]
     fn a_refusal_never_suggests_a_command_with_what_a_client_has_made_up() {
         for key in [&b"a b"[..], b"'; rm -rf ~; '", b"$(id)", b"--admin", b"\xff\n", &[b'k'; 4096]] {
-            let told = MissingRight::Write(key).told_to("app");
+            let told = MissingRight::Write(key).told_to("app").to_string();
             assert!(!told.contains('\n') && told.len() < 400, "{told}");
             let (_, command) = told.rsplit_once("'quorate users allow app --write ").unwrap();
             assert!(command == "PREFIX'" || command == format!("{}'", "k".repeat(SHOWN_BYTES)), "{told}");

@@ -4,7 +4,7 @@ use quorate_protocol::extension::{self, Item, Record, Timestamp};
 use quorate_protocol::request::{OwnedRange, Range, Token};
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::shard::{self, Slots};
-use quorate_protocol::{limits, region};
+use quorate_protocol::{limits, reason, region};
 
 use super::range;
 use crate::mutant::{Mutant, is_on};
@@ -108,9 +108,7 @@ pub(super) fn answer(
             let (bytes, max) =
                 (records.iter().flatten().map(|its| its.value.len()).sum::<usize>(), limits::READ_BYTES_MAX);
             if bytes > max {
-                return Err(Refusal::BadRequest(format!(
-                    "the values have {bytes} bytes, and one read returns at most {max}: read fewer keys at once"
-                )));
+                return Err(reason::read_too_large(bytes, max));
             }
             let now = effects.wall_clock();
             requester.tell_result(extension::Outcome::Records { token, now, records }, effects);

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use quorate_protocol::handshake::HelloRefusal;
 use smol::LocalExecutor;
 
 use super::{ClusterInfo, PATIENCE};
@@ -75,5 +74,5 @@ async fn connect(
 
 /// Whether a call has failed because a node has too many connections.
 pub(super) fn is_for_connections(error: &quorate_client::Error) -> bool {
-    error.to_string().contains(&HelloRefusal::TooManyConnections.to_string())
+    error.reason() == quorate_client::Reason::TooManyConnections
 }

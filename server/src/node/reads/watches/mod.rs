@@ -40,10 +40,10 @@ mod reader;
 mod round;
 mod table;
 
-use quorate_protocol::limits;
 use quorate_protocol::request::{Range, Token};
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::Slots;
+use quorate_protocol::{limits, reason};
 
 use super::freshness::Freshness;
 use super::range;
@@ -122,10 +122,10 @@ impl Watches {
                 "request {request} of this connection is a watch already: give each request its own id"
             )));
         }
-        let why = if self.table.count_of(client) >= limits::WATCHES_MAX {
-            // Clients read the number from this sentence.
-            format!("a connection can have {} watches at most: cancel one", limits::WATCHES_MAX)
-        } else if self.table.len() >= WATCHES_MAX {
+        if self.table.count_of(client) >= limits::WATCHES_MAX {
+            return Err(reason::too_many_watches(limits::WATCHES_MAX));
+        }
+        let why = if self.table.len() >= WATCHES_MAX {
             format!(
                 "the node that answered already serves {WATCHES_MAX} watches, its limit: ask another replica"
             )
