@@ -31,7 +31,7 @@ fn a_program_that_was_built_without_the_command_line_says_how_to_build_it() {
     let program = directory.path().join("quorate");
     let mut build = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
     build.args(["--edition", "2024", "-o"]).arg(&program);
-    build.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/quorate.rs")).assert().success();
+    build.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/quorate/main.rs")).assert().success();
     let failed = Command::new(program).assert().code(2);
     let said = String::from_utf8(failed.get_output().stderr.clone()).unwrap();
     assert!(said.contains("--features cli"), "{said}");
