@@ -172,9 +172,6 @@
 #![warn(missing_debug_implementations)]
 
 mod api;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod cli;
 mod cluster;
 #[cfg(feature = "load")]
 pub mod load;
@@ -202,6 +199,8 @@ pub use api::client::Client;
 pub use api::condition::{Condition, Conditional, Unmet};
 pub use api::expiry::Ttl;
 pub use api::increment::{Increment, IncrementError};
+#[doc(hidden)]
+pub use api::internal;
 pub use api::lock::{Held, Holder, Holders, Lock, LockGuard};
 pub use api::range::{KeyRange, exactly, prefix, starting_with};
 pub use api::read::GetCall;

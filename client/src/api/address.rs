@@ -9,7 +9,7 @@ use std::num::NonZeroU16;
 use crate::Error;
 
 /// Returns the address without the spaces around it. Fails with [`Error::InvalidServer`] if it is malformed.
-pub(crate) fn checked(address: &str) -> Result<&str, Error> {
+pub fn checked(address: &str) -> Result<&str, Error> {
     let address = address.trim();
     match address.rsplit_once(':') {
         Some((host, port)) if is_host(host, address) && port.parse::<NonZeroU16>().is_ok() => Ok(address),
@@ -33,7 +33,7 @@ fn is_never_in_names(c: char) -> bool {
 }
 
 /// Checks lists of addresses with commas between them, and returns the addresses. There must be at least one.
-pub(crate) fn all_checked(lists: impl IntoIterator<Item = impl Into<String>>) -> Result<Vec<String>, Error> {
+pub fn all_checked(lists: impl IntoIterator<Item = impl Into<String>>) -> Result<Vec<String>, Error> {
     let mut servers = Vec::new();
     for list in lists {
         for server in list.into().split(',') {

@@ -77,7 +77,21 @@ impl Client {
         Self { handle: Core::new(self.handle.shared.start_beside(change)), ..*self }
     }
 
+    /// Returns how long each call of this client may take, unless the call sets its own deadline.
+    #[inline]
+    pub fn deadline(&self) -> Duration {
+        self.deadline
+    }
+
+    /// Whether this client has learned that its cluster has shards. It learns that from the first call that needs
+    /// another shard. To ask the cluster, use [`Shards::map`](crate::Shards::map).
+    #[inline]
+    pub fn is_sharded(&self) -> bool {
+        !self.handle.routing.router.is_plain()
+    }
+
     /// Returns the same client with another deadline for its calls.
+    #[inline]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }
     }

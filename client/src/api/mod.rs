@@ -9,6 +9,8 @@ pub(crate) mod condition;
 mod debug;
 pub(crate) mod expiry;
 pub(crate) mod increment;
+#[doc(hidden)]
+pub mod internal;
 pub(crate) mod lock;
 pub(crate) mod range;
 pub(crate) mod read;
@@ -41,6 +43,7 @@ impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a T> for Data<'a> {
 }
 
 impl From<Vec<u8>> for Data<'_> {
+    #[inline]
     fn from(bytes: Vec<u8>) -> Self {
         Self(Cow::Owned(bytes))
     }

@@ -21,16 +21,19 @@ pub(super) enum Steps<'a> {
     Failed(Error),
 }
 
+/// See [`extension::Step`].
 #[derive(Debug)]
-pub(crate) struct Step<'a> {
-    pub(crate) key: Data<'a>,
-    pub(crate) condition: Option<Condition<'a>>,
-    pub(crate) action: Action<'a>,
+#[allow(missing_docs, reason = "the protocol explains them")]
+pub struct Step<'a> {
+    pub key: Data<'a>,
+    pub condition: Option<Condition<'a>>,
+    pub action: Action<'a>,
 }
 
 /// See [`extension::Action`].
 #[derive(Debug)]
-pub(crate) enum Action<'a> {
+#[allow(missing_docs, reason = "the protocol explains them")]
+pub enum Action<'a> {
     Check,
     Put { value: Data<'a>, kind: ValueKind, expiry: Expiry },
     Delete,

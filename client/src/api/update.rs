@@ -123,30 +123,27 @@ impl Client {
                 .iter()
                 .filter(|its| its.revision <= began.of(&its.key) && !user::is_reserved(&its.key));
             let old: Vec<_> = old.map(|entry| &entry.key[..]).collect();
-            let written = self.write_batches(&old, |key| key, |key| self.delete(*key)).await?;
+            let written = write_batches(self, &old, |key| key, |key| self.delete(*key)).await?;
             removed += written.iter().map(|written| u64::from(written.existed().unwrap_or(0))).sum::<u64>();
         }
         Ok(removed)
     }
+}
 
-    /// Makes a write of each item: in one batch, or in a sharded cluster in one for each slot.
-    pub(crate) async fn write_batches<'a, T>(
-        &'a self,
-        items: &'a [T],
-        key: impl Fn(&T) -> &[u8],
-        write: impl Fn(&'a T) -> WriteCall<'a>,
-    ) -> Result<Vec<Written>, Error> {
-        if self.handle.routing.router.is_plain() && !items.is_empty() {
-            match self.batch_of(items.iter().map(&write)).await {
-                Err(error) if error.is_across_slots() => {}
-                written => return Ok(vec![written?]),
-            }
+/// Makes a write of each item: in one batch, or in a sharded cluster in one for each slot.
+pub async fn write_batches<'a, T>(
+    client: &'a Client,
+    items: &'a [T],
+    key: impl Fn(&T) -> &[u8],
+    write: impl Fn(&'a T) -> WriteCall<'a>,
+) -> Result<Vec<Written>, Error> {
+    if !client.is_sharded() && !items.is_empty() {
+        match client.batch_of(items.iter().map(&write)).await {
+            Err(error) if error.is_across_slots() => {}
+            written => return Ok(vec![written?]),
         }
-        let mut slots = BTreeMap::<_, Vec<_>>::new();
-        items.iter().for_each(|item| slots.entry(slot_of(key(item))).or_default().push(write(item)));
-        join_all(slots.into_values().map(|writes| self.batch_of(writes)).collect())
-            .await
-            .into_iter()
-            .collect()
     }
+    let mut slots = BTreeMap::<_, Vec<_>>::new();
+    items.iter().for_each(|item| slots.entry(slot_of(key(item))).or_default().push(write(item)));
+    join_all(slots.into_values().map(|writes| client.batch_of(writes)).collect()).await.into_iter().collect()
 }

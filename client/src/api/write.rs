@@ -77,20 +77,13 @@ impl Client {
         self.write(Steps::Failed(error))
     }
 
-    /// Carries out any steps as one write, and returns the whole reply.
-    #[cfg(feature = "redis")]
-    pub(crate) async fn write_steps(&self, mut steps: Vec<Step<'_>>, acks: Acks) -> Result<Reply, Error> {
-        let steps = if steps.len() == 1 { Steps::One(steps.remove(0)) } else { Steps::Batch(steps) };
-        WriteParameters { core: &self.handle, steps, acks, deadline: self.deadline }.run(Some).await
-    }
-
     #[inline]
     pub(super) fn write_one<'a>(&'a self, key: Data<'a>, action: Action<'a>) -> WriteCall<'a> {
         self.write(Steps::One(Step { key, condition: None, action }))
     }
 
     #[inline]
-    fn write<'a>(&'a self, steps: Steps<'a>) -> WriteCall<'a> {
+    pub(super) fn write<'a>(&'a self, steps: Steps<'a>) -> WriteCall<'a> {
         let (core, deadline) = (&*self.handle, self.deadline);
         WriteCall(Stage::Setup(WriteParameters { core, steps, acks: Acks::Quorum, deadline }))
     }

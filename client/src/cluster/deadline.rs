@@ -29,7 +29,7 @@ const TRY_MIN: Duration = Duration::from_millis(100);
 
 /// The time until which a call, or one try of it, waits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Deadline {
+pub struct Deadline {
     pub(crate) at: Instant,
     /// The time that was left when the clock was last read.
     left: Duration,
@@ -38,13 +38,14 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    pub(crate) fn after(left: Duration) -> Self {
+    /// The deadline that is this far from now.
+    pub fn after(left: Duration) -> Self {
         let left = left.clamp(DEADLINE_MIN, DEADLINE_MAX);
         Self { at: Instant::now() + left, left, is_last: true }
     }
 
     /// Reads the clock again, and returns how much time is left.
-    pub(crate) fn refresh(&mut self) -> Duration {
+    pub fn refresh(&mut self) -> Duration {
         self.left = self.at.saturating_duration_since(Instant::now());
         self.left
     }
@@ -85,7 +86,7 @@ impl Deadline {
 }
 
 /// Returns the result of `work`, or none if the timer ends first.
-pub(crate) async fn within<T>(mut timer: impl Future + Unpin, work: impl Future<Output = T>) -> Option<T> {
+pub async fn within<T>(mut timer: impl Future + Unpin, work: impl Future<Output = T>) -> Option<T> {
     let late = async {
         (&mut timer).await;
         None

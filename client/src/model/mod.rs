@@ -10,6 +10,6 @@ pub(crate) mod token;
 use std::sync::{Mutex, MutexGuard};
 
 /// Nothing panics while it holds a lock of the client, so no change of the data is ever left unfinished.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("nothing panics while it holds this lock")
 }

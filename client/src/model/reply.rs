@@ -162,7 +162,7 @@ pub struct Change {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeStatus {
     /// The response as it was received. It was already parsed once, so parsing it again cannot fail.
-    body: Box<[u8]>,
+    pub(crate) body: Box<[u8]>,
 }
 
 impl NodeStatus {
@@ -205,11 +205,11 @@ pub(crate) enum Reply {
 
 /// The answer to a read of several keys. It does not repeat them, so the entries have empty keys.
 #[derive(Debug)]
-pub(crate) struct Records {
-    pub(crate) token: SessionToken,
+pub struct Records {
+    pub token: SessionToken,
     /// The time of the node that has answered.
-    pub(crate) now: SystemTime,
-    pub(crate) found: Vec<Option<Entry>>,
+    pub now: SystemTime,
+    pub found: Vec<Option<Entry>>,
 }
 
 impl Reply {

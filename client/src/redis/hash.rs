@@ -30,6 +30,7 @@ pub fn decode(stored: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
 }
 
 /// How many bytes a field adds to the value.
+#[inline]
 pub fn field_bytes(name: &[u8], value: &[u8]) -> usize {
     [name, value].iter().map(|part| part.len() + part.len().max(1).ilog2() as usize / 7 + 1).sum()
 }

@@ -48,7 +48,7 @@ pub trait Network: Send + Sync {
 }
 
 /// Runs futures at the same time, and returns their results in their order.
-pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut all: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
     poll_fn(|cx| {
         for (future, result) in all.iter_mut().filter(|(_, result)| result.is_none()) {

@@ -9,7 +9,7 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn no_circle_of_imports_spans_the_folders_of_the_server_or_the_client() {
-    for folder in ["server/src", "server/src/node", "client/src", "client/src/redis"] {
+    for folder in ["server/src", "server/src/node", "client/src", "client/src/bin/quorate/redis"] {
         let mut left = imports(folder);
         assert!(left.values().any(|imported| !imported.is_empty()), "{folder} has no imports");
         // A module is in no circle if it imports none of those that are left, or if none of them imports it.
@@ -70,6 +70,7 @@ fn module_of(file: &Path) -> Vec<String> {
     let file = file.with_extension("");
     let names: Vec<_> = file.iter().map(|name| name.to_string_lossy().into_owned()).collect();
     let inside = names.rsplit(|name| name == "src").next().unwrap();
+    let inside = if inside.first().is_some_and(|name| name == "bin") { &inside[2..] } else { inside };
     inside.iter().filter(|name| !["mod", "lib", "main"].contains(&name.as_str())).cloned().collect()
 }
 

@@ -272,7 +272,8 @@ impl std::fmt::Debug for Regions {
     }
 }
 
-pub(crate) fn no_region() -> Error {
+/// The error of a call about regions to a cluster that is none.
+pub fn no_region() -> Error {
     Error::bad_request("this cluster is no region: add it with 'quorate regions add'")
 }
 

@@ -71,13 +71,6 @@ impl Shards {
         }
     }
 
-    /// Asks the cluster whose addresses the application has named what it is.
-    #[cfg(feature = "cli")]
-    pub(crate) async fn own_report(&self) -> Result<Report, Error> {
-        let _open_call = self.client.handle.shared.calls.enter(self.client.deadline)?;
-        self.router().report(HOME, Request::Report, self.client.deadline).await
-    }
-
     /// Asks each shard for its state, and waits at most the client's deadline. A cluster without shards counts as
     /// shard 1.
     pub async fn reports(&self) -> Result<Vec<(ShardId, Result<Report, Error>)>, Error> {

@@ -9,7 +9,7 @@ use super::Shards;
 use crate::{Client, Consistency, Error};
 
 /// Gives a shard the users of another. Returns whether they differed.
-pub(crate) async fn copy(from: &Client, to: &Client) -> Result<bool, Error> {
+pub async fn copy(from: &Client, to: &Client) -> Result<bool, Error> {
     let (wanted, present) = (read(from).await?, read(to).await?);
     let changed = wanted.iter().filter(|(key, value)| present.get(*key) != Some(value));
     // The administrators come first and together, as this client has to be one after each write.

@@ -1,8 +1,13 @@
 //! The program `quorate`. See `quorate --help`.
 
 #[cfg(feature = "cli")]
+mod cli;
+#[cfg(feature = "redis")]
+mod redis;
+
+#[cfg(feature = "cli")]
 fn main() -> std::process::ExitCode {
-    quorate_client::cli::main()
+    cli::main()
 }
 
 /// Tells the user to build with the feature `cli`. A `required-features` entry in `Cargo.toml` would not do

@@ -12,6 +12,7 @@ pub use reply::{Reply, Version};
 pub use request::{ARGUMENT_OVERHEAD_BYTES, Parser, ProtocolError, Request};
 
 /// Reads a number as Redis does: in its shortest form, so without a plus, a space or a leading zero.
+#[inline]
 pub fn integer(text: &[u8]) -> Option<i64> {
     match text {
         b"0" => Some(0),

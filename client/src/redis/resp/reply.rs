@@ -59,6 +59,7 @@ impl Reply {
     }
 
     /// The most bytes that the reply takes, in memory or on the wire.
+    #[inline]
     pub fn weight(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -72,7 +73,7 @@ impl Reply {
     }
 
     /// Prints a number as Redis does: with the fewest digits that are exact, and an exponent in place of many zeros.
-    pub(crate) fn decimal(number: f64) -> String {
+    pub fn decimal(number: f64) -> String {
         if number.fract() == 0.0 && number.abs() <= (i64::MAX / 2) as f64 {
             return (number as i64).to_string();
         }
@@ -146,12 +147,14 @@ fn sized(mark: char, bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 impl From<Option<Bytes>> for Reply {
+    #[inline]
     fn from(value: Option<Bytes>) -> Self {
         value.map_or(Self::Null, Self::Bulk)
     }
 }
 
 impl From<usize> for Reply {
+    #[inline]
     fn from(count: usize) -> Self {
         Self::Integer(count as i64)
     }
@@ -159,6 +162,7 @@ impl From<usize> for Reply {
 
 /// Commands say yes and no with 1 and 0, in both versions.
 impl From<bool> for Reply {
+    #[inline]
     fn from(is: bool) -> Self {
         Self::Integer(is.into())
     }

@@ -81,11 +81,13 @@ impl Parser {
     }
 
     /// The memory that the unfinished command takes.
+    #[inline]
     pub fn bytes_held(&self) -> usize {
         if self.words.is_empty() { 0 } else { self.bytes - self.words_left * ARGUMENT_OVERHEAD_BYTES }
     }
 
     /// Whether a command has begun, and not ended.
+    #[inline]
     pub fn is_within_command(&self) -> bool {
         self.words_left > 0 || self.bytes_to_skip > 0
     }

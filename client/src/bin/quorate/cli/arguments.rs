@@ -16,6 +16,9 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use quorate_client::{
+    Acks, Error, Expected, InvalidToken, NodeId, SessionToken, WatchPosition, internal, limits,
+};
 use quorate_command_line::reference::Reference;
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::has_token;
@@ -30,8 +33,6 @@ pub(super) use self::regions::RegionsCommand;
 pub(super) use self::shards::ShardsCommand;
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
-use crate::api::address;
-use crate::{Acks, Error, Expected, InvalidToken, NodeId, SessionToken, WatchPosition, limits};
 
 /// The heading of the options that every command accepts.
 const EVERYWHERE: &str = "Options of every command";
@@ -496,7 +497,7 @@ fn asks_for_help(argument: &[u8]) -> bool {
 }
 
 fn server(text: &str) -> Result<String, Error> {
-    address::checked(text).map(str::to_owned)
+    internal::checked_address(text).map(str::to_owned)
 }
 
 fn node_id(text: &str) -> Result<NodeId, String> {
@@ -508,7 +509,7 @@ fn member_address(text: &str) -> Result<MemberAddress, String> {
     let form = "write ID=HOST:PORT, for example 4=10.0.0.4:7501";
     let (id, address) = text.split_once('=').ok_or(form)?;
     let node = node_id(id)?;
-    let address = address::checked(address).map_err(|_| form)?;
+    let address = internal::checked_address(address).map_err(|_| form)?;
     if address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified()) {
         return Err(
             "other nodes cannot connect to this address: write the address of the node's machine".into()

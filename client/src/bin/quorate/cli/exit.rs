@@ -5,9 +5,8 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_client::{Error, ErrorKind, IncrementError, Reason, Refusal, SessionError, Unknown, Why};
 use quorate_command_line::message;
-
-use crate::{Error, ErrorKind, IncrementError, Reason, Refusal, SessionError, Unknown, Why};
 
 /// The program's name. Every message on standard error begins with it.
 pub(super) const PROGRAM: &str = "quorate";

@@ -3,12 +3,13 @@
 use std::io::Write;
 use std::time::Duration;
 
+use quorate_client::{Acks, Client, Error, Refusal, Ttl};
+
 use super::arguments::{Acknowledged, Format, TimeToLive};
 use super::exit::{Exit, Failure, absent, exit_of, printed};
 use super::output::{self, Kind};
 use super::signals::unless_interrupted;
 use super::write;
-use crate::{Acks, Client, Error, Refusal, Ttl};
 
 /// Prints the time to live of a key, or changes it to `new`.
 pub(super) async fn ttl(

@@ -14,6 +14,7 @@
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
+use quorate_client::{Entry, Mutation, ValueKind};
 use quorate_command_line::text;
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::limits::DEADLINE_MAX;
@@ -21,7 +22,6 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
 use super::arguments::Format;
-use crate::{Entry, Mutation, ValueKind};
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Pair {

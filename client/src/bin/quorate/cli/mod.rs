@@ -33,6 +33,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
 
+use quorate_client::internal::{self, Deadline};
+use quorate_client::{Builder, Client, Consistency, Entry, Error, NodeId, Role, Scan, SessionToken, prefix};
 use quorate_command_line::arguments::{print, unknown_variables};
 use quorate_command_line::message;
 use quorate_command_line::reference::Reference;
@@ -43,8 +45,6 @@ use self::exit::{Exit, Failure, PROGRAM, absent, exit_of, printed, say};
 use self::output::Kind;
 use self::shards::choice;
 use self::signals::unless_interrupted;
-use crate::cluster::deadline::Deadline;
-use crate::{Builder, Client, Consistency, Entry, Error, NodeId, Role, Scan, SessionToken, prefix};
 
 const SCAN_PAGE_ITEMS: usize = 1000;
 
@@ -52,7 +52,7 @@ const SCAN_PAGE_ITEMS: usize = 1000;
 const ASK_STATUS: &str = "`quorate status` shows which node leads, and which nodes are not admitted";
 
 /// Runs the command line.
-pub fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     message::exit_on_panic(PROGRAM);
     if let Some(code) = lock::keeper::main() {
         return code;
@@ -107,8 +107,7 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     if let Command::Status { verbose } = arguments.command {
         if let Some(shard) = arguments.shard {
             let client = builder(arguments, token.as_deref()).servers(&arguments.servers).connect()?;
-            arguments.servers =
-                client.shards().client_of(shard).await?.handle.shared.settings.servers.clone();
+            arguments.servers = internal::servers(&client.shards().client_of(shard).await?).to_vec();
         }
         return status::run(arguments, token.as_deref(), verbose, out).await.map(|()| ExitCode::SUCCESS);
     }
@@ -233,7 +232,7 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         Command::HandOver { to } => {
             let to = node(*to)?;
             // Both requests together keep to the time limit of the command.
-            let mut deadline = Deadline::after(client.deadline);
+            let mut deadline = Deadline::after(client.deadline());
             let handed_over = async { client.hand_over(to).await.map_err(change_failure) };
             let term = unless_interrupted(handed_over, ASK_STATUS).await?;
             let leader = leader_in(&client.with_deadline(deadline.refresh()), term).await;

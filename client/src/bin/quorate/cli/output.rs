@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
+use quorate_client::{
+    Entry, Event, LockGuard, Lookup, NodeId, Receipt, SessionToken, Ttl, WatchPosition, WriteResult, Written,
+};
 use quorate_command_line::duration;
 use quorate_protocol::shard::unmark;
 use serde_json::{Map, Value as Json, json};
@@ -13,9 +16,6 @@ use super::arguments::Format;
 use super::lines::{Attributes, escaped, insert_bytes};
 use super::safety::{count, nodes, safety};
 use super::status::COLUMNS;
-use crate::{
-    Entry, Event, LockGuard, Lookup, NodeId, Receipt, SessionToken, Ttl, WatchPosition, WriteResult, Written,
-};
 
 pub(super) const RAW_OR_JSON: &str = "--raw cannot be used with --format json: leave out one of them";
 
@@ -232,9 +232,10 @@ pub(super) fn event(
             Event::Set(Entry { key, revision, value, .. }) => {
                 writeln!(out, "set\t{revision}\t{}\t{}", escaped(key), escaped(value))
             }
-            Event::Deleted { key, index } => writeln!(out, "delete\t{index}\t{}", escaped(key)),
-            Event::Expired { key, index } => writeln!(out, "delete\t{index}\t{}\texpired", escaped(key)),
+            Event::Deleted { key, index, .. } => writeln!(out, "delete\t{index}\t{}", escaped(key)),
+            Event::Expired { key, index, .. } => writeln!(out, "delete\t{index}\t{}\texpired", escaped(key)),
             Event::Current => writeln!(out, "current"),
+            _ => Ok(()),
         };
     }
     let (change, mut json) = match event {
@@ -243,11 +244,14 @@ pub(super) fn event(
             json["index"] = entry.revision.into();
             ("set", json)
         }
-        Event::Deleted { key, index } => ("delete", with_key(key, json!({ "index": index, "value": null }))),
-        Event::Expired { key, index } => {
+        Event::Deleted { key, index, .. } => {
+            ("delete", with_key(key, json!({ "index": index, "value": null })))
+        }
+        Event::Expired { key, index, .. } => {
             ("delete", with_key(key, json!({ "index": index, "value": null, "expired": true })))
         }
         Event::Current => ("current", json!({})),
+        _ => return Ok(()),
     };
     json["change"] = change.into();
     json["token"] = token.map(|token| token.to_string()).into();

@@ -7,13 +7,13 @@ use std::rc::Rc;
 
 use async_io::Async;
 use futures_lite::FutureExt;
+use quorate_client::Client;
 use quorate_tls::{EXPIRY_WARNING, expiry_in_words, exposed_secret, time_left};
 use smol::{LocalExecutor, channel};
 
 use super::arguments::{Arguments, RedisArguments};
 use super::exit::{Exit, Failure, say};
 use super::signals::StopSignals;
-use crate::Client;
 use crate::redis::face::{Face, Settings};
 use crate::redis::listener::{self, CONNECTIONS_MAX, Listener};
 use crate::redis::metrics;

@@ -1,6 +1,6 @@
 //! Describes in words which failures a write survives.
 
-use crate::{Durability, NodeId, Receipt};
+use quorate_client::{Durability, NodeId, Receipt};
 
 /// Returns a number with its noun in singular or plural.
 pub(super) fn count(number: u64, noun: &str) -> String {

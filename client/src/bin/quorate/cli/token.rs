@@ -4,12 +4,12 @@ use std::env;
 use std::fmt::Display;
 use std::path::Path;
 
+use quorate_client::internal;
 use quorate_command_line::text;
 use quorate_protocol::user::has_token;
 use quorate_tls::exposed_secret;
 
 use super::exit::{Exit, Failure, say};
-use crate::model::credentials::AccessToken;
 
 /// The environment variable that holds the token itself, not the name of a file.
 const VARIABLE: &str = "QUORATE_TOKEN";
@@ -64,7 +64,7 @@ pub(super) fn read(path: &Path) -> Result<String, Failure> {
 
 /// Refuses a text that is no token. `source` is the file or variable that has the text.
 fn checked(text: String, source: impl Display) -> Result<String, Failure> {
-    let what = match AccessToken::new(&text).check() {
+    let what = match internal::check_token(&text) {
         Ok(()) => return Ok(text),
         Err(_) if has_token(&text) => {
             "has more than a token, such as quotes or a comment: leave only NAME.SECRET"

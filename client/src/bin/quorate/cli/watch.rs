@@ -12,6 +12,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 
 use futures_lite::{FutureExt, future};
+use quorate_client::{Client, Error, Event, Events, Refusal, WatchPosition, prefix};
 use quorate_protocol::request::InvalidRequest;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
@@ -20,7 +21,6 @@ use super::arguments::{Format, WatchArguments};
 use super::exit::{Exit, Failure, say};
 use super::output;
 use super::signals::StopSignals;
-use crate::{Client, Error, Event, Events, Refusal, WatchPosition, prefix};
 
 /// Prints changes until there were `--count` of them, a signal arrives, or the process that reads standard
 /// output closes the pipe.

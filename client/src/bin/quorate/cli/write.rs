@@ -3,14 +3,16 @@
 use std::io::{self, Read, Write};
 use std::time::Instant;
 
+use quorate_client::limits::VALUE_BYTES_MAX;
+use quorate_client::{
+    Acks, Client, Condition, Error, Progress, Receipt, Unknown, Why, WriteCall, WriteResult, Written,
+    internal,
+};
+
 use super::arguments::{Acknowledged, Format};
 use super::exit::{Exit, Failure, absent, printed};
 use super::output::{self, Kind};
 use super::signals::unless_interrupted;
-use crate::api::checked::FoundRevision;
-use crate::cluster::shared::PROBE_KEY;
-use crate::limits::VALUE_BYTES_MAX;
-use crate::{Acks, Client, Condition, Error, Progress, Receipt, WriteCall, WriteResult, Written};
 
 /// Advice for the user if the outcome of a write is unknown.
 pub(super) const LOOK: &str = "read the key before you write again";
@@ -40,7 +42,7 @@ pub(super) async fn run(
     let call = call.acks(acknowledged.acks);
     let call = async {
         Ok(match condition.clone() {
-            Some(condition) => call.if_all(condition).await?.unwrap_or_else(|unmet| unmet.written),
+            Some(condition) => internal::if_all(call, condition).await?.unwrap_or_else(|unmet| unmet.written),
             None => call.await?,
         })
     };
@@ -89,7 +91,8 @@ fn unmet(kind: Kind, condition: &Condition<'_>, revision: Option<u64>) -> Failur
         (Condition::Value(_), Some(_)) => ", and another value".into(),
         _ => String::new(),
     };
-    let message = format!("not {verb}: {}{expected}; read the key and decide again", FoundRevision(revision));
+    let found = revision.map_or("is absent".into(), |revision| format!("has revision {revision}"));
+    let message = format!("not {verb}: the key {found}{expected}; read the key and decide again");
     Failure::new(Exit::Refused, message)
 }
 
@@ -102,8 +105,8 @@ pub(super) async fn run_with_progress(
 ) -> Result<(), Failure> {
     // Connect to the leader before the write, so that the printed times do not include connecting. The user
     // may lack the right to read the key that it writes.
-    if client.handle.routing.router.is_plain() {
-        client.get(PROBE_KEY).await?;
+    if !client.is_sharded() {
+        client.get(quorate_protocol::user::RESERVED).await?;
     }
     let mut progress = call.progress();
     let (last, shown) = unless_interrupted(show_copies(&mut progress, format, out), LOOK).await?;
@@ -112,7 +115,7 @@ pub(super) async fn run_with_progress(
             let written = Written { receipt, result: Some(result) };
             shown.and_then(|()| printed(output::written(out, format, Kind::Set, &written), out))
         }
-        _ => Err(Error::bad_answer_to_write(None).into()),
+        _ => Err(Error::OutcomeUnknown(Unknown { why: Why::BadAnswer, appended: None }).into()),
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::cell::Cell;
 
+use quorate_client::{Error, ErrorKind};
+
 use super::errors;
 use super::resp::Reply;
-use crate::{Error, ErrorKind};
 
 /// The memory for the commands and replies of all connections. The fuller it is, the less each one gets.
 const BYTES_HELD_MAX: usize = 512 << 20;

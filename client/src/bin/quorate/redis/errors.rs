@@ -5,8 +5,9 @@
 
 use std::borrow::Cow;
 
+use quorate_client::{Error, ErrorKind, Reason};
+
 use super::resp::Reply;
-use crate::{Error, ErrorKind, Reason};
 
 const fn said(text: &'static str) -> Reply {
     Reply::Error(Cow::Borrowed(text))

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use event_listener::Event;
+use quorate_client::Error;
+use quorate_client::internal::within;
 use smol::LocalExecutor;
 
 use super::counts::Counts;
 use super::engine::Common;
 use super::errors;
 use super::users::{MakeBuilder, Users};
-use crate::Error;
-use crate::cluster::deadline::within;
 
 /// How long connections may take to answer what they have received, when the face stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use async_io::{Async, Timer};
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
+use quorate_client::internal::within;
 use smol::Task;
 
 use super::listener::{Listener, accept};
-use crate::cluster::deadline::within;
 
 /// A further connection closes the oldest, so that idle ones cannot delay a health check.
 const CONNECTIONS_MAX: usize = 16;

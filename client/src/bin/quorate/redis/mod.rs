@@ -11,34 +11,20 @@
 //! ```
 //!
 //! All of it runs in one thread, together with the clients of the cluster. `docs/internals/redis.md` says why commands
-//! happen once and in order. Only [`resp`] and [`hash`] are also of use without the face.
+//! happen once and in order. [`resp`] and [`hash`] are in the library, as other programs use them, too.
 
-pub mod hash;
-pub mod resp;
-
-#[cfg(feature = "redis")]
 mod commands;
-#[cfg(feature = "redis")]
 mod connection;
-#[cfg(feature = "redis")]
 mod counts;
-#[cfg(feature = "redis")]
 mod cursors;
-#[cfg(feature = "redis")]
 mod engine;
-#[cfg(feature = "redis")]
 mod errors;
-#[cfg(feature = "redis")]
 pub(crate) mod face;
-#[cfg(feature = "redis")]
 pub(crate) mod listener;
-#[cfg(feature = "redis")]
 pub(crate) mod metrics;
-#[cfg(feature = "redis")]
 mod overlay;
-#[cfg(feature = "redis")]
 mod scripts;
-#[cfg(feature = "redis")]
 pub(crate) mod tls;
-#[cfg(feature = "redis")]
 mod users;
+
+use quorate_client::redis::{hash, resp};

@@ -4,14 +4,14 @@
 //! after a read with that key. So no command has to wait, or to know in advance what it will look at.
 
 use indexmap::IndexMap;
+use quorate_client::internal::{Action, Step};
+use quorate_client::{Condition, Index, ValueKind};
 use quorate_protocol::extension::{Expiry, Timestamp};
 use quorate_protocol::limits::VALUE_BYTES_MAX;
 
 use super::errors::WRONG_TYPE;
 use super::hash;
 use super::resp::{Bytes, Reply};
-use crate::api::steps::{Action, Step};
-use crate::{Condition, Index, ValueKind};
 
 /// Up to this size, the fields of a hash stay in order when one is removed. Redis keeps the order of small ones, too.
 const ORDERED_FIELDS_MAX: usize = 512;

@@ -10,10 +10,9 @@ use async_net::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use futures_rustls::TlsAcceptor;
 use futures_rustls::server::TlsStream;
+use quorate_client::internal::within;
 use quorate_tls::{HostCertificate, TlsError};
 use smol::channel::Sender;
-
-use crate::cluster::deadline::within;
 
 /// A connection whose handshake takes longer is closed.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);

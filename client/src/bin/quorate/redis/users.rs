@@ -6,13 +6,12 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use quorate_client::internal::{join_all, within};
+use quorate_client::{Builder, Error, ErrorKind};
 use smol::lock::{Semaphore, SemaphoreGuard};
 
 use super::engine::{Common, User};
 use super::errors::is_stranger;
-use crate::cluster::deadline::within;
-use crate::shards::join_all;
-use crate::{Builder, Error, ErrorKind};
 
 /// The most tokens in use. A cluster has no more, unless it has no users and takes any token.
 const TOKENS_MAX: usize = quorate_protocol::user::USERS_MAX * quorate_protocol::user::TOKENS_MAX;
@@ -99,7 +98,7 @@ impl Users {
     }
 
     async fn wait_to_try(&self) -> Result<SemaphoreGuard<'_>, Error> {
-        within(Timer::after(self.own.client.deadline), self.tries.acquire()).await.ok_or(Error::Deadline)
+        within(Timer::after(self.own.client.deadline()), self.tries.acquire()).await.ok_or(Error::Deadline)
     }
 
     pub(super) async fn close(&self) {

@@ -5,11 +5,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::{Condition, Expected};
 use quorate_command_line::duration;
 use quorate_protocol::limits::TTL_MS_MAX;
 
 use super::expected;
-use crate::{Condition, Expected};
 
 /// What a write demands of its key.
 #[derive(Args, Debug)]

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use quorate_client::internal;
+use quorate_client::regions::Named;
 use quorate_protocol::region::REGIONS_MAX;
 use quorate_protocol::user::is_name;
 
 use super::keys::time_to_live;
-use crate::api::address::all_checked;
-use crate::regions::Named;
 
 const HEADING: &str = "Options for regions";
 
@@ -92,7 +92,7 @@ pub(in crate::cli) enum RegionsCommand {
 fn named(text: &str) -> Result<Named, String> {
     match text.split_once('=') {
         Some((name, addresses)) if is_name(name) => {
-            Ok((name.into(), all_checked([addresses]).map_err(|error| error.to_string())?))
+            Ok((name.into(), internal::checked_addresses([addresses]).map_err(|error| error.to_string())?))
         }
         _ => Err("write a name of letters, digits, '-', '_' or '.', and addresses: eu=10.0.0.1:7401".into()),
     }

@@ -29,6 +29,7 @@ use std::io::{self, Read, Write};
 use std::time::SystemTime;
 
 use futures_lite::future;
+use quorate_client::{Client, Error, Refusal, WriteCall, internal};
 use quorate_protocol::request;
 use smol::Task;
 
@@ -39,7 +40,6 @@ use super::input::Lines;
 use super::lines::{self, Pair};
 use super::output;
 use super::signals::StopSignals;
-use crate::{Client, Error, Refusal, WriteCall};
 
 const BATCH_LINES_MAX: usize = 256;
 
@@ -321,7 +321,7 @@ impl<'a> Import<'a> {
 
     fn has_room(&self) -> bool {
         // Only the first answer shows whether the cluster is sharded.
-        let is_plain = self.written > 0 && self.client.handle.routing.router.is_plain();
+        let is_plain = self.written > 0 && !self.client.is_sharded();
         self.flights.len() < if is_plain { FLIGHTS_MAX } else { SHARDED_FLIGHTS_MAX }
             && self.flight_bytes < FLIGHT_BYTES
             && !self.batch.pairs.iter().any(|pair| self.keys.contains(&pair.key))
@@ -374,7 +374,8 @@ async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<(), Unwri
     while written < pairs.len() {
         let lines = lines_max.min(pairs.len() - written);
         let part = &pairs[written..written + lines];
-        let result = client.write_batches(part, |pair| &pair.key, |pair| set(&client, pair)).await;
+        let result =
+            internal::write_batches(&client, part, |pair| &pair.key, |pair| set(&client, pair)).await;
         match result {
             Ok(_) => written += lines,
             Err(error) if lines > 1 && may_concern_one_line(&error) => lines_max = lines.div_ceil(2),
@@ -395,7 +396,7 @@ fn set<'a>(client: &'a Client, Pair { key, value, attributes }: &'a Pair) -> Wri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{SessionError, Unknown, Why};
+    use quorate_client::{SessionError, Unknown, Why};
 
     #[test]
     fn an_import_whose_session_has_ended_is_told_only_where_to_continue() {

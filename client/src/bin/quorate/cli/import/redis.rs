@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Instant, SystemTime};
 
+use quorate_client::redis::hash;
+use quorate_client::redis::resp::{Answers, Bytes, Reply};
+use quorate_client::{Client, ValueKind};
 use quorate_protocol::limits::{DEADLINE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::user::is_reserved;
 use serde_json::json;
@@ -20,9 +23,6 @@ use crate::cli::exit::{Exit, Failure, exit_of, printed, say_for_now, say_progres
 use crate::cli::lines::{Attributes, Pair, escaped};
 use crate::cli::output;
 use crate::cli::safety::count;
-use crate::redis::hash;
-use crate::redis::resp::{Answers, Bytes, Reply};
-use crate::{Client, ValueKind};
 
 /// About how many keys a page of `SCAN` has.
 const PAGE_KEYS: &[u8] = b"500";
@@ -53,7 +53,7 @@ pub(in crate::cli) async fn run(
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let source = Source::open(url, options, client.deadline).await?;
+    let source = Source::open(url, options, client.deadline()).await?;
     let mut copier = Copier { source, skipped: BTreeMap::new(), has_field_deadlines: true };
     let mut import = Import::new(client);
     let ended = import.run(async |import| copier.all(import).await).await?;

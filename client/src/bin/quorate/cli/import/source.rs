@@ -10,13 +10,13 @@ use std::{env, io};
 use async_io::Timer;
 use async_net::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt};
+use quorate_client::internal;
+use quorate_client::redis::resp::{self, Answers, Reply};
 use quorate_command_line::text;
 use quorate_tls::exposed_secret;
 
-use crate::api::address;
 use crate::cli::arguments::RedisSource;
 use crate::cli::exit::{Exit, Failure, say};
-use crate::redis::resp::{self, Answers, Reply};
 
 /// The most bytes of one read or write on the socket.
 const PIECE_BYTES: usize = 64 << 10;
@@ -189,10 +189,11 @@ fn parse(url: &str) -> Result<(String, u32), String> {
             Err(format!("others may see a password in --from-redis, so leave out all up to the @: {LOG_IN}"))
         }
         "redis" | "valkey" => {
-            let address = if address::checked(host).is_ok() { host.into() } else { format!("{host}:6379") };
+            let address =
+                if internal::checked_address(host).is_ok() { host.into() } else { format!("{host}:6379") };
             let database = if database.is_empty() { Some(0) } else { database.parse().ok() };
             database
-                .filter(|_| address::checked(&address).is_ok())
+                .filter(|_| internal::checked_address(&address).is_ok())
                 .map(|its| (address, its))
                 .ok_or(form.into())
         }

@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future;
+use quorate_client::internal::within;
+use quorate_client::{Client, Error, Holder, LockGuard};
 use quorate_command_line::duration;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::system::uname;
@@ -33,8 +35,6 @@ use super::exit::{Exit, Failure, say};
 use super::lines::escaped;
 use super::output;
 use super::signals::stop_signals;
-use crate::cluster::deadline::within;
-use crate::{Client, Error, Holder, LockGuard};
 
 const TOKEN_VARIABLE: &str = "QUORATE_FENCING_TOKEN";
 

@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_client::{Client, ErrorKind, NodeId, Role};
 use quorate_protocol::Index;
 use quorate_protocol::response::{FollowerStatus, Status};
 use smol::Timer;
@@ -12,7 +13,6 @@ use super::super::arguments::MemberAddress;
 use super::super::exit::{Exit, Failure, say};
 use super::super::status::{checkpoint_words, entries_words, time};
 use super::{RUN_AGAIN, failure};
-use crate::{Client, ErrorKind, NodeId, Role};
 
 /// How long a node may make no progress before the command gives up, as a multiple of `--timeout`. A new node
 /// needs some time to connect and to load a checkpoint.
@@ -46,7 +46,7 @@ pub(super) async fn caught_up(client: &Client, node: &MemberAddress) -> Result<b
             Err(error) if error.kind() == ErrorKind::Retryable => Some(error),
             Err(error) => return Err(failure(error)),
         };
-        let patience = client.deadline * PATIENCE;
+        let patience = client.deadline() * PATIENCE;
         if progress.idle(Instant::now()) >= patience {
             let stopped = || Failure::new(Exit::Later, progress.stopped(patience));
             return Err(lost.map_or_else(stopped, failure));

@@ -1,5 +1,8 @@
 //! The steps of `quorate members add`, `remove` and `replace`.
 
+use quorate_client::{
+    Client, Configuration, ConfigurationChange, ConfigurationError, Error, Members, NodeId, Refusal, Role,
+};
 use quorate_protocol::QuorumError;
 use quorate_protocol::response::Status;
 
@@ -7,9 +10,6 @@ use super::super::arguments::MemberAddress;
 use super::super::exit::{Exit, Failure, say};
 use super::catching_up::{PATIENCE, caught_up};
 use super::failure;
-use crate::{
-    Client, Configuration, ConfigurationChange, ConfigurationError, Error, Members, NodeId, Refusal, Role,
-};
 
 /// The most tries of one step of a change. A step can fail because the cluster changes meanwhile, for example
 /// because another node becomes leader.
@@ -64,7 +64,7 @@ fn address_of(new: &MemberAddress) -> ConfigurationChange {
 
 /// Records an address. The leader tries it first if the node is a member, and the node may still be starting.
 async fn set_address(client: &Client, new: &MemberAddress) -> Result<Members, Failure> {
-    client.with_deadline(client.deadline * PATIENCE).configure(address_of(new)).await.map_err(failure)
+    client.with_deadline(client.deadline() * PATIENCE).configure(address_of(new)).await.map_err(failure)
 }
 
 /// Transfers the leadership away from `node`, which leads.

@@ -12,11 +12,12 @@ mod output;
 
 use std::io::Write;
 
+use quorate_client::internal::Deadline;
+use quorate_client::{Client, ConfigurationChange, ConfigurationError, Error, Members, NodeId, NodeStatus};
+
 use super::arguments::{Format, MemberAddress, MembersArguments, MembersChange};
 use super::exit::{Exit, Failure, exit_of, printed};
 use super::signals::unless_interrupted;
-use crate::cluster::deadline::Deadline;
-use crate::{Client, ConfigurationChange, ConfigurationError, Error, Members, NodeId, NodeStatus};
 
 /// Advice for the user if a change was interrupted, or if its outcome is unknown.
 const RUN_AGAIN: &str = "run the same command again, which continues the change";
@@ -60,7 +61,7 @@ pub(super) async fn set_quorum(
 
 async fn show(client: &Client, format: Format, out: &mut impl Write) -> Result<(), Failure> {
     // Both requests together keep to the time limit of the command.
-    let mut deadline = Deadline::after(client.deadline);
+    let mut deadline = Deadline::after(client.deadline());
     let members = client.members().await?;
     // If there is no leader or no access token, the status request may not tell the members' states. The
     // members are printed anyway.

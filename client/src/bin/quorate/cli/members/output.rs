@@ -4,12 +4,12 @@ use std::io::{self, Write};
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
+use quorate_client::{ConfiguredMember, Error, ErrorKind, Members, Quorums, Role};
 use quorate_protocol::response::{FollowerStatus, Status};
 use serde_json::{Value as Json, json};
 
 use super::super::arguments::Format;
 use super::super::status::{COLUMNS, checkpoint_words, entries_words, wrapped};
-use crate::{ConfiguredMember, Error, ErrorKind, Members, Quorums, Role};
 
 /// Prints the result of a change to the members or the quorum: which failures the cluster survives now.
 pub(super) fn result(out: &mut impl Write, format: Format, members: &Members) -> io::Result<()> {

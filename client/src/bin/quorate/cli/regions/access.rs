@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use quorate_client::{Client, Error, internal};
 use quorate_tls::AUTHORITY;
 
 use super::super::arguments::Arguments;
 use super::super::exit::{Exit, Failure};
 use super::super::{check_tls, token};
-use crate::{Client, Error};
 
 /// The files in a region's directory, besides those of TLS.
 const TOKEN: &str = "token";
@@ -55,14 +55,14 @@ impl Access {
 
     /// Returns a client of a region. Its files are read now, so an exchange takes new ones when it tries again.
     pub(super) fn region(&self, name: &str, addresses: &[String]) -> Result<Client, Error> {
-        let all = self.directories().map_err(|failure| Error::bad_request(failure.message))?;
+        let all = self.directories().map_err(|failure| internal::bad_request(&failure.message))?;
         self.client(all.iter().find(|its| its.file_name() == Some(name.as_ref())), addresses)
     }
 
     /// Returns a client with what a region's directory has.
     pub(super) fn client(&self, directory: Option<&PathBuf>, addresses: &[String]) -> Result<Client, Error> {
         let token = directory.and_then(|its| file(its, TOKEN)).map(|file| token::read(&file)).transpose();
-        let token = token.map_err(|failure| Error::bad_request(failure.message))?.or(self.token.clone());
+        let token = token.map_err(|failure| internal::bad_request(&failure.message))?.or(self.token.clone());
         let tls = directory.filter(|its| file(its, AUTHORITY).is_some()).or(self.tls.as_ref());
         let builder = Client::builder().servers(addresses).deadline(self.timeout).exactly_once(false);
         let builder = tls.into_iter().fold(builder, |builder, directory| builder.tls(directory));

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::{Duration, SystemTime};
 
+use quorate_client::internal::{self, join_all, no_region};
+use quorate_client::{Error, Regions};
 use quorate_command_line::duration;
 use quorate_protocol::region::{Conflict, Region, Roster, Stamp};
 use serde_json::{Map, Value as Json};
@@ -14,9 +16,6 @@ use super::super::lines::{escaped, insert_bytes};
 use super::super::output::{RAW_OR_JSON, table};
 use super::super::safety::size;
 use super::access::Access;
-use crate::api::regions::no_region;
-use crate::shards::join_all;
-use crate::{Error, Regions};
 
 /// How much of a value the table shows.
 const SHOWN_BYTES: usize = 40;
@@ -35,7 +34,7 @@ pub(super) async fn run(
     let roster = regions.roster().await?.ok_or_else(no_region)?;
     let ask = async |access: &Access, Region { name, addresses, .. }: &Region| {
         let asked = async { access.region(name, addresses)?.regions().conflicts().await };
-        asked.await.map_err(|error| error.of_region(name))
+        asked.await.map_err(|error| internal::of_region(error, name))
     };
     let answers = match all {
         Some(access) => join_all(roster.regions().map(|(_, region)| ask(access, region)).collect()).await,

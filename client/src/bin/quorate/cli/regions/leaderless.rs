@@ -5,6 +5,9 @@ use std::os::unix::ffi::OsStrExt;
 
 use futures_lite::FutureExt;
 use futures_lite::future::pending;
+use quorate_client::internal::{join_all, no_region};
+use quorate_client::leaderless::{Leaderless, Mode};
+use quorate_client::{Acks, Client, Error};
 use quorate_command_line::text;
 use quorate_protocol::region::Roster;
 use serde_json::{Map, Value as Json, json};
@@ -17,10 +20,6 @@ use super::super::safety::count;
 use super::super::signals::unless_interrupted;
 use super::super::write;
 use super::access::{Access, SERVERS, file};
-use crate::api::regions::no_region;
-use crate::leaderless::{Leaderless, Mode};
-use crate::shards::join_all;
-use crate::{Acks, Client, Error};
 
 /// The largest file with the addresses of a region.
 const SERVERS_BYTES_MAX: u64 = 4 << 10;

@@ -14,6 +14,8 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use futures_lite::FutureExt;
+use quorate_client::internal::lock;
+use quorate_client::{Client, Error, ErrorKind, Exchanged, Regions};
 use quorate_protocol::user::{ANONYMOUS, key_of};
 use serde_json::json;
 
@@ -22,8 +24,6 @@ use super::arguments::{Arguments, Format, RegionsCommand};
 use super::exit::{Exit, Failure, exit_of, printed, say, say_for_now, say_progress};
 use super::safety::{count, numbered};
 use super::signals::{StopSignals, unless_interrupted};
-use crate::model::lock;
-use crate::{Client, Error, ErrorKind, Exchanged, Regions};
 
 const RUN_AGAIN: &str = "see `quorate regions`, and run the command again";
 
@@ -37,7 +37,7 @@ pub(super) async fn run(
     let (access, format) = (Access::new(arguments, token)?, arguments.format);
     let (its, shown_at) = (access.clone(), Mutex::new(Instant::now()));
     let regions = client.regions().connect_with(move |name, addresses| its.region(name, addresses).map(Some));
-    let regions = regions.on_progress(move |Exchanged { from, to, merged }| {
+    let regions = regions.on_progress(move |Exchanged { from, to, merged, .. }| {
         let changes = count(merged.unwrap_or_default(), "change");
         say_progress(&format!("copying from {from} to {to}: {changes}"), &mut lock(&shown_at));
     });
@@ -95,7 +95,7 @@ async fn change(change: impl Future<Output = Result<(), Error>>) -> Result<(), F
 /// Runs until a signal. It speaks only when a link begins to work, or to fail in another way.
 async fn exchange(client: &Client, regions: Regions) -> Result<(), Failure> {
     let links = Mutex::new(BTreeMap::new());
-    let regions = regions.on_progress(move |&Exchanged { from, to, merged }| {
+    let regions = regions.on_progress(move |&Exchanged { from, to, merged, .. }| {
         let state = merged.err().map(Error::kind);
         match (lock(&links).insert(to.to_owned(), state), merged) {
             (before, _) if before == Some(state) => {}

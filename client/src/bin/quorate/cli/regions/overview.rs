@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::time::SystemTime;
 
+use quorate_client::{RegionReport, Regions};
 use quorate_protocol::region::{AHEAD_MAX, Stage};
 use serde_json::{Map, Value as Json, json};
 
@@ -12,7 +13,6 @@ use super::super::lines::{escaped, insert_bytes};
 use super::super::output::table;
 use super::super::safety::count;
 use super::super::status::wrapped;
-use crate::{RegionReport, Regions};
 
 /// An exchange sends a page each second, so a lag above this is a problem. The alert has the same limit.
 const LAG_MS_MAX: u64 = 10_000;
@@ -82,7 +82,7 @@ fn state(its: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static 
     let (name, servers) = (&its.region.name, its.region.addresses.join(","));
     let report = match &its.report {
         Ok(report) => report,
-        Err(error) if error.kind() == crate::ErrorKind::Refused => {
+        Err(error) if error.kind() == quorate_client::ErrorKind::Refused => {
             return ("refuses", Some(format!("{name} refuses: {error}; see --credentials")));
         }
         Err(error) => return ("not reached", Some(format!("{name} at {servers}: {error}"))),

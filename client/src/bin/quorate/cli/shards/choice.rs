@@ -2,11 +2,11 @@
 
 use std::os::unix::ffi::OsStrExt;
 
+use quorate_client::{Client, internal};
 use quorate_protocol::shard::{ShardId, Slot, slot_of};
 
 use super::super::arguments::{Command, MembersArguments, UsersArguments};
 use super::super::exit::{Exit, Failure, say};
-use crate::Client;
 
 /// Returns the client for a command: that of the shard which `--shard` names, or else `client` itself.
 pub(in crate::cli) async fn choose(
@@ -29,7 +29,7 @@ pub(in crate::cli) async fn choose(
         }
         // The command is needed most when nodes fail, so it goes on without an answer.
         None if is_about_one => {
-            let own = client.with_deadline(client.deadline / 4).shards().own_report().await;
+            let own = internal::own_report(&client.with_deadline(client.deadline() / 4)).await;
             if let Some(own) = own.ok().filter(|own| own.state.is_some()) {
                 say(format_args!("this is about shard {}; --shard N chooses another", own.shard));
             }
@@ -60,11 +60,11 @@ pub(in crate::cli) async fn at_owner<T>(
     let done = run().await;
     let is_later = matches!(done, Err(Failure { exit: Exit::Later, .. }));
     // Without the id of its cluster, the client has met no node that could tell a map.
-    let Some(slot) = slot(command).filter(|_| is_later && client.handle.shared.cluster().0.is_some()) else {
+    let Some(slot) = slot(command).filter(|_| is_later && client.known_nodes().0.is_some()) else {
         return done;
     };
-    let (router, brief) = (&client.handle.routing.router, client.with_deadline(client.deadline / 4));
-    let own = if router.map().is_none() { brief.shards().own_report().await.ok() } else { None };
+    let (router, brief) = (internal::router(client), client.with_deadline(client.deadline() / 4));
+    let own = if router.map().is_none() { internal::own_report(&brief).await.ok() } else { None };
     let Some(shard) = router.map().map(|map| map.owner(slot).shard) else { return done };
     let done = if own.is_some_and(|own| own.shard != shard) { run().await } else { done };
     done.map_err(|failure| match failure.exit {

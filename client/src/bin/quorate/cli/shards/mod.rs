@@ -10,6 +10,7 @@ use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
+use quorate_client::{Client, Error, ErrorKind, Repaired, Shards, internal};
 use quorate_protocol::shard::{ShardId, Slots, slot_of};
 use quorate_protocol::user::{ANONYMOUS, key_of};
 use serde_json::{Value as Json, json};
@@ -19,7 +20,6 @@ use super::arguments::{Format, ShardsCommand};
 use super::exit::{Exit, Failure, exit_of, printed, say};
 use super::safety::{count, numbered};
 use super::signals::unless_interrupted;
-use crate::{Client, Error, ErrorKind, Repaired, Shards};
 
 const RUN_AGAIN: &str = "run the same command again, which goes on where it has stopped";
 
@@ -68,7 +68,7 @@ async fn carry_out(
     let result = match command {
         ShardsCommand::Slot { key } => {
             let slot =
-                slot_of(key.as_bytes()).ok_or_else(|| Error::bad_request("a reserved key has no slot"))?;
+                slot_of(key.as_bytes()).ok_or_else(|| internal::bad_request("a reserved key has no slot"))?;
             let shard = shards.map().await?.map_or(1, |map| map.owner(slot).shard);
             return Ok((format!("slot {slot} in shard {shard}"), json!({ "slot": slot, "shard": shard })));
         }
@@ -106,7 +106,7 @@ async fn carry_out(
     Ok((format!("{result}; {slots} moved"), json!({ "moves": Json::from_iter(moves) })))
 }
 
-fn repaired(Repaired { resumed, emptied, users_copied_to }: Repaired) -> (String, Json) {
+fn repaired(Repaired { resumed, emptied, users_copied_to, .. }: Repaired) -> (String, Json) {
     let mut text = "the shards agree, and no move is open".to_owned();
     for (what, shards) in [("the users were copied to", &users_copied_to), ("serving again:", &resumed)] {
         text.extend((!shards.is_empty()).then(|| format!("\n{what} {}", numbered("shard", shards))));

@@ -3,11 +3,12 @@
 use std::sync::Mutex;
 use std::time::Instant;
 
+use quorate_client::internal::lock;
+use quorate_client::{MoveProgress, MoveStage};
+
 use super::super::exit::{say, say_for_now, say_progress};
 use super::super::safety::{count, size};
 use super::move_words;
-use crate::model::lock;
-use crate::{MoveProgress, MoveStage};
 
 pub(super) struct Progress {
     shown_at: Mutex<Instant>,
@@ -32,6 +33,7 @@ impl Progress {
             MoveStage::Aborted => return say(format_args!("gave up a move of {what}; no key is lost")),
             MoveStage::Copying => format!("moving {what}: {copied}"),
             MoveStage::Sweeping => format!("shard {} is removing keys that it does not own", step.from),
+            _ => return,
         };
         say_progress(&line, &mut lock(&self.shown_at));
     }

@@ -1,11 +1,11 @@
 //! The output of `quorate status --format json`: the complete status of each node.
 
+use quorate_client::Problem;
 use quorate_protocol::Leadership;
 use quorate_protocol::response::{FollowerStatus, Status};
 use serde_json::{Value as Json, json};
 
 use super::{QueriedServer, role};
-use crate::Problem;
 
 /// Returns the status of a server, or the error if the server was not reached.
 pub(super) fn node(QueriedServer { server, answer, .. }: &QueriedServer) -> Json {

@@ -13,10 +13,14 @@ mod whole;
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_net::TcpStream;
+use quorate_client::internal::Deadline;
+use quorate_client::{
+    Builder, Client, Configuration, Error, ErrorKind, Health, NodeId, NodeSet, NodeStatus, Obstacle, Problem,
+    ProblemKind, Reason, Refusal, Role, Status,
+};
 use quorate_protocol::ClusterId;
 use serde_json::Value as Json;
 use smol::{Timer, future};
@@ -24,11 +28,6 @@ use smol::{Timer, future};
 use super::arguments::{Arguments, Format};
 use super::builder;
 use super::exit::{Exit, Failure};
-use crate::cluster::deadline::Deadline;
-use crate::{
-    Builder, Client, Configuration, Error, ErrorKind, Health, NodeId, NodeSet, NodeStatus, Obstacle, Problem,
-    ProblemKind, Reason, Refusal, Role, Status,
-};
 
 pub(super) use self::summary::{checkpoint_words, entries_words, time};
 use self::whole::Whole;
@@ -63,7 +62,7 @@ struct Answer {
     /// The identity of the cluster. `None` until the cluster has formed.
     cluster: Option<ClusterId>,
     /// The client addresses of all nodes in the cluster.
-    nodes: Vec<(NodeId, Arc<str>)>,
+    nodes: Vec<(NodeId, String)>,
     /// The learners: members that store all writes, but never vote.
     learners: NodeSet,
     /// Whether the node is missing from its own list of members: it was removed, or is not added yet.
@@ -179,7 +178,7 @@ fn to_ask(servers: &[String], format: Format) -> impl Iterator<Item = &String> {
 }
 
 /// Returns the members that the answers name, and that were not asked, with the addresses that they advertise.
-fn unasked(asked: &[QueriedServer]) -> BTreeMap<NodeId, Arc<str>> {
+fn unasked(asked: &[QueriedServer]) -> BTreeMap<NodeId, String> {
     let mut unasked = BTreeMap::new();
     for answer in summary::answers(asked).filter(|answer| answer.cluster.is_some() && !answer.is_outside) {
         for (node, address) in &answer.nodes {
@@ -226,7 +225,7 @@ async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedSer
 async fn answer(builder: Builder) -> Result<Answer, Error> {
     let client = builder.connect()?;
     // All requests together keep to the time limit of the command.
-    let mut deadline = Deadline::after(client.deadline);
+    let mut deadline = Deadline::after(client.deadline());
     let status = client.status(false).await?;
     // Release 0.1.0 knows neither of these requests, and 0.1.1 only the first.
     let warnings = supported(client.with_deadline(deadline.refresh()).warnings().await)?;
@@ -241,7 +240,7 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     let learners = members.iter().flat_map(Configuration::members).filter(|member| !member.is_voter());
     let learners = learners.map(|member| member.node).collect();
     let is_outside = members.is_some_and(|members| members.member(status.view().node).is_none());
-    let (cluster, nodes) = client.handle.shared.cluster();
+    let (cluster, nodes) = client.known_nodes();
     Ok(Answer {
         status,
         cluster,

@@ -1,10 +1,10 @@
 //! Joins what the nodes report about themselves and about each other into one row for each data directory.
 
+use quorate_client::{Health, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role};
 use quorate_protocol::response::{FollowerStatus, Status};
 
 use super::summary::checkpoint_words;
 use super::{Answer, QueriedServer, obstacle, role};
-use crate::{Health, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role};
 
 /// The state of a node without problems.
 pub(super) const UP: &str = "up";

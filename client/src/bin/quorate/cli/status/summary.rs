@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
+use quorate_client::{Error, NodeSet, Problem, ProblemKind, Role};
 use quorate_protocol::ClusterId;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
@@ -11,7 +12,6 @@ use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
 use super::super::safety::{count, nodes as nodes_words};
 use super::rows::{Row, UP, UP_UNSEEN, rows};
 use super::{Answer, COLUMNS, NoAnswer, QueriedServer, obstacle, wrapped};
-use crate::{Error, NodeSet, Problem, ProblemKind, Role};
 
 /// Returns a sentence, a table and the problems for each cluster. Then come the warnings of the nodes, and the
 /// errors of the servers that were not reached.

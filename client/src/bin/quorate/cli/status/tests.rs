@@ -1,5 +1,8 @@
 //! What `quorate status` prints for healthy clusters and for others.
 
+use quorate_client::{
+    Error, Health, HelloRefusal, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role, internal,
+};
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{
     DiskStatus, ElectionStatus, FollowerStatus, MessageCounts, Outcome, Response, Status,
@@ -7,10 +10,6 @@ use quorate_protocol::response::{
 use quorate_protocol::{ClusterId, Durability, Leadership, Member, Quorums, frame};
 
 use super::{Answer, COLUMNS, Format, NoAnswer, QueriedServer, details, json, summary};
-use crate::model::reply::{self, Reply};
-use crate::{
-    Error, Health, HelloRefusal, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role,
-};
 
 fn id(node: u8) -> NodeId {
     node.try_into().unwrap()
@@ -95,11 +94,8 @@ fn answered(status: Status<'_>) -> QueriedServer {
     let reached = status.followers.iter().map(|its| member(its.node)).collect();
     let health = Health::new(member(status.node).incarnation, reached, Vec::new());
     frame::encode(&Response { id: 0, outcome: Outcome::Status(Box::new(status)) }, &mut bytes);
-    let body = &bytes[frame::HEADER_BYTES..];
-    let response: Response<'_> = quorate_protocol::parse(body).unwrap();
-    let reply = reply::Answer::new(response.outcome, body);
-    let reply::Answer::Reply(Reply::Status(status)) = reply else { panic!("it is a status") };
-    let nodes = (1..=3).map(|node| (id(node), address(node).into())).collect();
+    let status = internal::node_status(&bytes[frame::HEADER_BYTES..]);
+    let nodes = (1..=3).map(|node| (id(node), address(node))).collect();
     let (cluster, learners) = (Some(ClusterId([1; 16])), NodeSet::default());
     QueriedServer {
         server,
@@ -202,7 +198,7 @@ fn a_cluster_is_not_well_if_a_link_between_followers_works_only_one_way() {
 #[test]
 fn a_cluster_is_not_well_if_a_member_could_not_be_asked() {
     let asked = [answered(status(1)), answered(status(2))];
-    assert!(super::unasked(&asked).into_iter().eq([(id(3), address(3).into())]));
+    assert!(super::unasked(&asked).into_iter().eq([(id(3), address(3))]));
     assert!(judged(&asked).0.starts_with("takes writes, but node 3 could not be asked from here"));
 }
 
@@ -211,10 +207,9 @@ fn a_replaced_machine_that_is_back_has_a_row_of_its_own() {
     let mut old = reported(Status { role: Role::Candidate, leader: None, ..status(3) }, &[]);
     old.server = address(9);
     let answer = old.answer.as_mut().unwrap();
-    (answer.nodes, answer.health.as_mut().unwrap().incarnation) =
-        (vec![(id(3), address(9).into())], Incarnation(9));
+    (answer.nodes, answer.health.as_mut().unwrap().incarnation) = (vec![(id(3), address(9))], Incarnation(9));
     let mut asked = vec![reported(status(1), &[]), reported(status(2), &[]), old];
-    assert!(super::unasked(&asked).into_iter().eq([(id(3), address(3).into())]));
+    assert!(super::unasked(&asked).into_iter().eq([(id(3), address(3))]));
     asked.push(QueriedServer { is_named: false, ..reported(status(3), &[]) });
     let (first, rows) = said(&asked);
     assert!(first.starts_with("takes writes, but has a problem (node 3: not a member)"), "{first}");
@@ -401,7 +396,7 @@ fn servers_of_different_clusters_are_named_as_such_and_shown_apart() {
         let QueriedServer { answer, .. } = answered(Status { quorums, followers: Vec::new(), ..status(1) });
         let answer = answer.map(|answer| Answer {
             cluster: Some(ClusterId([server; 16])),
-            nodes: vec![(id(1), address(server).into())],
+            nodes: vec![(id(1), address(server))],
             ..answer
         });
         QueriedServer { answer, ..silent(server) }

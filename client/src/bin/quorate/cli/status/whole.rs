@@ -5,6 +5,8 @@ use std::io::Write;
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
+use quorate_client::internal::{self, join_all};
+use quorate_client::{Client, Error, ErrorKind, Role};
 use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Location, Move, Report, ShardId, Slots, Standing, State};
 use serde_json::{Value as Json, json};
@@ -16,8 +18,6 @@ use super::super::safety::{count, numbered, size};
 use super::super::shards::{move_json, move_words};
 use super::summary::{self, Verdict, answers};
 use super::{COLUMNS, QueriedServer, details, supported, survey, wrapped};
-use crate::shards::join_all;
-use crate::{Client, Error, ErrorKind, Role};
 
 /// The nodes of this many shards are asked at once. Each node takes a connection.
 const SHARDS_AT_ONCE: usize = 64;
@@ -43,7 +43,7 @@ pub(in crate::cli) async fn show_shards(
     client: &Client,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let own = supported(client.shards().own_report().await)?;
+    let own = supported(internal::own_report(client).await)?;
     let number = own.as_ref().map_or(1, |own| own.shard);
     let whole = match own.filter(|own| own.state.is_some()) {
         Some(own) => Whole::ask(arguments, token, client, own, &arguments.servers).await?,
@@ -68,14 +68,15 @@ impl Whole {
     ) -> Option<Self> {
         let home = answers(nodes).find(|its| its.health.is_some() && its.cluster.is_some())?.cluster;
         // A follower would send the question to its leader, which has just failed to answer.
-        let can_tell = |status: crate::Status<'_>| status.role == Role::Leader || status.leader.is_none();
+        let can_tell =
+            |status: quorate_client::Status<'_>| status.role == Role::Leader || status.leader.is_none();
         if arguments.format == Format::Text && !answers(nodes).any(|its| can_tell(its.status.view())) {
             return None;
         }
         let is_home = |node: &QueriedServer| Some(node.answer.as_ref().ok()?.cluster? == home?);
         let up = nodes.iter().filter(|node| is_home(node) == Some(true)).map(|node| &node.server);
         let client = builder(arguments, token).servers(up).connect().ok()?;
-        let own = client.shards().own_report().await.ok().filter(|own| own.state.is_some())?;
+        let own = internal::own_report(&client).await.ok().filter(|own| own.state.is_some())?;
         let named = nodes.iter().filter(|node| node.is_named && is_home(node) != Some(false));
         let named: Vec<_> = named.map(|node| node.server.clone()).collect();
         let whole = Self::ask(arguments, token, &client, own, &named).await.ok()?;
@@ -92,7 +93,7 @@ impl Whole {
         servers: &[String],
     ) -> Result<Self, Error> {
         let mut reports = BTreeMap::from_iter(client.shards().reports().await?);
-        let (home, map) = (own.shard, client.handle.routing.router.map().ok_or(Error::BadAnswer)?);
+        let (home, map) = (own.shard, internal::router(client).map().ok_or(Error::BadAnswer)?);
         reports.insert(home, Ok(own));
         let mut shards = Vec::new();
         for (id, report) in reports {

@@ -3,6 +3,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use quorate_client::{Client, Error, Expected, Index, KeyValue, Mutation, WriteResult};
 use quorate_protocol::user::{
     ANONYMOUS, RIGHTS_MAX, Right, SECRET_BYTES, TOKENS_MAX, TokenHash, USERS_RANGE, User, key_of, name_of,
     tokens_in,
@@ -12,7 +13,6 @@ use super::super::arguments::UsersChange;
 use super::super::exit::{Exit, Failure, exit_of, say};
 use super::super::token::MISPLACED;
 use super::LOOK;
-use crate::{Client, Error, Expected, Index, KeyValue, Mutation, WriteResult};
 
 /// How many times a change is tried if other commands change the same user.
 const TRIES_MAX: u32 = 5;

@@ -9,13 +9,13 @@ mod shards;
 
 use std::io::Write;
 
+use quorate_client::Client;
 use quorate_protocol::user::name_in_token;
 
 use self::changes::Changed;
 use super::arguments::{Format, UsersArguments, UsersChange};
 use super::exit::{Exit, Failure, printed};
 use super::signals::unless_interrupted;
-use crate::Client;
 
 /// Advice for the user if the outcome of a change is unknown.
 const LOOK: &str = "`quorate users` shows whether it was made; if a token should have been printed, and \

@@ -1,12 +1,11 @@
 //! Each shard stores the users. A change is made in the lowest shard, and then copied to the others.
 
+use quorate_client::internal::{self, join_all};
+use quorate_client::{Client, Error};
 use quorate_protocol::shard::ShardId;
 
 use super::super::exit::{Exit, Failure};
 use super::super::safety::numbered;
-use crate::api::shards::users;
-use crate::shards::join_all;
-use crate::{Client, Error};
 
 /// How often the users are copied to a shard while other commands change them.
 const COPIES_MAX: u32 = 5;
@@ -40,11 +39,11 @@ async fn copy_to(first: &Client, shard: ShardId) -> Result<(), Error> {
     let copied = async {
         // A copy may overwrite the newer one of another command, so only equal users end this.
         for _ in 0..COPIES_MAX {
-            if !users::copy(first, &other).await? {
+            if !internal::copy_users(first, &other).await? {
                 return Ok(());
             }
         }
-        Err(Error::bad_request("other commands change the users at the same time"))
+        Err(internal::bad_request("other commands change the users at the same time"))
     };
     let copied = copied.await;
     other.close().await;

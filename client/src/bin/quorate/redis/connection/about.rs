@@ -1,9 +1,9 @@
 //! The commands about the connection, the face and its scripts. Libraries send most of them when they connect.
 
+use quorate_client::Client;
 use quorate_protocol::shard::{SLOTS, slot_of};
 
 use super::session::{Failure, Session};
-use crate::Client;
 use crate::redis::commands::pattern::Pattern;
 use crate::redis::commands::{self, Action, Answer, Command, Keys, Spec, TABLE, is, one_of};
 use crate::redis::errors::{self, NO_SCRIPTS, quoted};

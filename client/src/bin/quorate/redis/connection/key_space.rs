@@ -1,5 +1,6 @@
 //! The commands on all keys. No condition covers a range, so they are not atomic, and never part of a group.
 
+use quorate_client::{Client, Entries, Entry, ErrorKind, KeyRange, internal, starting_with};
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
 use quorate_protocol::user::is_reserved;
 
@@ -11,7 +12,6 @@ use crate::redis::errors::{REPLY_TOO_LARGE, SYNTAX};
 use crate::redis::face::Face;
 use crate::redis::overlay::type_name;
 use crate::redis::resp::Reply;
-use crate::{Client, Entries, Entry, ErrorKind, KeyRange, starting_with};
 
 pub(super) async fn answer(face: &Face, user: &User, command: &Command) -> Result<Reply, Failure> {
     let client = &user.client;
@@ -49,7 +49,7 @@ async fn scan(user: &User, command: &Command) -> Result<Reply, Failure> {
     let ScanOptions { pattern, count, of_type, .. } = ScanOptions::new(&command[2..], false)?;
     let mut range = starting_with(pattern.prefix());
     if before != 0 {
-        range = range.above(&user.cursors.find(before)?);
+        range = internal::above(&range, &user.cursors.find(before)?);
     }
     let page = entries(&user.client, range, count).next_page().await.transpose()?;
     let (found, more) = page.map_or((Vec::new(), false), |page| (page.entries, page.more));

@@ -14,6 +14,7 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use futures_lite::{AsyncRead, AsyncWrite, future};
+use quorate_client::{Error, ErrorKind};
 use quorate_protocol::limits::VALUE_BYTES_MAX;
 
 use self::session::{Accepted, Session};
@@ -22,7 +23,6 @@ use super::commands::Command;
 use super::engine::{self, Job, UNITS_MAX};
 use super::face::{Face, Peer};
 use super::resp::{ProtocolError, Reply};
-use crate::{Error, ErrorKind};
 
 /// How long a client may take to log in, if it must.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);

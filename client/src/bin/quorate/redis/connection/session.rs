@@ -3,9 +3,10 @@
 use std::mem;
 use std::rc::Rc;
 
+use quorate_client::Error;
+
 use super::wait::Copies;
 use super::{about, key_space};
-use crate::Error;
 use crate::redis::commands::{Action, Command, is};
 use crate::redis::engine::{self, Unit, User, Watched};
 use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH};

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use quorate_client::internal::{self, Action, Step};
+use quorate_client::{Acks, Client, Condition, Durability, Error, ErrorKind, Receipt, Refusal};
 use quorate_protocol::request::Token;
 use quorate_protocol::shard::{ShardId, shard_of};
 
 use super::session::Failure;
-use crate::api::steps::{Action, Step};
 use crate::redis::commands::{Command, integer};
 use crate::redis::resp::{Bytes, Reply};
-use crate::{Acks, Client, Condition, Durability, Error, ErrorKind, Receipt, Refusal};
 
 /// The pause after a try that has not brought enough copies.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -79,26 +79,21 @@ async fn spread(
 ) -> Result<Receipt, Error> {
     let mut acks = Acks::Copies(copies);
     while best.holders.len() < copies.into() {
-        let left = until.map_or(client.deadline, |until| until.saturating_duration_since(Instant::now()));
+        let left = until.map_or(client.deadline(), |until| until.saturating_duration_since(Instant::now()));
         if left.is_zero() {
             break;
         }
         let check = Step { key: key.into(), condition: Some(Condition::Present), action: Action::Check };
-        match client.with_deadline(left.min(client.deadline)).write_steps(vec![check], acks).await {
+        let write = internal::write_steps(client, vec![check]).acks(acks);
+        match write.deadline(left.min(client.deadline())).await {
             // There are not that many replicas, so the count that Redis would wait for cannot come.
             Err(Error::Refused(Refusal::BadRequest(_))) if acks != Acks::All => {
                 acks = Acks::All;
                 continue;
             }
             Err(error) if error.kind() == ErrorKind::Refused => return Err(error),
-            Err(_) => {}
-            Ok(reply) => {
-                best = reply
-                    .receipt()
-                    .map(|(its, _)| *its)
-                    .filter(|its| its.holders.len() > best.holders.len())
-                    .unwrap_or(best)
-            }
+            Ok(written) if written.receipt.holders.len() > best.holders.len() => best = written.receipt,
+            _ => {}
         }
         if best.holders.len() >= copies.into()
             || acks == Acks::All && best.holders.len() >= replicas(client).await

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use event_listener::EventListener;
 use futures_lite::{AsyncRead, AsyncWrite, AsyncWriteExt, FutureExt, future};
+use quorate_client::internal::within;
 
-use crate::cluster::deadline::within;
 use crate::redis::counts::Held;
 use crate::redis::face::Face;
 use crate::redis::resp::{Parser, ProtocolError, Reply, Request, Version};

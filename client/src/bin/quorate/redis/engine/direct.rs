@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_client::internal::{self, Action, Step, join_all};
+use quorate_client::{Client, Error, Written};
 use quorate_protocol::extension::{Expiry, WriteResult};
 use quorate_protocol::limits::{BATCH_MUTATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::shard::slot_of;
@@ -10,13 +12,9 @@ use quorate_protocol::shard::slot_of;
 use super::Unit;
 use super::group::{Answers, Setback};
 use super::user::User;
-use crate::api::steps::{Action, Step};
-use crate::model::reply::Reply as Outcome;
 use crate::redis::commands::{amount, plain_expiry};
 use crate::redis::errors::{NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE};
 use crate::redis::resp::{Bytes, Reply};
-use crate::shards::join_all;
-use crate::{Acks, Client, Error};
 
 /// The size of the parts of a `DEL` that does not fit into one write.
 const PART_KEYS: usize = VALUE_BYTES_MAX / KEY_BYTES_MAX;
@@ -45,11 +43,7 @@ impl Direct<'_> {
         let mut answers = Answers::default();
         let reply = match self {
             Self::Add(key, amount) => {
-                let action = Action::Add { amount, expiry: Expiry::Never };
-                let outcome = client.write_steps(vec![step(key, action)], Acks::Quorum).await?;
-                let Outcome::Added(receipt, result) = outcome else {
-                    return Err(Error::bad_answer_to_write(None).into());
-                };
+                let (receipt, result) = internal::add(client, key, amount).await?;
                 answers.written.push((key.clone(), receipt));
                 match result {
                     WriteResult::Counted(sum) => Reply::Integer(sum),
@@ -59,7 +53,7 @@ impl Direct<'_> {
                 }
             }
             Self::Retime(key, expiry) => {
-                let outcome = client.write_steps(vec![step(key, Action::Retime(expiry))], Acks::Quorum).await;
+                let outcome = internal::write_steps(client, vec![step(key, Action::Retime(expiry))]).await;
                 existed(key, outcome, &mut answers)?.into()
             }
             Self::Delete(keys) => delete(user, client, keys, &mut answers).await?,
@@ -74,8 +68,8 @@ fn step<'a>(key: &'a Bytes, action: Action<'a>) -> Step<'a> {
 }
 
 /// Notes a write, and returns how many of its keys existed.
-fn existed(key: &Bytes, outcome: Result<Outcome, Error>, answers: &mut Answers) -> Result<usize, Error> {
-    let written = outcome?.into_written().ok_or_else(|| Error::bad_answer_to_write(None))?;
+fn existed(key: &Bytes, outcome: Result<Written, Error>, answers: &mut Answers) -> Result<usize, Error> {
+    let written = outcome?;
     answers.written.push((key.clone(), written.receipt));
     Ok(written.existed().unwrap_or(0) as usize)
 }
@@ -90,7 +84,7 @@ async fn delete(user: &User, client: &Client, keys: &[Bytes], answers: &mut Answ
         part.iter()
             .for_each(|key| slots.entry(slot_of(key).filter(|_| user.is_sharded())).or_default().push(key));
         let writes = slots.values().map(|keys| {
-            client.write_steps(keys.iter().map(|key| step(key, Action::Delete)).collect(), Acks::Quorum)
+            internal::write_steps(client, keys.iter().map(|key| step(key, Action::Delete)).collect())
         });
         let mut failure = None::<Error>;
         for (keys, outcome) in slots.values().zip(join_all(writes.collect()).await) {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::yield_now;
 use indexmap::IndexSet;
+use quorate_client::{Client, Error, ErrorKind, Receipt, internal};
 
 use super::unit::{OverLimit, Runner, in_one_slot};
 use super::user::User;
@@ -12,7 +13,6 @@ use crate::redis::commands::Keys;
 use crate::redis::errors::REPLY_TOO_LARGE;
 use crate::redis::overlay::{Overlay, Snapshot};
 use crate::redis::resp::{Bytes, Reply};
-use crate::{Acks, Client, Error, ErrorKind, Receipt};
 
 /// After this time no further unit joins a run, so that other connections get their turn.
 const RUN_TIME_MAX: Duration = Duration::from_millis(20);
@@ -134,8 +134,7 @@ async fn attempt(user: &User, units: &[&Unit], deadline: Instant) -> Result<Answ
         let (Some(steps), Some(key)) = (overlay.steps(), overlay.key_written()) else {
             return Ok(Answers { replies, ..Answers::default() });
         };
-        let reply = client_until(user, deadline).write_steps(steps, Acks::Quorum).await?;
-        let written = reply.into_written().ok_or_else(|| Error::bad_answer_to_write(None))?;
+        let written = internal::write_steps(&client_until(user, deadline), steps).await?;
         return match written.applied() {
             true => Ok(Answers { replies, written: vec![(key.clone(), written.receipt)] }),
             false => Err(Setback::Conflict),
@@ -173,5 +172,5 @@ fn run_on<'a>(
 /// its deadline would end as unknown, for all units of the group.
 fn client_until(user: &User, deadline: Instant) -> Client {
     user.client
-        .with_deadline(deadline.saturating_duration_since(Instant::now()).max(user.client.deadline / 4))
+        .with_deadline(deadline.saturating_duration_since(Instant::now()).max(user.client.deadline() / 4))
 }

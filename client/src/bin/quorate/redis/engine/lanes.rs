@@ -9,12 +9,12 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use futures_lite::future::yield_now;
+use quorate_client::internal::join_all;
 use smol::channel::{Sender, bounded};
 
 use super::user::User;
 use super::{Job, Unit, group};
 use crate::redis::resp::Bytes;
-use crate::shards::join_all;
 
 /// The lanes of one user.
 #[derive(Default)]

@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Instant;
 
+use quorate_client::{Error, ErrorKind, Receipt};
 use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
 
 pub(super) use self::snapshot::revisions;
@@ -22,7 +23,6 @@ pub(super) use self::unit::{Unit, Watched};
 pub(super) use self::user::{Common, User};
 use super::counts::Counts;
 use super::resp::{Bytes, Reply};
-use crate::{Error, ErrorKind, Receipt};
 
 /// The most units of one connection that wait for their answer.
 pub(super) const UNITS_MAX: usize = BATCH_MUTATIONS_MAX;
@@ -96,7 +96,7 @@ impl Job {
 
 /// Answers at least the first unit of a job.
 pub(super) async fn run(user: &Rc<User>, mut job: Job) -> Job {
-    job.deadline = Instant::now() + user.client.deadline;
+    job.deadline = Instant::now() + user.client.deadline();
     if user.is_sharded() {
         job.share = unit::in_one_slot(job.offered());
     }

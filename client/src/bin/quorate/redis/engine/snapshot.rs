@@ -3,13 +3,13 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use indexmap::IndexSet;
+use quorate_client::{Client, Data, Entry, Error, ErrorKind, Index, internal};
 use quorate_protocol::extension::{Expiry, Timestamp};
 use quorate_protocol::shard::{across_slots, slot_of};
 
 use super::user::User;
 use crate::redis::overlay::{Snapshot, Stored};
 use crate::redis::resp::Bytes;
-use crate::{Client, Data, Entry, Error, ErrorKind, Index};
 
 /// Reads keys at one index. With `may_split` it may instead read them in pieces, at several shards or because
 /// they are too much for one read, and returns none if their values do not fit into the room of a connection.
@@ -24,7 +24,7 @@ pub(super) async fn read(
     let mut held = user.common.counts.hold();
     let now = loop {
         piece = piece.min(wanted.len() - found.len());
-        match client.records(&wanted[found.len()..][..piece], true).await {
+        match internal::records(client, &wanted[found.len()..][..piece], true).await {
             Err(error) if error.kind() == ErrorKind::Refused && may_split && piece > 1 => piece /= 2,
             Err(error) => return Err(error),
             Ok(records) => {
@@ -57,7 +57,7 @@ pub(in crate::redis) async fn revisions(
     client: &Client,
     keys: &[Bytes],
 ) -> Result<Vec<Option<Index>>, Error> {
-    let records = client.records(&keys.iter().map(Data::from).collect::<Vec<_>>(), false).await?;
+    let records = internal::records(client, &keys.iter().map(Data::from).collect::<Vec<_>>(), false).await?;
     Ok(records.found.into_iter().map(|entry| Some(entry?.revision)).collect())
 }
 

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use indexmap::IndexMap;
+use quorate_client::Index;
 use quorate_protocol::limits::{REQUEST_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::shard::{Slot, slot_of};
 
-use crate::Index;
 use crate::redis::commands::{self, Action, Command, integer};
 use crate::redis::errors::{COMMAND_TOO_LARGE, NO_SCRIPTS, REPLY_TOO_LARGE};
 use crate::redis::overlay::Overlay;

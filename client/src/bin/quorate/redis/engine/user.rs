@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Instant;
 
+use quorate_client::{Builder, Client, Error};
 use smol::LocalExecutor;
 
 use super::lanes::Lanes;
@@ -11,7 +12,6 @@ use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
 use crate::redis::errors::is_stranger;
 use crate::redis::scripts::Scripts;
-use crate::{Builder, Client, Error};
 
 /// What all users have in common.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ impl User {
     }
 
     pub(super) fn is_sharded(&self) -> bool {
-        self.has_met_shards.get() || !self.client.handle.routing.router.is_plain()
+        self.has_met_shards.get() || self.client.is_sharded()
     }
 
     /// Notes that the cluster is sharded.

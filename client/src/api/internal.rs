@@ -1,0 +1,81 @@
+//! What the program `quorate` needs beyond the public items. Any release may change it.
+//!
+//! The calls of the Redis proxy return boxed futures. An `async fn` would be compiled in the program, where the
+//! client's own small functions cannot be inlined into it.
+
+use quorate_protocol::extension::{Expiry, WriteResult};
+use quorate_protocol::shard::{Report, Request};
+
+pub use super::address::{all_checked as checked_addresses, checked as checked_address};
+pub use super::regions::no_region;
+pub use super::shards::users::copy as copy_users;
+use super::steps::Steps;
+pub use super::steps::{Action, Step};
+pub use super::update::write_batches;
+use super::{CallFuture, Data};
+pub use crate::cluster::deadline::{Deadline, within};
+use crate::model::credentials::AccessToken;
+pub use crate::model::lock;
+use crate::model::reply::{Records, Reply};
+pub use crate::shards::join_all;
+use crate::shards::{HOME, Router};
+use crate::{Client, Condition, Conditional, Error, KeyRange, NodeStatus, Receipt, WriteCall};
+
+/// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
+#[inline]
+pub fn write_steps<'a>(client: &'a Client, mut steps: Vec<Step<'a>>) -> WriteCall<'a> {
+    client.write(if steps.len() == 1 { Steps::One(steps.remove(0)) } else { Steps::Batch(steps) })
+}
+
+/// An increment that also returns its receipt.
+pub fn add<'a>(client: &'a Client, key: &'a [u8], amount: i64) -> CallFuture<'a, (Receipt, WriteResult)> {
+    let write = client.write_one(key.into(), Action::Add { amount, expiry: Expiry::Never }).into_parameters();
+    let added =
+        |reply| if let Reply::Added(receipt, result) = reply { Some((receipt, result)) } else { None };
+    Box::pin(async move { write.run(added).await })
+}
+
+/// Reads keys at one log position, with the time of the node.
+pub fn records<'a>(client: &'a Client, keys: &'a [Data<'a>], values: bool) -> CallFuture<'a, Records> {
+    Box::pin(client.records(keys, values))
+}
+
+pub fn if_all<'a>(write: WriteCall<'a>, condition: Condition<'a>) -> Conditional<'a> {
+    write.if_all(condition)
+}
+
+/// Asks the cluster whose addresses the application has named what it is.
+pub async fn own_report(client: &Client) -> Result<Report, Error> {
+    let _open_call = client.handle.shared.calls.enter(client.deadline)?;
+    router(client).report(HOME, Request::Report, client.deadline).await
+}
+
+pub fn router(client: &Client) -> &Router {
+    &client.handle.routing.router
+}
+
+/// The addresses with which the client was made.
+pub fn servers(client: &Client) -> &[String] {
+    &client.handle.shared.settings.servers
+}
+
+pub fn above(range: &KeyRange, key: &[u8]) -> KeyRange {
+    range.above(key)
+}
+
+pub fn check_token(text: &str) -> Result<(), Error> {
+    AccessToken::new(text).check()
+}
+
+pub fn bad_request(why: &str) -> Error {
+    Error::bad_request(why)
+}
+
+pub fn of_region(error: Error, name: &str) -> Error {
+    error.of_region(name)
+}
+
+/// The status in the body of a response, for tests of what the program prints.
+pub fn node_status(body: &[u8]) -> NodeStatus {
+    NodeStatus { body: body.into() }
+}
