@@ -134,7 +134,7 @@
 //! # What it does not promise
 //!
 //! - Dropping a call does not take it back: a write may still happen.
-//! - A [`batch`](Client::batch) is atomic. Several calls together are not, and the pages of a scan are not a
+//! - A [batch](Client::batch_of) is atomic. Several calls together are not, and the pages of a scan are not a
 //!   snapshot.
 //! - In a sharded cluster, all keys of a batch need the same `{tag}`, and a watch keeps the order of changes only
 //!   within a slot.
@@ -194,9 +194,12 @@ pub mod leaderless {
 pub use api::Data;
 pub use api::blocking;
 pub use api::builder::Builder;
-pub use api::checked::{CheckedWrite, Conflict};
 pub use api::client::Client;
 pub use api::condition::{Condition, Conditional, Unmet};
+#[allow(deprecated)]
+pub use api::earlier::checked::{CheckedWrite, Conflict};
+#[allow(deprecated)]
+pub use api::earlier::typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
 pub use api::expiry::Ttl;
 pub use api::increment::{Increment, IncrementError};
 #[doc(hidden)]
@@ -208,7 +211,6 @@ pub use api::regions::{Exchanged, RegionReport, Regions};
 pub use api::scan::{Entries, Scan};
 pub use api::shards::{Repaired, Shards};
 pub use api::table::{self, Table};
-pub use api::typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
 pub use api::watch::{Events, Watch};
 pub use api::write::{Progress, WriteCall};
 pub use cluster::driver::Driver;

@@ -1,5 +1,6 @@
 //! Writes that happen only if conditions hold.
 
+use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
@@ -7,7 +8,6 @@ use std::time::{Duration, SystemTime};
 use quorate_protocol::extension::{Expiry, ValueKind};
 use thiserror::Error;
 
-use super::checked::FoundRevision;
 use super::write::WriteParameters;
 use super::{CallFuture, Data, Stage, expiry};
 use crate::model::reply::Reply;
@@ -77,12 +77,23 @@ pub struct Unmet {
     /// The revision that the key had; none if it was absent.
     pub revision: Option<Index>,
     /// The value that the key had, if the server has told it. It tells none above
-    /// [`FOUND_BYTES_MAX`](crate::limits::FOUND_BYTES_MAX), none for a write that is a plain
-    /// [`compare_and_set`](crate::Client::compare_and_set), and not always for others. So none does not mean
-    /// that the key was absent.
+    /// [`FOUND_BYTES_MAX`](crate::limits::FOUND_BYTES_MAX), none if the only conditions are `Absent` or `Revision`
+    /// on keys that are set without an expiry, and not always for others. So none does not mean that the key was absent.
     pub value: Option<Vec<u8>>,
     /// The write is in the log, although it has changed nothing. This has its receipt and its token.
     pub written: Written,
+}
+
+/// Describes the current revision of a key in an error message. Contains none if the key is absent.
+pub(crate) struct FoundRevision(pub(crate) Option<Index>);
+
+impl fmt::Display for FoundRevision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(revision) => write!(f, "the key has revision {revision}"),
+            None => write!(f, "the key is absent"),
+        }
+    }
 }
 
 /// A write with conditions, which happens when it is awaited. If one of them does not hold, nothing is written,

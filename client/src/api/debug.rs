@@ -3,11 +3,9 @@
 
 use std::fmt::{Debug, Formatter, Result};
 
-use crate::api::checked::CheckedWrite;
-use crate::api::typed::Unchecked;
 use crate::{
-    Client, Conditional, Driver, Entries, Events, GetCall, Increment, Progress, Scan, Shards, Typed,
-    TypedGet, TypedScan, TypedWatch, Watch, WriteCall,
+    Client, Conditional, Driver, Entries, Events, GetCall, Increment, Progress, Scan, Shards, Watch,
+    WriteCall,
 };
 
 impl Debug for Client {
@@ -25,25 +23,6 @@ impl Debug for Watch {
     }
 }
 
-impl<K, V> Debug for TypedWatch<K, V> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        f.debug_struct("TypedWatch").field("token", &self.token()).finish_non_exhaustive()
-    }
-}
-
-impl<K, V> Debug for Typed<'_, K, V> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        Unchecked::fmt(self, f)
-    }
-}
-
-impl<K, V> Debug for Unchecked<'_, K, V> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        let prefix = String::from_utf8_lossy(self.prefix());
-        f.debug_struct("Typed").field("prefix", &prefix).finish_non_exhaustive()
-    }
-}
-
 /// Implements `Debug` for some types, and shows only their names. Each line of the macro's input has a type's
 /// generic parameters, its name and its arguments.
 macro_rules! by_name {
@@ -56,10 +35,11 @@ macro_rules! by_name {
     )*};
 }
 
+pub(super) use by_name;
+
 by_name! {
     [] Driver;
     [] WriteCall<'_>;
-    [] CheckedWrite<'_>;
     [] Conditional<'_>;
     [] Increment<'_>;
     [] Entries;
@@ -68,6 +48,4 @@ by_name! {
     [] Progress<'_>;
     [] GetCall<'_>;
     [] Scan<'_>;
-    [V] TypedGet<'_, V>;
-    [K, V] TypedScan<'_, K, V>;
 }

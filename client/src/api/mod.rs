@@ -3,10 +3,10 @@
 pub(crate) mod address;
 pub mod blocking;
 pub(crate) mod builder;
-pub(crate) mod checked;
 pub(crate) mod client;
 pub(crate) mod condition;
 mod debug;
+pub(crate) mod earlier;
 pub(crate) mod expiry;
 pub(crate) mod increment;
 #[doc(hidden)]
@@ -14,13 +14,11 @@ pub mod internal;
 pub(crate) mod lock;
 pub(crate) mod range;
 pub(crate) mod read;
-mod readable;
 pub(crate) mod regions;
 pub(crate) mod scan;
 pub(crate) mod shards;
 pub(crate) mod steps;
 pub mod table;
-pub(crate) mod typed;
 mod update;
 pub(crate) mod watch;
 pub(crate) mod write;

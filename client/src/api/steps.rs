@@ -202,19 +202,6 @@ impl Step<'_> {
     }
 }
 
-impl<'a> From<Mutation<'a>> for Step<'a> {
-    fn from(mutation: Mutation<'a>) -> Self {
-        let (key, condition, action) = match mutation {
-            Mutation::Set { key, value } => (key, None, Action::set(value.into())),
-            Mutation::Delete { key } => (key, None, Action::Delete),
-            Mutation::CompareAndSet { key, expected, value } => {
-                (key, Some(expected.into()), Action::set(value.into()))
-            }
-        };
-        Self { key: key.into(), condition, action }
-    }
-}
-
 /// One try of a write.
 pub(super) struct WriteTry<'a> {
     pub(super) options: WriteOptions,

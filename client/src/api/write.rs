@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_lite::{Stream, StreamExt, future, stream};
 use quorate_protocol::extension::{Expiry, ValueKind};
-use quorate_protocol::request::{Acks, Expected, Mutation, SessionSequence, Token, WriteOptions};
+use quorate_protocol::request::{Acks, SessionSequence, Token, WriteOptions};
 use quorate_protocol::response::{Receipt, WriteResult};
 use quorate_protocol::shard::{Slot, slot_of};
 use smol::channel::Sender;
@@ -35,26 +35,7 @@ impl Client {
         self.write_one(key.into(), Action::Delete)
     }
 
-    /// Sets the value of a key if the key's current state is as expected. Otherwise the call still returns
-    /// `Ok`: look at [`Written::applied`], or use [`checked`](WriteCall::checked) to get an error instead.
-    /// [`only_if`](WriteCall::only_if) knows more conditions, and cannot be overlooked.
-    pub fn compare_and_set<'a>(
-        &'a self,
-        key: impl Into<Data<'a>>,
-        expected: Expected,
-        value: impl Into<Data<'a>>,
-    ) -> WriteCall<'a> {
-        let (condition, action) = (Some(expected.into()), Action::set(value.into()));
-        self.write(Steps::One(Step { key: key.into(), condition, action }))
-    }
-
-    /// Applies all mutations in order. If a condition does not hold, none of them is applied, and the call
-    /// still returns `Ok`, as with [`compare_and_set`](Self::compare_and_set).
-    pub fn batch<'a>(&'a self, mutations: Vec<Mutation<'a>>) -> WriteCall<'a> {
-        self.write(Steps::Batch(mutations.into_iter().map(Step::from).collect()))
-    }
-
-    /// Applies several writes as one [`batch`](Self::batch): in order, or none of them if a condition does
+    /// Applies several writes as one batch: in order, or none of them if a condition does
     /// not hold. Each write keeps its [`ttl`](WriteCall::ttl). The call's deadline and the number of copies are
     /// those of the batch. Add conditions to the batch with [`only_if`](WriteCall::only_if).
     ///

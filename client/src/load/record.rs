@@ -15,7 +15,7 @@ use thiserror::Error;
 use super::content::{CallId, Content, ContentRules, Kind};
 use super::keys::{KeyPrefix, key_number};
 use super::workload::{Workload, WorkloadError};
-use crate::api::checked::FoundRevision;
+use crate::api::condition::FoundRevision;
 use crate::{Client, Error, prefix};
 
 /// For one key, the acknowledged write with the highest revision. Revision 0 means that no write was

@@ -215,7 +215,6 @@ fn an_import_names_the_line_whose_key_the_user_may_not_write(servers: &str, root
 /// All keys from `a/5` up to those that begin with `b`.
 const BEYOND: Range<'static> = Range { start: b"a/5", end: RangeEnd::Before(b"b") };
 
-#[allow(deprecated)]
 fn a_call_of_the_library_without_its_right_fails_and_names_the_right(cluster: &TestCluster, app: &str) {
     let builder = || Client::builder().servers(cluster.addresses()).deadline(PATIENCE).token(app);
     let client = builder().connect().unwrap();

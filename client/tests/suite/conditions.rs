@@ -98,7 +98,6 @@ struct Application<'a> {
 struct NotDebug;
 
 #[test]
-#[allow(deprecated)]
 fn what_applications_keep_can_be_shown_and_shows_no_values() {
     let server = nobody();
     let client = Client::connect([&server]).unwrap();

@@ -47,7 +47,6 @@ fn a_client_needs_no_executor() {
 }
 
 #[test]
-#[allow(deprecated)]
 fn typed_keys_and_values_come_back_as_they_were() {
     let client = Client::connect([store()]).unwrap();
     let numbers = client.typed::<i32, i32>("number/");

@@ -1,5 +1,7 @@
 //! All tests of the client's public side: one program, as each program takes long to build.
 
+#![allow(deprecated, reason = "the earlier calls of the client must keep working")]
+
 #[path = "../../../server/tests/suite/alone.rs"]
 mod alone;
 mod calls;

@@ -131,7 +131,6 @@ struct Account {
 }
 
 #[test]
-#[allow(deprecated)]
 fn typed_keys_and_values_are_what_they_were() {
     let cluster = cluster();
     let client = connect(&cluster);

@@ -262,9 +262,8 @@ fn watches_report_the_rows_of_a_table_a_prefix_or_a_key() {
     assert_eq!(told(&mut of_table, 3), ["(2, 1) deleted", "(1, 1) = 5", "(2, 2) = 6"]);
 }
 
-/// The loop is that of `docs/using/tables.md`.
+/// The loop is that of the page of `Typed`.
 #[test]
-#[allow(deprecated)]
 fn data_moves_from_typed_to_a_table() {
     let (_cluster, client) = start();
     let (old, new) = (client.typed::<u64, u8>("jobs/"), client.table::<u64, u8>("jobs"));

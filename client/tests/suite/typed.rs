@@ -1,7 +1,5 @@
 //! Tests of typed keys and values, and of the options that they share with untyped calls.
 
-#![allow(deprecated)]
-
 use std::thread;
 use std::time::Duration;
 

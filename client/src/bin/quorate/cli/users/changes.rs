@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use quorate_client::{Client, Error, Expected, Index, KeyValue, Mutation, WriteResult};
+use quorate_client::{Client, Condition, Error, Index, KeyValue};
 use quorate_protocol::user::{
     ANONYMOUS, RIGHTS_MAX, Right, SECRET_BYTES, TOKENS_MAX, TokenHash, USERS_RANGE, User, key_of, name_of,
     tokens_in,
@@ -114,19 +114,17 @@ async fn add(client: &Client, name: &str, rights: Vec<Right>, has_token: bool) -
             let everything = User { tokens: Vec::new(), rights: vec![Right::Administer] };
             records.push((key_of(ANONYMOUS), everything.to_value()));
         }
-        let expected = Expected::Absent;
-        let mutations =
-            records.iter().map(|(key, value)| Mutation::CompareAndSet { key, expected, value }).collect();
-        match client.batch(mutations).await.map_err(failure)?.result {
-            Some(WriteResult::ConditionFailed { mutation: 0, .. }) => {
+        let sets = records.iter().map(|(key, value)| client.set(key, value));
+        match client.batch_of(sets).if_absent().await.map_err(failure)? {
+            Err(unmet) if unmet.key == key_of(name) => {
                 return refused(format!(
                     "there is a user \"{name}\" already: change it with 'quorate users allow' or 'new-token'"
                 ));
             }
             // Another command has meanwhile added the first user, and with it the user `anonymous`. Try again
             // without adding `anonymous`.
-            Some(WriteResult::ConditionFailed { .. }) => {}
-            _ => {
+            Err(_) => {}
+            Ok(_) => {
                 if records.len() > 1 {
                     say("clients without a token still have all rights");
                     say(
@@ -155,7 +153,7 @@ async fn remove(client: &Client, name: &str, may_open: bool) -> Result<Changed, 
                  use 'quorate users new-token {name}'; to let every client in, add --open-cluster"
             ));
         }
-        if client.batch(removal(&key, other)).await.map_err(failure)?.applied() {
+        if delete(client, &key, other).await.map_err(failure)? {
             if other.is_none() {
                 say("there are no users any more, so every client has all rights");
             }
@@ -165,15 +163,13 @@ async fn remove(client: &Client, name: &str, may_open: bool) -> Result<Changed, 
     Err(disturbed())
 }
 
-/// The batch that deletes `key`, but only while the user `other` exists. Otherwise two commands that each remove
+/// Deletes `key` if the user `other` is unchanged, and says whether it was. Otherwise two commands that each remove
 /// one of the last two users could open the cluster together.
-fn removal<'a>(key: &'a [u8], other: Option<&'a KeyValue>) -> Vec<Mutation<'a>> {
-    let unchanged = other.map(|KeyValue { key, revision, value }| Mutation::CompareAndSet {
-        key,
-        expected: Expected::Revision(*revision),
-        value,
-    });
-    unchanged.into_iter().chain([Mutation::Delete { key }]).collect()
+async fn delete(client: &Client, key: &[u8], other: Option<&KeyValue>) -> Result<bool, Error> {
+    let Some(other) = other else { return client.batch_of([client.delete(key)]).await.map(|_| true) };
+    // Older nodes take a condition only on a key that is set.
+    let batch = client.batch_of([client.set(&other.key, &other.value), client.delete(key)]);
+    Ok(batch.only_if(&other.key, Condition::Revision(other.revision)).await?.is_ok())
 }
 
 /// Reads a user, applies `change` to it, and writes it back. Begins again if another command has changed the
@@ -186,9 +182,8 @@ async fn update(
     for _ in 0..TRIES_MAX {
         let (revision, mut user) = find(client, name).await?;
         change(&mut user)?;
-        let expected = Expected::Revision(revision);
-        let written = client.compare_and_set(key_of(name), expected, user.to_value()).await;
-        if written.map_err(failure)?.applied() {
+        let written = client.set(key_of(name), user.to_value()).if_revision(revision).await;
+        if written.map_err(failure)?.is_ok() {
             return Ok(Changed::User(NamedUser { name: name.into(), user }));
         }
     }
@@ -337,10 +332,17 @@ mod tests {
 
     #[test]
     fn a_removal_holds_only_while_the_user_that_should_remain_is_unchanged() {
-        let other = KeyValue { key: key_of("root"), revision: 7, value: vec![1] };
-        let unchanged =
-            Mutation::CompareAndSet { key: &other.key, expected: Expected::Revision(7), value: &other.value };
-        assert_eq!(removal(b"app", Some(&other)), [unchanged, Mutation::Delete { key: b"app" }]);
+        let cluster = quorate_server::testing::TestCluster::start(1, 1).unwrap();
+        let client =
+            Client::connect(cluster.addresses()).unwrap().with_deadline(std::time::Duration::from_secs(30));
+        smol::block_on(async {
+            let written = client.batch_of([client.set("root", ""), client.set("app", "")]).await.unwrap();
+            for (revision, is_unchanged) in [(written.revision() - 1, false), (written.revision(), true)] {
+                let other = KeyValue { key: "root".into(), revision, value: Vec::new() };
+                assert_eq!(delete(&client, b"app", Some(&other)).await, Ok(is_unchanged));
+                assert_eq!(client.get("app").await.unwrap().value.is_none(), is_unchanged);
+            }
+        });
     }
 
     #[test]

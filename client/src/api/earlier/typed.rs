@@ -12,7 +12,7 @@ use quorate_protocol::Index;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::api::readable;
+use super::readable;
 use crate::{
     Change, Client, Consistency, Error, Expected, GetCall, Scan, SessionToken, Watch, WriteCall, prefix,
 };
@@ -28,14 +28,26 @@ use crate::{
 ///
 /// To write to several [`Typed`] parts in one batch, use [`Client::batch_of`].
 ///
+/// # Move data to a table
+///
+/// A table cannot read these keys. Stop the programs that write them, and move each row:
+///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
-/// let names = client.typed::<i32, String>("name/");
-/// names.set(&7, &"seven".to_owned())?.await?;
-/// assert_eq!(names.get(&7).await?.map(|found| found.value).as_deref(), Some("seven"));
+/// let old = client.typed::<u64, String>("jobs/");
+/// let new = client.table::<u64, String>("jobs");
+/// let mut rows = old.scan();
+/// while let Some(row) = rows.next().await {
+///     let (id, job) = row?;
+///     client.batch_of([new.set(&id, &job.value), old.delete(&id)?]).await?;
+/// }
 /// # Ok(())
 /// # }
 /// ```
+///
+/// Each row moves in one batch, so the loop can be run again after a failure. Rows get new revisions. The old
+/// prefix must not be a beginning of the table's: with `typed("jobs")`, the old scan would meet the rows of
+/// `jobs@`, so give the table another name.
 ///
 /// # Which types
 ///
@@ -64,6 +76,7 @@ use crate::{
 ///     V2 { command: String, tries: u32 },
 /// }
 /// ```
+#[deprecated(since = "0.1.3", note = "use `Table`")]
 pub struct Typed<'a, K, V>(Unchecked<'a, K, V>);
 
 /// Methods for value types that this program can encode but not decode. These methods do not check that a
@@ -85,6 +98,7 @@ impl<'a, K, V> Deref for Typed<'a, K, V> {
 
 /// A value of a [`Typed`] part, and its revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[deprecated(since = "0.1.3", note = "use `table::Row`")]
 pub struct TypedValue<V> {
     /// Index of the log entry that last wrote the key. A compare-and-set takes it as the expected revision.
     pub revision: Index,
@@ -96,7 +110,7 @@ impl Client {
     /// Returns the part of the store whose keys begin with `prefix`, with keys and values of these types.
     #[deprecated(
         since = "0.1.2",
-        note = "use `Client::table`, whose keys sort by value; docs/using/tables.md says how to move data"
+        note = "use `Client::table`, whose keys sort by value; the page of `Typed` says how to move data"
     )]
     pub fn typed<K, V>(&self, prefix: impl Into<Vec<u8>>) -> Typed<'_, K, V> {
         Typed(Unchecked { client: self, prefix: prefix.into(), types: PhantomData })
@@ -183,6 +197,7 @@ impl<K, V> Typed<'_, K, V> {
 
 /// A read of one key in a [`Typed`] part of the store. The read happens when it is awaited.
 #[must_use = "a read happens when it is awaited"]
+#[deprecated(since = "0.1.3", note = "use `Table::get`")]
 pub struct TypedGet<'a, V> {
     /// The read, or the error if the key could not be encoded.
     get: Result<GetCall<'a>, Error>,
@@ -219,6 +234,7 @@ impl<V: DeserializeOwned> Future for TypedGet<'_, V> {
 
 /// The keys of a [`Typed`] part with their values: a [`Stream`].
 #[must_use = "a scan reads when its items are asked for"]
+#[deprecated(since = "0.1.3", note = "use `table::Rows`")]
 pub struct TypedScan<'a, K, V> {
     scan: Scan<'a>,
     prefix_bytes: usize,
@@ -267,6 +283,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Stream for TypedScan<'_, K, V> {
 
 /// A change of one key of a [`Typed`] part.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[deprecated(since = "0.1.3", note = "use `table::Event`")]
 pub struct TypedChange<K, V> {
     /// Index of the log entry that made the change. It is the key's new revision, unless the key was removed.
     /// All changes of one batch have the same index.
@@ -294,6 +311,7 @@ pub struct TypedChange<K, V> {
 /// # }
 /// ```
 #[must_use = "a watch begins when a change is asked for"]
+#[deprecated(since = "0.1.3", note = "use `table::Events`")]
 pub struct TypedWatch<K, V> {
     watch: Watch,
     prefix_bytes: usize,

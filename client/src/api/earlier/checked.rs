@@ -1,6 +1,5 @@
 //! Writes that return a failed condition as an error, so that the caller cannot overlook it.
 
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -8,6 +7,7 @@ use quorate_protocol::Index;
 use quorate_protocol::response::WriteResult;
 use thiserror::Error;
 
+use crate::api::condition::FoundRevision;
 use crate::{Error, WriteCall, Written};
 
 /// The condition of a write did not hold, so nothing was written. A write that is
@@ -15,6 +15,7 @@ use crate::{Error, WriteCall, Written};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("the condition did not hold, so nothing was written: {}", FoundRevision(*.revision))]
 #[non_exhaustive]
+#[deprecated(since = "0.1.3", note = "use `Unmet`")]
 pub struct Conflict {
     /// The mutation whose condition did not hold: its number in the batch, counted from 0.
     pub mutation: u32,
@@ -22,20 +23,9 @@ pub struct Conflict {
     pub revision: Option<Index>,
 }
 
-/// Describes the current revision of a key in an error message. Contains none if the key is absent.
-pub(crate) struct FoundRevision(pub(crate) Option<Index>);
-
-impl fmt::Display for FoundRevision {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(revision) => write!(f, "the key has revision {revision}"),
-            None => write!(f, "the key is absent"),
-        }
-    }
-}
-
 /// A write that returns a failed condition as a [`Conflict`]. The write happens when this value is awaited.
 #[must_use = "a write happens when it is awaited"]
+#[deprecated(since = "0.1.3", note = "use `Conditional`")]
 pub struct CheckedWrite<'a>(WriteCall<'a>);
 
 impl<'a> WriteCall<'a> {
@@ -44,20 +34,7 @@ impl<'a> WriteCall<'a> {
     /// Without this method, a [`compare_and_set`](crate::Client::compare_and_set) returns `Ok` even if its
     /// condition did not hold and nothing was written. Only [`Written::applied`] shows it. With this method,
     /// the compiler warns if you ignore the result.
-    ///
-    /// ```no_run
-    /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// use quorate_client::Expected;
-    ///
-    /// match client.compare_and_set("lock", Expected::Absent, "me").checked().await? {
-    ///     Ok(written) => println!("it is mine since revision {}", written.revision()),
-    ///     Err(conflict) => println!("{conflict}"),
-    /// }
-    /// // Or as an error like any other:
-    /// client.compare_and_set("lock", Expected::Absent, "me").checked().await??;
-    /// # Ok(())
-    /// # }
-    /// ```
+    #[deprecated(since = "0.1.3", note = "use `if_absent`, `if_revision` or `only_if`")]
     pub fn checked(self) -> CheckedWrite<'a> {
         CheckedWrite(self)
     }
