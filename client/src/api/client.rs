@@ -11,6 +11,7 @@ use quorate_protocol::shard::{mark, shard_of};
 use quorate_protocol::{ClusterId, ConfigurationChange, Members, NodeId, Term, extension};
 
 use crate::api::shards::routing::Routing;
+use crate::api::turns::Turns;
 use crate::api::watch::Watch;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
@@ -52,6 +53,7 @@ pub(crate) struct Core {
     /// The cluster whose addresses the application has named.
     pub(crate) shared: Arc<Shared>,
     pub(crate) routing: Arc<Routing>,
+    pub(super) updates: Turns,
     /// Dropping it closes the client.
     _handle: Handle,
 }
@@ -61,6 +63,7 @@ impl Core {
         Arc::new(Self {
             shared: handle.shared.clone(),
             routing: Routing::new(handle.shared.clone()),
+            updates: Turns::default(),
             _handle: handle,
         })
     }

@@ -19,6 +19,7 @@ pub(crate) mod scan;
 pub(crate) mod shards;
 pub(crate) mod steps;
 pub mod table;
+mod turns;
 mod update;
 pub(crate) mod watch;
 pub(crate) mod write;

@@ -9,12 +9,11 @@ use quorate_protocol::shard::slot_of;
 use quorate_protocol::{limits, user};
 
 use super::Data;
-use crate::cluster::backoff::Backoff;
 use crate::shards::join_all;
 use crate::{Client, Condition, Consistency, Error, KeyRange, Value, WriteCall, Written};
 
-/// The longest pause of an update. With longer ones, an update that has lost often would seldom get a turn.
-const UPDATE_PAUSE_MAX: Duration = Duration::from_millis(32);
+/// How long an update gives way to others, or half of its deadline if that is less.
+const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
 /// The most keys that one batch of [`Client::delete_range`] removes. A page of a scan is such a batch.
 const DELETES_MAX: usize = 1000;
@@ -31,6 +30,9 @@ impl Client {
     /// If another write comes in between, `change` is called again with the newer value. At most one of its
     /// results is written. If others win or `change` runs until the client's deadline, the call ends with
     /// [`Error::Deadline`]. The new value has the [kind](crate::WriteCall::kind) of plain bytes.
+    ///
+    /// Updates of one key by a client and its clones take turns, at about one write each. Those of different clients
+    /// race, and the older ones try more often. For a counter, [`increment`](Self::increment) is faster.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -56,11 +58,15 @@ impl Client {
         let left = || self.deadline.saturating_sub(began.elapsed());
         // A write that the deadline cuts short has an unknown outcome, so none begins just before it.
         let check_time = |pause| (left() > pause + self.deadline / 10).then_some(()).ok_or(Error::Deadline);
-        let mut backoff = Backoff::new(UPDATE_PAUSE_MAX);
-        // What a failed condition has told of the key, which saves a read.
-        let mut told = None;
+        let patience = PATIENCE_MAX.min(self.deadline / 2);
+        let ticket = self.handle.updates.join(&key);
+        while !ticket.wait(left().min(patience / 2)).await {
+            check_time(Duration::ZERO)?;
+        }
+        // What the update before or a failed condition has told of the key, which saves a read.
+        let mut told = ticket.written_since(began);
+        let mut losses = 0;
         loop {
-            let was_told = told.is_some();
             let old = match told.take() {
                 Some(old) => old,
                 None => self.get(&key).consistency(Consistency::Linearizable).deadline(left()).await?.value,
@@ -73,16 +79,24 @@ impl Client {
                 None => self.delete(&key),
             };
             check_time(Duration::ZERO)?;
-            let Err(unmet) = write.only_if(&key, Condition::of(&old)).deadline(left()).await? else {
-                return Ok(new);
+            let sent = Instant::now();
+            let unmet = match write.only_if(&key, Condition::of(&old)).deadline(left()).await? {
+                Ok(written) => {
+                    let value = |new: &V| Value { revision: written.revision(), value: new.as_ref().into() };
+                    ticket.hand_on(sent, new.as_ref().map(value));
+                    return Ok(new);
+                }
+                Err(unmet) => unmet,
             };
-            // What was told is old after a pause. So every second try follows at once, and the others read.
+            // Pauses grow, so that few updates race. They end with the patience, so that old ones beat new ones.
+            let pause = (sent.elapsed() * (4_u32.pow(losses.min(9)) - 1)).mul_f64(fastrand::f64());
+            let pause = pause.min(patience.saturating_sub(began.elapsed()));
+            losses += 1;
             told = match (unmet.revision, unmet.value) {
-                _ if was_told => None,
+                _ if !pause.is_zero() => None, // It would be old after the pause.
                 (None, _) => Some(None),
                 (Some(revision), value) => value.map(|value| Some(Value { revision, value })),
             };
-            let pause = if told.is_some() { Duration::ZERO } else { backoff.next_pause() };
             check_time(pause)?;
             if !pause.is_zero() {
                 Timer::after(pause).await;

@@ -1,5 +1,6 @@
 //! Tests of `increment` and `update`.
 
+use std::cell::Cell;
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -69,6 +70,62 @@ fn no_update_is_lost_or_doubled_when_the_leader_is_killed() {
     each_count_comes_once(25, |client| {
         client.update("n", plus_one).wait().unwrap().unwrap().parse().unwrap()
     });
+}
+
+/// Lets each client count several times in a row, all at once, half of them through a table. Returns how often a
+/// new value was computed.
+fn tries_to_count(times: u32, clients: [Client; 64]) -> u32 {
+    let (executor, tries) = (smol::LocalExecutor::new(), std::rc::Rc::new(Cell::new(0)));
+    let table = clients[0].table::<u8, u32>("counts");
+    let tasks = clients.into_iter().enumerate().map(|(number, client)| {
+        let (table, tries) = (client.table::<u8, u32>("counts"), tries.clone());
+        executor.spawn(async move {
+            let tried = || tries.set(tries.get() + 1);
+            for _ in 0..times {
+                match number % 2 {
+                    0 => {
+                        client.update(table.key(&0), |old| plus_one(old).inspect(|_| tried())).await.map(drop)
+                    }
+                    _ => table
+                        .update(&0, |old| Some(old.unwrap_or(0) + 1).inspect(|_| tried()))
+                        .await
+                        .map(drop),
+                }
+                .unwrap();
+            }
+        })
+    });
+    for task in Vec::from_iter(tasks) {
+        smol::block_on(executor.run(task));
+    }
+    assert_eq!(table.get(&0).wait().unwrap().unwrap().value, 64 * times);
+    tries.get()
+}
+
+#[test]
+fn updates_of_one_key_by_64_tasks_of_a_client_take_turns_instead_of_racing() {
+    let (_cluster, client) = cluster_and_client();
+    client.set("session", "").wait().unwrap();
+    // Each takes one try, unless the machine stalls the queue. A race takes thousands in all.
+    let tries = tries_to_count(5, std::array::from_fn(|_| client.clone()));
+    assert!(tries < 2 * 320, "{tries}");
+}
+
+#[test]
+fn updates_of_one_key_by_64_clients_all_succeed() {
+    let (cluster, client) = cluster_and_client();
+    let connect = |_| Client::connect(cluster.addresses()).unwrap().with_deadline(client.deadline());
+    tries_to_count(1, std::array::from_fn(connect));
+}
+
+#[test]
+fn updates_that_are_dropped_or_no_longer_polled_do_not_keep_others_out() {
+    let (_cluster, client) = cluster_and_client();
+    let mut begun = Vec::from_iter((0..100).map(|_| Box::pin(client.update("n", |_| None::<&str>))));
+    begun.iter_mut().for_each(|update| _ = smol::block_on(smol::future::poll_once(update)));
+    begun.drain(..2);
+    assert_eq!(client.update("n", plus_one).wait(), Ok(Some("1".into())));
+    assert_eq!(client.update("n", plus_one).wait(), Ok(Some("2".into())));
 }
 
 #[test]

@@ -1,0 +1,112 @@
+//! [`Turns`]: the updates of one key by one client run one after the other, in the order in which they began.
+//!
+//! In a race, all but one would lose each round, and some would lose until their deadline. Turns only save work:
+//! the condition of its write keeps an update right, also if it runs out of turn.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Mutex;
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+
+use crate::Value;
+use crate::cluster::deadline::within;
+use crate::model::lock;
+
+/// A queue for each key that is being updated.
+#[derive(Default)]
+pub(super) struct Turns(Mutex<BTreeMap<Vec<u8>, Queue>>);
+
+#[derive(Default)]
+struct Queue {
+    /// The updates that have not ended, by their tickets.
+    open: BTreeMap<u64, Option<Waker>>,
+    last_ticket: u64,
+    /// The updates up to this ticket may run.
+    called: u64,
+    /// When the last successful write was sent, and what it has left in the key.
+    written: Option<(Instant, Option<Value>)>,
+}
+
+impl Queue {
+    fn call_next(&mut self) -> Option<Waker> {
+        self.called = self.open.range(self.called + 1..).next().map_or(self.last_ticket + 1, |next| *next.0);
+        self.open.get_mut(&self.called)?.take()
+    }
+}
+
+/// An update's place in its queue. Dropping it calls the next update.
+pub(super) struct Ticket<'a> {
+    turns: &'a Turns,
+    key: &'a [u8],
+    number: u64,
+}
+
+impl Turns {
+    pub(super) fn join<'a>(&'a self, key: &'a [u8]) -> Ticket<'a> {
+        let mut queues = lock(&self.0);
+        let queue = queues.entry(key.to_vec()).or_insert_with(|| Queue { called: 1, ..Queue::default() });
+        queue.last_ticket += 1;
+        queue.open.insert(queue.last_ticket, None);
+        Ticket { turns: self, key, number: queue.last_ticket }
+    }
+}
+
+impl Ticket<'_> {
+    fn queue<T>(&self, work: impl FnOnce(&mut Queue) -> T) -> T {
+        work(lock(&self.turns.0).get_mut(self.key).expect("a queue lasts as long as its tickets"))
+    }
+
+    /// Waits at most `patience`, and says whether this update may run. If the queue has stood still for all that
+    /// time, it may: the application may have stopped polling the updates before it.
+    pub(super) async fn wait(&self, patience: Duration) -> bool {
+        let before = self.queue(|queue| queue.called);
+        let turn = poll_fn(|cx| {
+            self.queue(|queue| {
+                queue.open.insert(self.number, Some(cx.waker().clone()));
+                if queue.called >= self.number { Poll::Ready(()) } else { Poll::Pending }
+            })
+        });
+        within(Timer::after(patience), turn).await.is_some() || self.pass(before)
+    }
+
+    /// Calls this update and all before it, if the queue is still at `stalled`.
+    fn pass(&self, stalled: u64) -> bool {
+        let earlier = self.queue(|queue| {
+            (queue.called == stalled).then(|| {
+                queue.called = self.number;
+                Vec::from_iter(queue.open.range_mut(..self.number).filter_map(|(_, waker)| waker.take()))
+            })
+        });
+        earlier.map(|wakers| wakers.into_iter().for_each(Waker::wake)).is_some()
+    }
+
+    /// What the key has held at some moment after `began`, if an earlier update knows that. So it is as good as a
+    /// linearizable read.
+    pub(super) fn written_since(&self, began: Instant) -> Option<Option<Value>> {
+        self.queue(|queue| queue.written.take()).filter(|(sent, _)| *sent > began).map(|(_, value)| value)
+    }
+
+    /// Tells the next update what this one has written.
+    pub(super) fn hand_on(self, sent: Instant, value: Option<Value>) {
+        self.queue(|queue| queue.written = Some((sent, value)));
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let mut queues = lock(&self.turns.0);
+        let Some(queue) = queues.get_mut(self.key) else { return };
+        queue.open.remove(&self.number);
+        if queue.open.is_empty() {
+            queues.remove(self.key);
+        } else if queue.called == self.number
+            && let Some(next) = queue.call_next()
+        {
+            drop(queues);
+            next.wake();
+        }
+    }
+}
