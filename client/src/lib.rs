@@ -1,5 +1,20 @@
 //! Client of Quorate, a small replicated key-value store.
 //!
+//! An application needs ten items:
+//!
+//! | item | is |
+//! |---|---|
+//! | [`Client`] | the handle to a cluster: [`get`](Client::get), [`set`](Client::set), [`delete`](Client::delete), [`batch_of`](Client::batch_of), [`increment`](Client::increment), [`update`](Client::update) |
+//! | [`Builder`] | its settings: servers, timeout, access token, TLS |
+//! | [`WriteCall`] | a write before it is awaited: [`ttl`](WriteCall::ttl), [`if_absent`](WriteCall::if_absent), [`if_revision`](WriteCall::if_revision) |
+//! | [`Condition`] | what [`only_if`](WriteCall::only_if) demands of any key |
+//! | [`Scan`] | the keys [`starting_with`] something, or of a [range](KeyRange), from [`scan`](Client::scan) |
+//! | [`Watch`] | the changes of a range or of [`exactly`] one key, from [`watch`](Client::watch) |
+//! | [`Table`] | keys and values of your own types, from [`table`](Client::table) |
+//! | [`LockGuard`] | a lock that renews itself and has a fencing token, from [`lock`](Client::lock) |
+//! | [`Error`] | what has failed, with its [`Reason`]: see [Errors](#errors) |
+//! | [`blocking::Wait`] | the same calls without async |
+//!
 //! ```no_run
 //! use quorate_client::Client;
 //! use quorate_client::blocking::Wait;
@@ -16,11 +31,103 @@
 //! }
 //! ```
 //!
-//! Add the client to an application with `cargo add --path CLONE/client`, where `CLONE` is your clone.
+//! Add the client to an application with `cargo add quorate-client --git URL`, where `URL` is that of the repository.
 //! `quorate-server local --replicas 3 --quorum 2` runs a cluster at these addresses.
 //!
-//! In async code, on any executor, await the same calls: `client.set("greeting", "hello").await?`. Make one client
-//! and clone it. [`Client::from_env`] takes the servers from `QUORATE_SERVERS`.
+//! Calls are set up like builders, and happen when they are awaited. Keys and values are text or bytes.
+//!
+//! # With tokio or smol
+//!
+//! The client has a thread for its connections, so its calls work on any executor. Make one client. A call borrows
+//! it, so give each task a clone.
+//!
+//! ```
+//! use quorate_client::{Client, Error, exactly};
+//!
+//! async fn with_tokio(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//!     let mut watch = client.watch(exactly("report"));
+//!     watch.begin().await?;
+//!     let worker = client.clone();
+//!     let task = tokio::spawn(async move {
+//!         let guard = worker.lock("locks/report").await?;
+//!         tokio::select! {
+//!             done = work(&worker) => done?,
+//!             () = guard.lost() => eprintln!("the lock may be lost"),
+//!         }
+//!         guard.release().await
+//!     });
+//!     task.await??;
+//!     println!("{:?}", watch.next().await.transpose()?);
+//!     Ok(())
+//! }
+//!
+//! async fn with_smol(client: Client) -> Result<(), Error> {
+//!     let mut watch = client.watch(exactly("report"));
+//!     watch.begin().await?;
+//!     let worker = client.clone();
+//!     let task = smol::spawn(async move {
+//!         let guard = worker.lock("locks/report").await?;
+//!         let lost = async {
+//!             guard.lost().await;
+//!             eprintln!("the lock may be lost");
+//!             Ok(())
+//!         };
+//!         smol::future::or(work(&worker), lost).await?;
+//!         guard.release().await
+//!     });
+//!     task.await?;
+//!     println!("{:?}", watch.next().await.transpose()?);
+//!     Ok(())
+//! }
+//!
+//! async fn work(client: &Client) -> Result<(), Error> {
+//!     client.set("report", "done").await.map(drop)
+//! }
+//! # let cluster = quorate_server::testing::TestCluster::start(1, 1).unwrap();
+//! # let client = Client::connect(cluster.addresses()).unwrap().with_deadline(std::time::Duration::from_secs(30));
+//! # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(with_tokio(client.clone())).unwrap();
+//! # smol::block_on(with_smol(client)).unwrap();
+//! ```
+//!
+//! # Errors
+//!
+//! [`Error::kind`] says whether anything has happened, and whether another try can help. [`Error::reason`] says why.
+//! The message is for people: do not search it.
+//!
+//! ```
+//! use quorate_client::{Client, ErrorKind, Reason};
+//!
+//! /// Stores an upload, and returns the status of an HTTP response.
+//! async fn store(client: &Client, key: &str, value: &[u8]) -> u16 {
+//!     for _ in 0..3 {
+//!         let Err(error) = client.set(key, value).await else { return 200 };
+//!         return match error.reason() {
+//!             // Nothing has happened. The client has tried until its deadline, but you may try again.
+//!             _ if error.kind() == ErrorKind::Retryable => {
+//!                 smol::Timer::after(std::time::Duration::from_secs(1)).await;
+//!                 continue;
+//!             }
+//!             // A read can show that the write has happened. If it does not, the write may happen yet.
+//!             Reason::OutcomeUnknown => match client.get(key).await.map(|read| read.value) {
+//!                 Ok(Some(found)) if found.value == value => 200,
+//!                 _ => 504,
+//!             },
+//!             // An administrator has to act. The message names the command.
+//!             Reason::NotAllowed | Reason::Unauthenticated => 403,
+//!             // The same call will never work: split it.
+//!             Reason::TooLarge => 413,
+//!             // Reads still work, and writes do again once there is room.
+//!             Reason::MemoryFull | Reason::DiskFull => 507,
+//!             _ => 500,
+//!         };
+//!     }
+//!     503
+//! }
+//! # let cluster = quorate_server::testing::TestCluster::start(1, 1).unwrap();
+//! # let client = Client::connect(cluster.addresses()).unwrap().with_deadline(std::time::Duration::from_secs(30));
+//! # assert_eq!(smol::block_on(store(&client, "a", b"1")), 200);
+//! # assert_eq!(smol::block_on(store(&client, "a", &vec![0; 2 << 20])), 413);
+//! ```
 //!
 //! # A tour: the parts of a job queue
 //!
@@ -84,27 +191,16 @@
 //!
 //! The crate's `examples` are whole programs: a job queue, a rate limiter, a service registry and more.
 //!
-//! # What it offers
-//!
-//! Calls are set up like builders, and happen when they are awaited. Keys and values are text or bytes.
+//! # What else it offers
 //!
 //! | | |
 //! |---|---|
-//! | [`get`](Client::get), [`get_many`](Client::get_many), [`set`](Client::set), [`delete`](Client::delete), [`batch_of`](Client::batch_of) | one key, or several at once |
-//! | [`if_absent`](WriteCall::if_absent), [`if_revision`](WriteCall::if_revision), [`only_if`](WriteCall::only_if) | writes with [conditions](Conditional), whose failure the compiler does not let you overlook |
-//! | [`ttl`](WriteCall::ttl), [`expire`](Client::expire), [`persist`](Client::persist), [`Client::ttl`] | keys that expire |
-//! | [`increment`](Client::increment), [`update`](Client::update) | counters; a new value from the old one, whatever others write |
-//! | [`scan`](Client::scan), [`delete_prefix`](Client::delete_prefix) | the keys [`starting_with`] something, or of a [range](KeyRange), page by page, in both directions |
-//! | [`watch`](Client::watch) | the changes of a range or of [`exactly`] one key, in order, without gaps or repetitions |
-//! | [`with_current`](Watch::with_current), [`events`](Watch::events) | the keys that are there, and then every change; which keys have expired |
-//! | [`table`](Client::table) | keys and values of your own types, sorted by key |
-//! | [`lock`](Client::lock) | locks and leader election: a guard that renews itself, says when it may be lost, and has a fencing token |
+//! | [`get_many`](Client::get_many), [`delete_prefix`](Client::delete_prefix) | reads and removes many keys |
+//! | [`expire`](Client::expire), [`persist`](Client::persist), [`Client::ttl`] | changes and reads the expiry of a key |
 //! | [`acks`](WriteCall::acks), [`progress`](WriteCall::progress) | how many durable copies a write waits for; a receipt for each further copy |
 //! | [`Consistency`], [`SessionToken`] | how fresh reads are; what a client has seen, to hand on to another process |
 //! | [`members`](Client::members), [`configure`](Client::configure) | the members of the cluster and its quorum; changes of them while the cluster runs |
 //! | [`shards`](Client::shards), [`shard::slot_of`] | adds and removes shards, and moves slots. Other calls find the shards by themselves |
-//! | [`blocking`] | the same calls without async |
-//! | [`Builder`] | deadlines, limits, which replicas answer reads, and the token of a user |
 //!
 //! # What it promises
 //!
@@ -163,11 +259,21 @@
 //!
 //! # Features
 //!
+//! All are off by default.
+//!
 //! - `tls`: encrypted connections, with [`Builder::tls`].
-//! - `tracing`: a span for each call, and events about connections, leaders and retries, under the target
-//!   `quorate_client`. They have no values and no tokens.
 //! - `load`: generates load in a closed or open loop, and records latency histograms.
-//! - `cli`: the command line `quorate`.
+//! - `cli`: the command line `quorate`, and `tls`.
+//! - `redis`: the Redis proxy `quorate redis`, and `cli`. It needs a C++ compiler.
+//! - `resp`: the protocol of Redis, for the project's own programs.
+//! - `tracing`: these reports, under the target `quorate_client`. They have no values and no tokens.
+//!
+//! | report | level | fields |
+//! |---|---|---|
+//! | span `call`, inside the caller's span; one for each page of a scan and each step of an `update` | debug | `operation` |
+//! | `sent again`, in that span | debug | `server`, and `after`: why the last try has failed |
+//! | `connected`, `disconnected` | debug | `server`, and `node` or `reason` |
+//! | `leader is now` | info | `server` |
 
 #![warn(missing_debug_implementations)]
 

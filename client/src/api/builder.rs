@@ -115,7 +115,7 @@ impl Builder {
     /// With [`tls`](Self::tls), the client sends the token to every server of the cluster. Without TLS, it
     /// sends the token only to servers on the same machine, and calls to other servers fail with an
     /// [`Error::Refused`] that says so. A call for which the user lacks the right fails with
-    /// [`Refusal::BadRequest`](crate::Refusal::BadRequest), which names the right.
+    /// [`Reason::NotAllowed`](crate::Reason::NotAllowed), and the message names the right.
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.settings.token = Some(AccessToken::new(&token.into()));
         self

@@ -15,7 +15,8 @@ use crate::{Acks, Client, Error};
 
 impl Client {
     /// Adds to the number that a key holds as decimal text, and returns the sum. An absent key counts as 0, and
-    /// `amount` may be negative. Like any write, it happens only once, however often it has to be sent.
+    /// `amount` may be negative. Like any write, it happens only once, however often it has to be sent. It cannot be
+    /// part of a batch.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {

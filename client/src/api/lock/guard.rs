@@ -21,7 +21,11 @@ const LOOK_PAUSE_MAX: Duration = Duration::from_millis(250);
 /// [`Client::close`](crate::Client::close) waits for.
 ///
 /// The client's [`Driver`](crate::Driver) renews the lock. By default it has a thread of its own, so your code
-/// may block.
+/// may block. A guard that is alive when the client is closed counts as lost, and its lock expires.
+///
+/// The guard uses the steady clock or the wall clock, whichever shows more time. So it counts suspension, and a jump
+/// forward can end it early. [`lost`](Self::lost) ends within 250 ms after the machine wakes. A virtual machine whose
+/// clocks both stood still notices only when it reaches the cluster.
 ///
 /// **A lock can be lost at any moment**, also right after [`is_held`](Self::is_held). Stop your work when
 /// [`lost`](Self::lost) ends, and protect what it changes with [`token`](Self::token) or

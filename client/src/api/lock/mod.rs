@@ -1,7 +1,7 @@
 //! Locks and leader election, on expiry and conditions alone.
 //!
 //! A lock is one key. A [`Claim`] sets it if it is absent, with a time to live. A [`LockGuard`] renews it, and
-//! [`Holders`] follows it. `docs/using/locks.md` says what that promises.
+//! [`Holders`] follows it. `docs/client.md` says what that promises.
 //!
 //! # Invariants
 //!
@@ -60,6 +60,20 @@ impl Client {
 ///
 /// Waiters are served in no order, and a holder that asks again waits for itself. If the future is dropped, it
 /// releases what it may have taken.
+///
+/// You get the lock only if its write took less than a third of the time to live. Otherwise the client releases it,
+/// and tries again until its deadline.
+///
+/// # In the cluster
+///
+/// - The key's value is 32 random hexadecimal digits, a space, and your [`value`](Self::value). Each renewal and
+///   release has all of it as its condition, so keep yours short. Any other value in the key keeps waiters out, too.
+/// - A user needs the permissions to read and to write the key.
+/// - At the memory limit, locks are renewed and released, but no new one is taken.
+/// - A waiter watches the key at one replica. If that is cut off from the leader, the waiter notices a free lock up
+///   to about half a minute late. Each release costs a write for each waiter.
+/// - With `--watch-history-mib 0`, waiting is refused. [`try_once`](Self::try_once) works, and a guard learns of a
+///   deleted key at its next renewal.
 ///
 /// # Errors
 ///

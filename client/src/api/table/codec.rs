@@ -18,7 +18,8 @@ pub trait Codec<V>: Send + Sync {
 }
 
 /// Values as JSON, the default. Fields are stored with their names, so a type can gain fields that have
-/// `#[serde(default)]`, and lose fields. JSON has no NaN and no infinity, so a value with one is refused.
+/// `#[serde(default)]`, and lose fields. JSON has no NaN and no infinity, so a value with one is refused. So is a map
+/// whose keys are structs. `Some(None)` and `Some(())` are taken, and read as `None`.
 #[derive(Clone, Copy, Debug)]
 pub struct Json;
 

@@ -1,7 +1,7 @@
 //! [`Key`]: keys whose bytes sort as their values do.
 //!
 //! The bytes are a sequence of elements of [FoundationDB's tuples]. They are stored data, so they never change.
-//! `docs/using/tables.md` draws them. Ranges rely on two facts:
+//! The page of [`Key`] draws them. Ranges rely on two facts:
 //!
 //! - Each element says where it ends, so the parts of a tuple simply follow each other.
 //! - No element begins with [`END`] or [`ABOVE`].
@@ -49,6 +49,29 @@ pub(super) const ABOVE: u8 = 0xff;
 ///     }
 /// }
 /// ```
+///
+/// # The stored form
+///
+/// A stored key has at most 4 KiB. It begins with the table's name and `@`. In the name, `%`, `@` and the zero byte
+/// are written as `%25`, `%40` and `%00`. Then come elements of
+/// [FoundationDB's tuples](https://github.com/apple/foundationdb/blob/main/design/tuple.md), so its libraries for
+/// other languages can read and write them. This form will not change.
+///
+/// | type | bytes, in hexadecimal | example |
+/// |---|---|---|
+/// | integer of n bytes, without leading zeros | `14` + n, then the number, big-endian | 0 is `14`, 256 is `16 01 00` |
+/// | negative integer | `14` − n, then its absolute value with all bits inverted | −1 is `13 fe` |
+/// | integer of more than 8 bytes | begins with `1d`, n; a negative one with `0b`, n inverted | 2⁶⁴ is `1d 09 01` and 8 zeros |
+/// | `bool` | `26` or `27` | `true` is `27` |
+/// | `String` | `02`, UTF-8 with `ff` after each `00`, `00` | `"ada"` is `02 61 64 61 00` |
+/// | `Vec<u8>`, `[u8; N]` | `01`, the bytes with `ff` after each `00`, `00` | `[0, 7]` is `01 00 ff 07 00` |
+/// | other `Vec`s and arrays | `05`, the items, `00` | `[0u16, 7]` is `05 14 15 07 00` |
+/// | `Option` | as a `Vec` with no item or one | `Some(7u32)` is `05 15 07 00` |
+/// | tuple, also inside another key | its parts, one after the other | `(7, true)` is `15 07 27` |
+///
+/// An integer may become another integer type: the bytes depend only on the number, and a number that does not fit
+/// is an error. The exception is `u8` directly in a `Vec`, an array or an `Option`. Every other change of the key
+/// type needs a new table.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the key of a table",
     note = "use integers, `bool`, `String`, or a `Vec`, array, `Option` or tuple of these, or implement `Key`"

@@ -33,6 +33,12 @@ use feeds::Feeds;
 ///
 /// To get the keys that are there and then their changes, use [`with_current`](Self::with_current).
 ///
+/// # Cost
+///
+/// A node finds watches by the prefix that all keys of their range share. So a write costs time only for the watches
+/// with whose prefix its key begins. A range without such a prefix, such as one without an end, is checked for all
+/// writes. While the cluster takes writes, each watch also costs one short message a second.
+///
 /// # Errors
 ///
 /// After a [retryable](crate::ErrorKind) error, the watch can be polled again. After any other error, it has
@@ -40,7 +46,8 @@ use feeds::Feeds;
 ///
 /// - [`Error::Invalid`]: no key can be in the range.
 /// - [`Refusal::HistoryLost`](crate::Refusal::HistoryLost): replicas keep only the latest changes, and no
-///   reachable replica still has those that come next.
+///   reachable replica still has those that come next. A replica that cannot be reached is first tried until the
+///   client's deadline. If one is behind or not ready, the error is a retryable one instead.
 /// - [`Refusal::Behind`](crate::Refusal::Behind): the watch starts after a token, and no replica has applied
 ///   the log up to there within the client's deadline. The deadline applies whenever the watch starts or
 ///   moves to another replica.
