@@ -3,7 +3,7 @@
 //! The calls of the Redis proxy return boxed futures. An `async fn` would be compiled in the program, where the
 //! client's own small functions cannot be inlined into it.
 
-use quorate_protocol::extension::{Expiry, WriteResult};
+use quorate_protocol::extension::{Expiry, Record, WriteResult};
 use quorate_protocol::shard::{Report, Request};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
@@ -19,7 +19,7 @@ pub use crate::model::lock;
 use crate::model::reply::{Records, Reply};
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
-use crate::{Client, Condition, Conditional, Error, KeyRange, NodeStatus, Receipt, WriteCall};
+use crate::{Client, Condition, Conditional, Entry, Error, KeyRange, NodeStatus, Receipt, WriteCall};
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
 #[inline]
@@ -78,4 +78,9 @@ pub fn of_region(error: Error, name: &str) -> Error {
 /// The status in the body of a response, for tests of what the program prints.
 pub fn node_status(body: &[u8]) -> NodeStatus {
     NodeStatus { body: body.into() }
+}
+
+/// An entry, for the same tests.
+pub fn entry(key: &[u8], record: Record<'_>) -> Entry {
+    Entry::new(key, record)
 }

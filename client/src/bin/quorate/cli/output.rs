@@ -353,7 +353,8 @@ mod tests {
     #[test]
     fn json_keeps_bytes_that_are_no_text() {
         let mut out = Vec::new();
-        let value = Entry::new(b"k", quorate_protocol::extension::Record::plain(3, b"\xff\x01"));
+        let record = quorate_protocol::extension::Record::plain(3, b"\xff\x01");
+        let value = quorate_client::internal::entry(b"k", record);
         let seen = "q1-2-4".parse().unwrap();
         scanned(&mut out, Format::Json, &value, true, seen).unwrap();
         let json: Json = serde_json::from_slice(&out).unwrap();
