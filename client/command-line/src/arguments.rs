@@ -293,7 +293,7 @@ mod tests {
     /// A test that sets such a variable starts programs that see it, too.
     #[test]
     fn no_variable_of_a_test_is_called_unknown() {
-        let page = include_str!("../../../docs/internals/testing.md");
+        let page = include_str!("../../../docs/internals/contributing.md");
         let words = page.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_');
         let names: Vec<_> = words.filter(|word| word.starts_with(PREFIX)).collect();
         assert!(names.contains(&"QUORATE_EXHAUSTIVE"), "{names:?}");

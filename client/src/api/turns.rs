@@ -26,8 +26,8 @@ struct Queue {
     last_ticket: u64,
     /// The updates up to this ticket may run.
     called: u64,
-    /// When the last successful write was sent, and what it has left in the key.
-    written: Option<(Instant, Option<Value>)>,
+    /// When the last successful read or write was sent, and what the key held after it.
+    known: Option<(Instant, Option<Value>)>,
 }
 
 impl Queue {
@@ -85,13 +85,14 @@ impl Ticket<'_> {
 
     /// What the key has held at some moment after `began`, if an earlier update knows that. So it is as good as a
     /// linearizable read.
-    pub(super) fn written_since(&self, began: Instant) -> Option<Option<Value>> {
-        self.queue(|queue| queue.written.take()).filter(|(sent, _)| *sent > began).map(|(_, value)| value)
+    pub(super) fn known_since(&self, began: Instant) -> Option<Option<Value>> {
+        self.queue(|queue| queue.known.clone()).filter(|(sent, _)| *sent > began).map(|(_, value)| value)
     }
 
-    /// Tells the next update what this one has written.
-    pub(super) fn hand_on(self, sent: Instant, value: Option<Value>) {
-        self.queue(|queue| queue.written = Some((sent, value)));
+    /// Tells later updates what this one has read or written. Those that change nothing, or have no time left, then
+    /// end without a round trip, and do not hold up the rest.
+    pub(super) fn hand_on(&self, sent: Instant, value: Option<Value>) {
+        self.queue(|queue| queue.known = Some((sent, value)));
     }
 }
 

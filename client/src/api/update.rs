@@ -64,12 +64,17 @@ impl Client {
             check_time(Duration::ZERO)?;
         }
         // What the update before or a failed condition has told of the key, which saves a read.
-        let mut told = ticket.written_since(began);
+        let mut told = ticket.known_since(began);
         let mut losses = 0;
         loop {
             let old = match told.take() {
                 Some(old) => old,
-                None => self.get(&key).consistency(Consistency::Linearizable).deadline(left()).await?.value,
+                None => {
+                    let sent = Instant::now();
+                    let read = self.get(&key).consistency(Consistency::Linearizable).deadline(left()).await?;
+                    ticket.hand_on(sent, read.value.clone());
+                    read.value
+                }
             };
             let old_value = old.as_ref().map(|old| &*old.value);
             let new = change(old_value)?;
@@ -90,7 +95,11 @@ impl Client {
             };
             // Pauses grow, so that few updates race. They end with the patience, so that old ones beat new ones.
             let pause = (sent.elapsed() * (4_u32.pow(losses.min(9)) - 1)).mul_f64(fastrand::f64());
-            let pause = pause.min(patience.saturating_sub(began.elapsed()));
+            let pause = pause.min(match began.elapsed() {
+                age if age < 2 * patience => patience.saturating_sub(age),
+                // Its rivals are old, too, and all would race in every round.
+                _ => (patience / 4).mul_f64(fastrand::f64()),
+            });
             losses += 1;
             told = match (unmet.revision, unmet.value) {
                 _ if !pause.is_zero() => None, // It would be old after the pause.

@@ -1,7 +1,7 @@
 //! [`Mover`]: tells two shards which step of a move comes next.
 //!
 //! The mover keeps no state, and nothing is lost if it dies, or if two run at once. It reads from the shards how
-//! far they are, and goes on from there. `docs/internals/shards.md` has the steps.
+//! far they are, and goes on from there. `docs/internals/architecture.md` has the steps.
 //!
 //! # Invariant
 //!

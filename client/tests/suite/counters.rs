@@ -119,6 +119,17 @@ fn updates_of_one_key_by_64_clients_all_succeed() {
 }
 
 #[test]
+fn updates_that_waited_and_change_nothing_share_one_read() {
+    let (_cluster, client) = cluster_and_client();
+    let mut updates = Vec::from_iter((0..64).map(|_| Box::pin(client.update("n", |_| None::<&str>))));
+    let poll = |update: &mut _| smol::block_on(smol::future::poll_once(update));
+    updates.retain_mut(|update| poll(update).is_none());
+    // The read of the first was sent before the others began, so they cannot use it.
+    updates.drain(..2).for_each(|update| assert_eq!(smol::block_on(update), Ok(None)));
+    updates.into_iter().for_each(|mut update| assert_eq!(poll(&mut update), Some(Ok(None))));
+}
+
+#[test]
 fn updates_that_are_dropped_or_no_longer_polled_do_not_keep_others_out() {
     let (_cluster, client) = cluster_and_client();
     let mut begun = Vec::from_iter((0..100).map(|_| Box::pin(client.update("n", |_| None::<&str>))));

@@ -10,7 +10,7 @@
 //!             overlay               the keys as a group sees them
 //! ```
 //!
-//! All of it runs in one thread, together with the clients of the cluster. `docs/internals/redis.md` says why commands
+//! All of it runs in one thread, together with the clients of the cluster. `docs/internals/architecture.md` says why commands
 //! happen once and in order. [`resp`] and [`hash`] are in the library, as other programs use them, too.
 
 mod commands;
