@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{MessageError, frame, limits, parse_prefix};
+use quorate_protocol::{MessageError, frame, limits, parse_prefix, reason};
 use quorate_tls::TlsError;
 
 use super::EventLoop;
@@ -196,9 +196,8 @@ fn request(
             event_loop.handle(now, Event::Request { client, request });
         }
         Err(MessageError::Unknown) => {
-            let why = "it does not know this operation, or a value in the request is out of range";
             let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
-            let outcome = Outcome::Refused(Refusal::Unsupported(why.into()));
+            let outcome = Outcome::Refused(reason::unknown_operation());
             link.stream.push(|out| frame::encode(&Response { id, outcome }, out));
             link.stream.flush(now);
         }

@@ -11,7 +11,7 @@ use quorate_protocol::entry::{self, Entry};
 use quorate_protocol::extension::Write;
 use quorate_protocol::request::{Acks, WriteOptions};
 use quorate_protocol::response::{Obstacle, Refusal};
-use quorate_protocol::{Index, Term};
+use quorate_protocol::{Index, Term, reason};
 
 use super::access::changes_users;
 use super::base::Turn;
@@ -207,10 +207,7 @@ impl Writes {
 #[inline]
 fn check_renewals(store: &Store, write: &Write<'_>) -> Result<(), Refusal> {
     if store.renews_too_much(write) {
-        return Err(Refusal::BadRequest(format!(
-            "one write can change the deadlines of at most {} MiB of keys and values: change fewer at once",
-            History::ENTRY_BYTES_MAX >> 20
-        )));
+        return Err(reason::renewal_too_large(History::ENTRY_BYTES_MAX >> 20));
     }
     Ok(())
 }
