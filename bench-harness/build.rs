@@ -76,7 +76,8 @@ fn watch_sources(workspace: &Path) {
     let outer = inside(workspace.into()).filter(is_crate);
     for path in outer.flat_map(|path| inside(path.clone()).filter(is_crate).chain([path])) {
         watch(&path.join("Cargo.toml"));
-        watch(&path.join("src"));
+        // The harness is not built from the programs of other crates.
+        inside(path.join("src")).filter(|source| !source.ends_with("bin")).for_each(|source| watch(&source));
     }
     watch(&workspace.join("Cargo.toml"));
     watch(&workspace.join("Cargo.lock"));

@@ -2,7 +2,7 @@
 //!
 //! Each version of a shared key has a [`Stamp`], and of two versions the later one wins. A region numbers its
 //! changes, and an *exchange* carries them to the others in [`Page`]s. A leaderless client writes versions to
-//! several regions itself. `docs/internals/regions.md` tells the whole story.
+//! several regions itself. `docs/internals/architecture.md` has an outline.
 
 mod roster;
 mod stamp;

@@ -1,4 +1,4 @@
-//! The log entries that change what a shard owns. `docs/internals/shards.md` tells how they make a move.
+//! The log entries that change what a shard owns. `docs/internals/architecture.md` tells how they make a move.
 
 use serde::{Deserialize, Serialize};
 
