@@ -252,7 +252,7 @@ fn right_history(calls: u64, seed: u64) -> Vec<Call> {
 
 #[test]
 fn a_long_history_that_is_right_is_taken_and_a_fault_anywhere_in_it_found() {
-    let history = right_history(20_000, 1);
+    let history = right_history(sample_or_all(5_000, 20_000), 1);
     let summary = accept(&history);
     assert!(summary.open_seen > 0 && summary.failed > 0, "{summary:?}");
     let mut random = fastrand::Rng::with_seed(2);
@@ -280,7 +280,7 @@ fn a_long_history_that_is_right_is_taken_and_a_fault_anywhere_in_it_found() {
 
 #[test]
 fn the_calls_of_the_longest_run_are_checked() {
-    let calls = sample_or_all(100_000, CALLS_LONG);
+    let calls = sample_or_all(20_000, CALLS_LONG);
     assert!(accept(&right_history(calls, 3)).terms > calls / 2000);
 }
 

@@ -102,7 +102,7 @@ fn a_follower_that_is_slow_in_any_way_holds_nobody_up() {
     let mut scene = start();
     let (_, slow) = leader_and_follower(&scene);
 
-    let before = scene.status(slow).unwrap();
+    let before = wait_for("its status", || scene.status(slow));
     compare(&mut scene, "a follower whose syncs take 100 ms longer", |scene| {
         scene.slow_disk(slow, SLOW_SYNC)
     });

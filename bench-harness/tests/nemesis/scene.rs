@@ -380,7 +380,7 @@ impl Scene {
         });
         self.check_stores();
         assert_eq!(self.liveness.stop(), None, "a running node does not live");
-        let status = self.status(self.leader().expect("a leader, as writes succeed")).unwrap();
+        let status = wait_for("a leader", || self.status(self.leader()?));
         println!("    {summary:?}; term {}, {} entries", status.view().term, status.view().last);
         self.stop();
         summary

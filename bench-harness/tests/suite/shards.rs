@@ -46,8 +46,7 @@ fn scale_divides_the_keys_among_shards_and_no_node_exceeds_its_capacity() {
     assert_eq!(nodes, [(1, 3), (2, 6), (1, 1), (1, 2)]);
     for (run, serving) in report.runs.iter().zip([1.0, 2.0, 1.0, 2.0]) {
         assert_all_keys_were_found(run);
-        // `duration_s` has only the mean time of a turn's last calls, which is half of what the link needs.
-        assert!(run.calls().per_second * 4096.0 < 2.0 * serving * 1e6, "{}: {:?}", run.case, run.turns);
+        assert!(run.calls().per_second * 4096.0 <= serving * 1e6, "{}: {}", run.case, run.calls().per_second);
     }
     let [one, two] = [0, 1].map(|case| report.runs[case].shards[0].store_memory_bytes);
     assert!(two < one * 3 / 4, "{two} of {one}");

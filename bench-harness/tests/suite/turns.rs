@@ -27,14 +27,11 @@ fn subcommand(directory: &Path, arguments: &str) -> Output {
 #[test]
 fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
     let directory = tempfile::tempdir().unwrap();
-    // On a machine that stalls, a run may not sustain its load.
-    let (output, report) = wait_for("a run with slices", || {
-        let arguments =
-            "quorums --place far=10ms/40ms --duration 400ms --rate 200 --durability os --slo p50=79ms";
-        let output = subcommand(directory.path(), arguments);
-        assert!(output.status.success(), "{}", text(&output.stderr));
-        Some((output, saved(directory.path()))).filter(|(_, report)| !report.runs[0].turns.is_empty())
-    });
+    let arguments =
+        "quorums --place far=10ms/40ms --duration 500ms --rate 100 --keys 100 --durability os --slo p50=79ms";
+    let output = subcommand(directory.path(), arguments);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let report = saved(directory.path());
     assert!(report.runs.iter().all(|run| run.verified.as_ref().unwrap().is_clean()));
     let [one, two, three] = [0, 1, 2].map(|case| &report.runs[case]);
     // No write is faster than the round trip that it waits for.
@@ -44,14 +41,10 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
         "{least_us:?}"
     );
     for run in [one, two, three] {
-        assert_eq!((run.turns.len(), &run.verified), (5, &one.verified));
+        assert_eq!(run.verified, one.verified);
         assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), run.writes.acknowledged);
     }
     let rows = answer(directory.path())["quorums"].take();
-    assert!(
-        rows[0]["adds_us"].is_null() && rows[1]["adds_us"].is_f64() && rows[2]["adds_high_us"].is_f64(),
-        "{rows}"
-    );
     assert!(rows[1]["writes_stopped_s"].is_f64() && rows[1]["highest_per_second"].is_f64(), "{rows}");
     assert!(text(&output.stdout).contains("far (emulated 10ms and 40ms each way; round trip "));
     assert!(
@@ -63,9 +56,26 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
 }
 
 #[test]
+fn quorums_that_sustain_their_load_are_compared_in_slices() {
+    let directory = tempfile::tempdir().unwrap();
+    // On a machine that stalls, a run may not sustain its load.
+    let runs = wait_for("two runs without a backlog", || {
+        let arguments = "--replicas 2 --quorum all --link 2=10ms --clients 1 --keys 10 --duration 500ms --warmup 0s --durability os";
+        let output = subcommand(directory.path(), arguments);
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        Some(saved(directory.path()).runs).filter(|runs| runs.iter().all(|run| run.is_sustained()))
+    });
+    assert!(runs.iter().all(|run| run.turns.len() == 5));
+    assert!(runs[1].turns.iter().filter_map(|slice| slice.p50_us).all(|median| median >= 19_900.0));
+    let rows = answer(directory.path())["quorums"].take();
+    assert!(rows[0]["adds_us"].is_null() && rows[1]["adds_high_us"].is_f64(), "{rows}");
+}
+
+#[test]
 fn an_interrupt_saves_what_was_measured_and_all_cases_are_measured_again_together() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = "--leader 1 --durability os,fsync --duration 2s --warmup 0s --clients 2 --keys 100";
+    let arguments =
+        "--leader 1 --quorum 2,3 --durability os --duration 2s --warmup 0s --clients 2 --keys 100";
     let mut child = harness(directory.path(), arguments).spawn().unwrap();
     wait_for_progress(&mut child, "2 cases side by side: measuring");
     assert_eq!(nodes_of(directory.path()).len(), 6, "both clusters stay up");
