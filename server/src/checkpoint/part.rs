@@ -1,6 +1,6 @@
 //! Receives a checkpoint from the leader. Its file is called `<index, 20 digits>.part` until it is complete.
 //!
-//! The node uses nothing of a received file before [`load`] has checked all of it. So it does no harm if a
+//! The node uses nothing of a received file before all of it is [`Checked`]. So it does no harm if a
 //! crash leaves wrong content in the file. After a restart, the transfer continues at the end of the file if
 //! the leader sends the same checkpoint. The final check finds any damage. There is at most one such file at
 //! a time.
@@ -8,8 +8,9 @@
 //! When a received checkpoint is [installed](install), all older ones are removed. They are useless then,
 //! because the node's log lacks the entries between them and the received checkpoint.
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, io};
 
 use quorate_protocol::Index;
 use thiserror::Error;
@@ -113,21 +114,36 @@ fn sync(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> Result<(), Checkpo
     })
 }
 
-/// Makes the received file durable, checks all of it, and then passes its sessions and records to `on_item`.
-/// If this returns an error, the caller must discard the items that it has received.
-pub fn load(
-    disk: &dyn Disk,
-    directory: &Path,
-    index: Index,
-    owner: Owner,
-    mut on_item: impl FnMut(Item<'_>),
-) -> Result<(CheckpointHeader, CheckpointInfo), InstallError> {
-    let part = part_path(directory, index);
-    let file = disk.open(&part).map_err(failed("open", &part))?;
-    let checked = check(disk, &*file, &part, index, owner)?;
-    let loaded = hand_out(&*file, index, |item| item.map(&mut on_item));
-    loaded.map_err(|why| InstallError::Damaged { path: part, why })?;
-    Ok(checked)
+/// A received checkpoint that is durable and intact. Its file stays open, so loading it needs no further descriptor.
+pub struct Checked {
+    file: Arc<dyn DiskFile>,
+    path: PathBuf,
+    /// The header of the checkpoint.
+    pub header: CheckpointHeader,
+    /// The size and the hash of the checkpoint.
+    pub info: CheckpointInfo,
+}
+
+impl Checked {
+    /// Makes the received file durable, and checks all of it.
+    pub fn open(disk: &dyn Disk, directory: &Path, index: Index, owner: Owner) -> Result<Self, InstallError> {
+        let path = part_path(directory, index);
+        let file = disk.open(&path).map_err(failed("open", &path))?;
+        let (header, info) = check(disk, &*file, &path, index, owner)?;
+        Ok(Self { file, path, header, info })
+    }
+
+    /// Passes the sessions and records to `on_item`. After an error, the caller must discard those that it has received.
+    pub fn load(&self, mut on_item: impl FnMut(Item<'_>)) -> Result<(), InstallError> {
+        let loaded = hand_out(&*self.file, self.header.index, |item| item.map(&mut on_item));
+        loaded.map_err(|why| InstallError::Damaged { path: self.path.clone(), why })
+    }
+}
+
+impl fmt::Debug for Checked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Checked").field("info", &self.info).finish_non_exhaustive()
+    }
 }
 
 /// Makes a received file durable and checks all of it.

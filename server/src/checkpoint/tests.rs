@@ -238,7 +238,7 @@ fn a_checkpoint_with_a_configuration_is_sent_and_received() {
     let bytes = outgoing.read(0, outgoing.bytes as usize).unwrap();
     part::open(&RealDisk, receiver.path(), 20, outgoing.bytes).unwrap();
     part::store(&RealDisk, receiver.path(), 20, 0, &bytes).unwrap();
-    let (header, _) = part::load(&RealDisk, receiver.path(), 20, of(Some(CLUSTER)), |_| {}).unwrap();
+    let header = part::Checked::open(&RealDisk, receiver.path(), 20, of(Some(CLUSTER))).unwrap().header;
     assert_eq!(header, configured_header(20));
 }
 

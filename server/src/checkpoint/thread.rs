@@ -39,7 +39,7 @@ const SYNC_BYTES: usize = 1 << 20;
 pub enum BlockPace {
     /// The block needs room in the queue, and counts towards the rate.
     Limited,
-    /// The block is added right after a limited one, so that the checkpoint keeps up with the log.
+    /// The block is written at once, because the checkpoint is behind the log or short of memory.
     Extra,
 }
 
@@ -53,6 +53,8 @@ pub enum CheckpointEvent {
     Written(CheckpointInfo),
     /// The checkpoint could not be written. This is the thread's last event.
     Failed(CheckpointError),
+    /// The checkpoint was [abandoned](CheckpointThread::abandon). This is the thread's last event.
+    GivenUp,
 }
 
 /// A thread that writes one checkpoint. If this is dropped before the last event, the checkpoint is
@@ -76,6 +78,8 @@ struct BlockQueue {
     complete: bool,
     /// Whether the checkpoint is finished, cancelled or failed. The thread then takes no more blocks.
     ended: bool,
+    /// Whether the event loop waits for [`CheckpointEvent::GivenUp`].
+    is_abandoned: bool,
     /// Whether the checkpoint thread has finished all its disk operations.
     left: bool,
 }
@@ -135,6 +139,12 @@ impl CheckpointThread {
     pub fn complete(&self) {
         self.shared.lock().complete = true;
         self.shared.changed.notify_one();
+    }
+
+    /// Cancels a checkpoint that is not complete. The thread removes its file, and still reports a last event.
+    pub(crate) fn abandon(&self) {
+        self.shared.lock().is_abandoned = true;
+        self.shared.end();
     }
 
     /// Cancels the checkpoint, and returns at once. The caller must then let another thread drop this
@@ -277,6 +287,7 @@ impl<F: Fn(CheckpointEvent)> Task<F> {
         let outcome = self.write_and_leave();
         match outcome {
             Ok(Some(info)) => (self.on_event)(CheckpointEvent::Written(info)),
+            Ok(None) if self.shared.lock().is_abandoned => (self.on_event)(CheckpointEvent::GivenUp),
             Ok(None) => {}
             Err(error) => (self.on_event)(CheckpointEvent::Failed(error)),
         }

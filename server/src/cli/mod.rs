@@ -15,6 +15,7 @@
 //! No code here uses `println!` or `eprintln!`, because both panic if the program that reads the output has
 //! ended, or if the disk is full.
 
+mod allocator;
 #[cfg(feature = "tls")]
 mod certificates;
 mod configuration;

@@ -11,7 +11,7 @@ use quorate_protocol::{Leadership, Quorums};
 use super::log_output::{Failure, LogOutput, run_with_log};
 use super::settings::Plan;
 use super::signals::stop_request;
-use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, notify};
+use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, allocator, notify};
 use crate::directory::{self, DirectorySettings, Identity};
 use crate::net::address::joined;
 use crate::node::NodeError;
@@ -29,6 +29,7 @@ const LOG_INTERVALS_MAX: u64 = 8;
 
 /// Runs the replica until it is told to stop or must stop.
 pub(super) fn serve(plan: Plan, remarks: &[String]) -> ExitCode {
+    allocator::configure();
     run_with_log(|log| {
         // The warnings about settings are written whatever the log filter says. A misspelt setting may be the
         // only reason why this replica does not find its cluster.

@@ -310,6 +310,12 @@ impl Effects for IoEffects {
         }
     }
 
+    fn give_up_checkpoint(&mut self) {
+        if let Some(thread) = &self.checkpoint {
+            thread.abandon();
+        }
+    }
+
     fn checkpoint_block(&mut self, block: Block, pace: BlockPace, is_last: bool) {
         let Some(thread) = &self.checkpoint else { return };
         if !block.is_empty() {

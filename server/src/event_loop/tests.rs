@@ -382,7 +382,7 @@ fn a_node_that_stops_waits_for_a_checkpoint_that_it_gave_up_for_another() {
         assert!(began.elapsed() < DEADLINE, "it is not written");
         thread::yield_now();
     }
-    effects.transfer(TransferCommand::InstallPart { index: 9, owner: Owner::default() });
+    effects.transfer(TransferCommand::InstallPart { index: 9, owner: Owner::default(), has_room: true });
     assert_eq!(effects.end_threads(), Stopped::Finished);
     assert_eq!(unfinished(), None, "the next user of the directory may find it");
 }

@@ -115,6 +115,10 @@ pub trait Effects {
     /// says whether it counts towards the checkpoint's rate, and `is_last` marks the last one.
     fn checkpoint_block(&mut self, block: Block, pace: BlockPace, is_last: bool);
 
+    /// Gives up the checkpoint that is being written, before its last block. Its end comes back as
+    /// [`Event::Checkpoint`](super::Event::Checkpoint).
+    fn give_up_checkpoint(&mut self) {}
+
     /// Reports that a committed entry was applied. Only tests use it.
     fn applied(&mut self, _: &Entry<'_>) {}
 }

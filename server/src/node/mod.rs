@@ -180,7 +180,7 @@ impl Node {
     /// Whether another turn of the event loop should follow even if no event comes: committed entries are not
     /// applied yet, or reads are not answered yet.
     pub fn has_more_to_do(&self) -> bool {
-        self.phase.running().is_some_and(Running::has_more_to_do)
+        self.phase.running().is_some_and(|running| running.has_more_to_do(&self.base))
     }
 
     pub(crate) fn status(&self, now: Time, histograms: bool, report: impl FnOnce(Status<'_>)) {
@@ -250,6 +250,11 @@ impl Node {
 impl Node {
     pub(crate) fn store(&self) -> &crate::store::Store {
         &self.base.storage.store
+    }
+
+    /// Whether the store has its keys, and has not freed them to load a checkpoint.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.base.storage.has_keys()
     }
 
     pub(crate) fn divergence(&self) -> Option<members::Divergence> {

@@ -186,9 +186,7 @@ fn propose(
     turn.base.check_disk(turn.now, turn.replica)?;
     let storage = &mut turn.base.storage;
     let growth = storage.store.growth_by_region(&step);
-    if !storage.memory.admits(turn.now, &storage.store, growth, false) {
-        return Err(Obstacle::MemoryFull.into());
-    }
+    storage.memory.admit(turn.now, &storage.store, growth, false)?;
     let index =
         writes.propose_step(turn, "regions", &extension::Payload::Region { now, step: step.into() })?;
     turn.base.storage.memory.appended(index, growth);

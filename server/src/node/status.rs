@@ -97,7 +97,7 @@ fn without_replica<'a>(base: &'a Base, measured: &'a Histograms) -> Status<'a> {
         log_first: storage.reader.first(),
         log_bytes: storage.reader.bytes(),
         log_bytes_held: 0,
-        keys: store.keys() - store.region_keys(),
+        keys: store.keys().saturating_sub(store.region_keys()),
         store_bytes: store.bytes(),
         memory_bytes: store.memory_bytes(),
         memory_bytes_max: storage.memory.bytes_max(),

@@ -97,7 +97,7 @@ pub type Time = Duration;
 /// Once a turn of the event loop has applied this number of bytes, it applies no more entries. While a node
 /// applies entries it does nothing else, and its heartbeats must still go out in time. Small writes of this
 /// total size take about 10 ms to apply.
-const APPLIED_BYTES_MAX: usize = 256 << 10;
+pub(crate) const APPLIED_BYTES_MAX: usize = 256 << 10;
 
 /// The state of one replica.
 #[derive(Clone, Debug)]
@@ -345,14 +345,22 @@ impl Replica {
     /// Ends a turn of the event loop, and moves all actions that the caller must take into `outputs`, in the
     /// order in which they must be taken. `outputs` must be empty before.
     pub fn finish_turn(&mut self, now: Time, outputs: &mut Vec<Output>) {
+        self.take_outputs(now, true, outputs);
+        self.applied_through(self.applied);
+    }
+
+    /// Like [`finish_turn`](Self::finish_turn), for a caller that may apply fewer entries than it gets, as only it knows
+    /// what they cost. It gets none unless it `can_apply`, and must call [`applied_through`](Self::applied_through)
+    /// afterwards.
+    pub(crate) fn take_outputs(&mut self, now: Time, can_apply: bool, outputs: &mut Vec<Output>) {
         debug_assert!(outputs.is_empty());
         if !self.receiver.is_idle() {
-            self.take_up_loaded(now);
+            self.take_up_loaded(now, can_apply);
         }
         self.settle_configuration();
         let batches = self.cut_batches();
         self.note_leadership();
-        let committed = self.advance(now);
+        let committed = self.advance(now, can_apply);
         match self.role {
             Role::Leader(_) => {
                 if self.is_handing_over() {
@@ -379,6 +387,13 @@ impl Replica {
         if !self.receiver.is_idle() {
             self.go_on_receiving();
         }
+        std::mem::swap(&mut self.outputs, outputs);
+    }
+
+    /// Ends a turn in which the caller has applied the entries up to `index`. It gets the later ones again. The leader may
+    /// have been told that they are applied, but it concludes only that they are committed.
+    pub(crate) fn applied_through(&mut self, index: Index) {
+        self.applied = self.applied.min(index);
         self.forget_tail();
         self.pending_bytes = match is_on(Mutant::OwnDiskWithoutBound) {
             true => self.tail.bytes_above(self.commit),
@@ -387,7 +402,6 @@ impl Replica {
             false => self.tail.bytes_above(self.applied.min(self.durable)),
         };
         assert!(self.applied <= self.commit && self.commit <= self.last && self.durable <= self.last);
-        std::mem::swap(&mut self.outputs, outputs);
     }
 
     fn tick(&mut self, now: Time) {
@@ -491,7 +505,7 @@ impl Replica {
     }
 
     /// Raises the commit index. Returns committed entries that the caller must apply in this turn.
-    fn advance(&mut self, now: Time) -> Vec<Bytes> {
+    fn advance(&mut self, now: Time, can_apply: bool) -> Vec<Bytes> {
         let committed = match &self.role {
             Role::Leader(leader) => {
                 self.committed_by_counting(leader).max(self.applied_by_a_follower(leader))
@@ -505,7 +519,7 @@ impl Replica {
             self.note_members();
         }
         self.notice_settled();
-        if self.applied >= self.commit {
+        if self.applied >= self.commit || !can_apply {
             return Vec::new();
         }
         let (mut entries, mut bytes) = (Vec::new(), 0);

@@ -199,13 +199,15 @@ impl Replica {
     }
 
     /// Puts the loaded checkpoint into effect, and tells the leader. A node drops the checkpoint instead if
-    /// it leads by now, or has committed the same entries already.
-    pub(super) fn take_up_loaded(&mut self, now: Time) {
+    /// it leads by now, or has committed the same entries already. But unless it `can_apply` them, it needs the
+    /// checkpoint in their place.
+    pub(super) fn take_up_loaded(&mut self, now: Time, can_apply: bool) {
         let Some((terms, members)) = self.receiver.loaded.take() else { return };
         let index = terms.last();
         let from = self.receiver.answered(index).map(|incoming| incoming.from);
         self.receiver.incoming = None;
-        if index > self.commit && !self.is_leader() {
+        let is_unapplied = index > self.applied && self.terms.term(index) == Some(terms.last_term());
+        if index > self.commit && !self.is_leader() || is_unapplied && !can_apply {
             self.continue_after_checkpoint(now, terms, members);
         }
         if let Some(from) = from {
@@ -237,7 +239,7 @@ impl Replica {
             self.generation += 1; // Syncs of the old log no longer count.
         }
         self.durable = self.durable.max(index);
-        self.commit = index;
+        self.commit = self.commit.max(index);
         (self.applied, self.applied_at) = (index, now);
         if let Role::Follower(follower) = &mut self.role {
             follower.matched_through(index);

@@ -18,11 +18,12 @@ pub(super) struct CheckpointJob {
     writer: Option<CheckpointWriter>,
     blocks: VecDeque<Block>,
     is_complete: bool,
+    pub(super) is_abandoned: bool,
 }
 
 impl CheckpointJob {
     pub(super) fn new(header: CheckpointHeader) -> Self {
-        Self { header, writer: None, blocks: VecDeque::new(), is_complete: false }
+        Self { header, writer: None, blocks: VecDeque::new(), is_complete: false, is_abandoned: false }
     }
 
     /// Adds a block.
@@ -33,6 +34,10 @@ impl CheckpointJob {
 
     /// Does the next step of writing the checkpoint. Returns an event if the node must learn about this step.
     pub(super) fn step(&mut self, disk: &SimDisk, directory: &Path) -> Option<CheckpointEvent> {
+        if self.is_abandoned {
+            self.discard();
+            return Some(CheckpointEvent::GivenUp);
+        }
         if self.blocks.is_empty() && !self.is_complete {
             return Some(CheckpointEvent::WantsBlock);
         }

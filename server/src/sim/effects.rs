@@ -230,6 +230,12 @@ impl Effects for Recorder {
         self.recorded.push(Effect::CheckpointBegins(header));
     }
 
+    fn give_up_checkpoint(&mut self) {
+        if let Some(checkpoint) = &mut self.checkpoint {
+            checkpoint.is_abandoned = true;
+        }
+    }
+
     fn checkpoint_block(&mut self, block: Block, _: BlockPace, is_last: bool) {
         if let Some(checkpoint) = &mut self.checkpoint {
             checkpoint.give(block.clone(), is_last);

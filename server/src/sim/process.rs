@@ -110,7 +110,7 @@ impl Process {
     }
 
     /// Does the next step of the checkpoint under way. Returns an event if the node must learn about it.
-    pub(super) fn work_checkpoint(&mut self) -> Option<CheckpointEvent> {
+    pub(crate) fn work_checkpoint(&mut self) -> Option<CheckpointEvent> {
         let event = self.effects.checkpoint.as_mut()?.step(&self.effects.disk, Path::new(CHECKPOINTS))?;
         if !matches!(event, CheckpointEvent::WantsBlock) {
             self.effects.checkpoint = None;

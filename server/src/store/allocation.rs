@@ -2,23 +2,12 @@
 //!
 //! The constants follow the rules of glibc's allocator. Others may use more, such as musl's, which has fewer
 //! sizes.
-//!
-//! glibc uses whole pages for an allocation of 128 KiB or more, unless the process has already freed a larger
-//! one (mallopt(3), `M_MMAP_THRESHOLD`). A node often frees larger ones, because values arrive in batches of
-//! entries and in blocks of checkpoints. So only the first large values use whole pages, and the estimate
-//! leaves that out.
 
-use std::mem::size_of;
-
-use super::{KEY_BYTES_INLINE, Key, Stored};
+use super::KEY_BYTES_INLINE;
 
 /// The assumed number of keys in a B-tree, divided by its number of leaves. A leaf holds 6 keys if they were
 /// inserted in order, and about 8 otherwise. The inner nodes hold one more key per leaf, which gives 7 to 9.
 const TREE_KEYS_PER_LEAF: u64 = 8;
-
-/// If a key changes before a snapshot has read it, the snapshot keeps the old value in a B-tree. This is the
-/// memory of one item in that tree, without the allocations of its key and value.
-const ASIDE_KEY_BYTES: u64 = tree_bytes(size_of::<(Key, Option<Stored>)>());
 
 /// The memory that an item of `bytes` bytes uses in a B-tree. A leaf has room for 11 items, a pointer and two
 /// counts. For about every seven leaves there is one inner node, on all levels together. Its 12 pointers make
@@ -40,11 +29,6 @@ pub(super) const fn allocation(bytes: usize) -> u64 {
 /// The memory that is allocated for a key: 0 for a short key, which needs no allocation.
 pub(super) fn key_bytes(key: &[u8]) -> u64 {
     if key.len() <= KEY_BYTES_INLINE { 0 } else { allocation(key.len()) }
-}
-
-/// The memory that a snapshot uses to save the old state of a key.
-pub(super) fn aside_bytes(key: &[u8], old: Option<&Stored>) -> u64 {
-    ASIDE_KEY_BYTES + key_bytes(key) + old.map_or(0, |stored| allocation(stored.bytes.len()))
 }
 
 #[cfg(test)]

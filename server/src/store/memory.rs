@@ -1,29 +1,28 @@
 //! An estimate of the memory that a store uses.
 //!
 //! The estimate is a sum of all allocations. It is updated when keys are added or removed, which costs a few
-//! additions per write. It depends only on the entries, on the last restart and on a running snapshot, never
-//! on the machine. `examples/store_memory.rs` checks the estimate against the resident memory of a process.
+//! additions per write. It depends only on the entries and on the last restart, never on the machine.
 //!
 //! Replicas with the same entries can have different estimates, because a restart frees memory that deleted
 //! keys and forgotten results have left behind. They agree on the memory of the **data**: the keys, their
-//! values and the results of sessions ([`Store::data_memory_bytes_with`]). Only the old values that a running
-//! snapshot has saved can differ there.
+//! values and the results of sessions ([`Store::data_memory_bytes_with`]).
 //!
 //! # Omissions
 //!
-//! - The history for clients that watch keys is not counted: it has its own limit, and differs between
-//!   replicas.
-//! - Free memory between large values is not counted, although the allocator cannot return it. Neither are the
-//!   few holes between small records, nor the unused end of the last page of each size.
+//! - The history for watches and the [old values of a snapshot](Store::saved_bytes) have their own limits.
+//! - The few holes between records are not counted, nor is the unused end of the last page of each size. If
+//!   all sizes are in use, they take up to 20 MiB.
 //! - The hash table grows in small steps, but the estimate assumes that it doubles at once.
 
 use std::mem::size_of;
 
+use quorate_protocol::extension::Record;
+
 use super::Store;
 use super::map::{DEADLINE_BYTES, KEYS_MAX, ORDER_KEY_BYTES, record_bytes, table_bytes};
 use super::sessions::{Done, RESULT_BYTES_MAX, SESSION_BYTES};
-use super::snapshot::Snapshot;
-use super::stored::ATTRIBUTES_BYTES;
+
+use super::stored::{ATTRIBUTES_BYTES, stored_bytes};
 
 /// The growth of a store that writes may cause: the number of new keys and sessions, and the bytes to
 /// allocate.
@@ -32,6 +31,9 @@ pub struct Growth {
     keys: u64,
     sessions: u64,
     bytes: u64,
+    /// The memory of records that take the place of others, which are at least as large. It is needed only if an earlier
+    /// write removes those, so it must not be promised to a later one.
+    replacing_bytes: u64,
 }
 
 impl Growth {
@@ -44,6 +46,15 @@ impl Growth {
     pub fn of_expiring(key: &[u8], value_bytes: usize) -> Self {
         let bytes = record_bytes(key, value_bytes + ATTRIBUTES_BYTES) + DEADLINE_BYTES;
         Self { keys: 1, bytes, ..Self::default() }
+    }
+
+    /// The growth that a record causes in the place of `old`; none if it takes more memory.
+    pub(super) fn of_replacing(key: &[u8], old: &Record<'_>, new: &Record<'_>) -> Option<Self> {
+        let bytes = |record: &Record<'_>| {
+            record_bytes(key, stored_bytes(record)) + record.deadline.map_or(0, |_| DEADLINE_BYTES)
+        };
+        (bytes(new) <= bytes(old))
+            .then(|| Self { replacing_bytes: bytes(new) + ORDER_KEY_BYTES, ..Self::default() })
     }
 
     /// The growth that a new session causes.
@@ -67,6 +78,7 @@ impl Growth {
             keys: self.keys + other.keys,
             sessions: self.sessions + other.sessions,
             bytes: self.bytes + other.bytes,
+            replacing_bytes: self.replacing_bytes + other.replacing_bytes,
         }
     }
 
@@ -76,13 +88,13 @@ impl Growth {
             keys: self.keys - part.keys,
             sessions: self.sessions - part.sessions,
             bytes: self.bytes - part.bytes,
+            replacing_bytes: self.replacing_bytes - part.replacing_bytes,
         }
     }
 }
 
 impl Store {
-    /// The estimated memory of the store in bytes: keys, values and results as allocated, the indexes,
-    /// and the data that a running snapshot has saved.
+    /// The estimated memory of the store in bytes: keys, values and results as allocated, and the indexes.
     pub fn memory_bytes(&self) -> u64 {
         self.memory_bytes_with(Growth::default())
     }
@@ -90,7 +102,7 @@ impl Store {
     /// The estimated memory of the store once it has grown by `growth`.
     pub fn memory_bytes_with(&self, growth: Growth) -> u64 {
         let room = self.map.room() as u64;
-        self.key_memory_bytes_with(growth, room) + self.sessions.memory_bytes()
+        self.key_memory_bytes_with(growth, room) + growth.replacing_bytes + self.sessions.memory_bytes()
     }
 
     /// The estimated memory of the keys, their values and the results of sessions, once the store has grown
@@ -103,22 +115,20 @@ impl Store {
 
     /// Whether the store can hold the keys of `growth`, however much memory there is.
     pub(crate) fn has_addresses_for(&self, growth: Growth) -> bool {
-        self.keys() + growth.keys <= KEYS_MAX
+        self.map.addresses() + growth.keys <= KEYS_MAX
     }
 
     /// The estimated memory without the sessions, if the hash table has room for at least `room` keys.
     fn key_memory_bytes_with(&self, growth: Growth, room: u64) -> u64 {
         let keys = self.keys() + growth.keys;
-        let aside = self.snapshot.as_ref().map_or(0, Snapshot::memory_bytes);
-        self.map.allocated() + growth.bytes + keys * ORDER_KEY_BYTES + aside + table_bytes(keys.max(room))
+
+        self.map.allocated() + growth.bytes + keys * ORDER_KEY_BYTES + table_bytes(keys.max(room))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use quorate_protocol::request::{Mutation, Write};
-
-    use crate::store::allocation::{allocation, aside_bytes};
 
     use super::*;
 
@@ -169,12 +179,10 @@ mod tests {
                 store.begin_snapshot();
             } else if step % 3000 == 2000 {
                 while store.read_snapshot(|_| true) {}
-                assert_eq!(store.snapshot.as_ref().unwrap().memory_bytes(), 0, "everything was read");
+                assert_eq!(store.saved_bytes(), 0, "everything was read");
                 drop(store.end_snapshot());
             }
-            if store.snapshot.is_none() {
-                assert_eq!(store.memory_bytes(), counted(&store), "step {step}");
-            }
+            assert_eq!(store.memory_bytes(), counted(&store), "step {step}");
         }
     }
 
@@ -196,27 +204,26 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_puts_aside_counts_until_it_is_read() {
+    fn what_a_snapshot_puts_aside_counts_apart_until_it_is_read() {
         let mut store = Store::default();
         for key in 0..100_u8 {
             set(&mut store, &[key; 20], &[0; 1000]);
         }
         let before = store.memory_bytes();
         store.begin_snapshot();
-        assert_eq!(store.memory_bytes(), before, "it costs nothing to begin");
+        assert_eq!(store.saved_bytes(), 0, "it costs nothing to begin");
         for key in 0..100_u8 {
             set(&mut store, &[key; 20], &[1; 1000]);
         }
-        let aside = aside_bytes(&[0; 20], None) + allocation(1000);
-        assert_eq!(store.memory_bytes(), before + 100 * aside);
+        assert_eq!((store.memory_bytes(), store.saved_bytes()), (before, before));
         let mut read = 0;
         store.read_snapshot(|_| {
             read += 1;
             read < 40
         });
-        assert_eq!(store.memory_bytes(), before + 60 * aside);
+        assert_eq!((store.saved_bytes() * 100 / before, store.snapshot_progress()), (60, Some(0.4)));
         drop(store.end_snapshot());
-        assert_eq!(store.memory_bytes(), before);
+        assert_eq!(store.saved_bytes(), 0);
     }
 
     #[test]

@@ -35,6 +35,8 @@ mod shard;
 mod snapshot;
 pub(crate) mod stored;
 
+use std::mem;
+
 use quorate_protocol::entry::{EndedSession, Entry, Payload};
 use quorate_protocol::extension::{self, Item, Keys, Record, Timestamp, Write, WriteResult};
 use quorate_protocol::region::{Outcome, Step as RegionStep};
@@ -49,8 +51,7 @@ use crate::mutant::{Mutant, is_on};
 use map::{Change, Map};
 use sessions::Sessions;
 use shard::SlotCopy;
-use snapshot::Snapshot;
-use stored::Stored;
+use snapshot::{Saved, Snapshot};
 
 pub use history::{Cursor, History};
 pub use map::{AHEAD, DuePlace};
@@ -62,6 +63,10 @@ pub use snapshot::EndedSnapshot;
 
 /// Keys of up to this many bytes need no allocation of their own.
 const KEY_BYTES_INLINE: usize = 16;
+
+/// The [work](Store::take_extra_work) of copying or freeing a KiB of a value, and that of going through a key.
+const KIB_WORK: u64 = 32;
+const KEY_WORK: u64 = 16;
 
 /// The lowest key above all reserved ones.
 const AFTER_RESERVED: &[u8] = b"\0quorate\x01";
@@ -139,13 +144,15 @@ pub struct Store {
     sessions: Sessions,
     /// The number of keys that have expired since the store was created or loaded.
     expired: u64,
+    /// The number of keys that steps of shards and regions have gone through, without naming them in their entries.
+    walked: u64,
     /// The last applied entry.
     applied: Index,
     /// The last entry that wrote a reserved key, in which Quorate stores its own data, such as users and
     /// their rights. 0 if there was no such entry since the store was created or loaded.
     reserved: Index,
     is_extended: bool,
-    snapshot: Option<Snapshot>,
+    snapshot: Option<Box<Snapshot>>,
     history: History,
     shard: Option<Box<Shard>>,
     /// What is added to the index of the next entry to make its revision.
@@ -442,6 +449,18 @@ impl Store {
         self.map.bytes()
     }
 
+    /// The work that entries have caused beyond their size since the last call, as the bytes of small writes that take
+    /// as long. It is the same on every replica.
+    #[inline]
+    pub(crate) fn take_extra_work(&mut self) -> usize {
+        (mem::take(&mut self.map.touched_kib) * KIB_WORK + mem::take(&mut self.walked) * KEY_WORK) as usize
+    }
+
+    /// Takes all keys out, because this store is about to be replaced and its successor needs their memory.
+    pub(crate) fn take_keys(&mut self) -> Self {
+        Self { map: mem::take(&mut self.map), ..Self::default() }
+    }
+
     fn scan_from<'a>(&'a self, start: &[u8], end: RangeEnd<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
         self.map.ascending(start).take_while(move |item| end.includes(item.key))
     }
@@ -462,7 +481,7 @@ impl Store {
     #[inline(always)]
     fn put(&mut self, hash: u64, key: &[u8], record: Record<'_>) -> bool {
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.set_aside(key, self.map.get(hash, key));
+            snapshot.set_aside(key, self.map.get(hash, key).map_or(Saved::Absent, Saved::Whole));
         }
         self.note_for_copy(key);
         self.map.put(hash, &Item { key, record })
@@ -472,7 +491,7 @@ impl Store {
         if let Some(snapshot) = &mut self.snapshot
             && let Some(old) = self.map.get(hash, key)
         {
-            snapshot.set_aside(key, Some(old));
+            snapshot.set_aside(key, Saved::Whole(old));
         }
         self.note_for_copy(key);
         self.map.remove(hash, key)

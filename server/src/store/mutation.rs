@@ -20,15 +20,16 @@ use quorate_protocol::user::{self, User};
 use quorate_protocol::{Index, limits};
 
 use super::stored::ATTRIBUTES_BYTES;
-use super::{Change, Growth, History, Store};
+use super::{Change, Growth, History, Saved, Store};
 use crate::mutant::{Mutant, is_on};
 
 /// The longest number that [`Action::Add`] writes.
 const LONGEST_NUMBER: &[u8] = b"-9223372036854775808";
 
-/// A first deadline may move a record into a larger class, or out of its page. That costs less than a new record
-/// with a value of this size.
+/// A first deadline may move a record into a larger class. That costs less than a new record with a value of
+/// this size, and a part of the present value.
 const RETIMED_VALUE_BYTES: usize = 128;
+const RETIMED_VALUE_PART: usize = 32;
 
 /// The key and value of a write that only sets one key. Most writes do, and going through their steps would be a
 /// large part of their cost.
@@ -97,10 +98,25 @@ pub(crate) fn growth(step: &Step<'_>, store: &Store) -> Growth {
         // Renewing a deadline takes no memory, so a lock is not lost at the limit.
         Action::Retime(_) => match store.get(step.key) {
             Some(Record { deadline: Some(_), .. }) => Growth::default(),
-            _ => Growth::of_expiring(step.key, RETIMED_VALUE_BYTES),
+            old => {
+                let part = old.map_or(0, |old| old.value.len() / RETIMED_VALUE_PART);
+                Growth::of_expiring(step.key, RETIMED_VALUE_BYTES + part)
+            }
         },
         _ => unknown(),
     }
+}
+
+/// Like [`growth`], but a put adds no key if the record that it finds now is at least as large. This costs a look-up.
+pub(crate) fn growth_in_place(step: &Step<'_>, store: &Store) -> Growth {
+    let replacing = || {
+        let (Action::Put { value, kind, expiry }, old) = (step.action, store.get(step.key)?) else {
+            return None;
+        };
+        let deadline = expiry.deadline(0, old.deadline);
+        Growth::of_replacing(step.key, &old, &Record { kind, deadline, value, ..old })
+    };
+    replacing().unwrap_or_else(|| growth(step, store))
 }
 
 /// The user that the step leaves if it writes a user's key; `None` if it removes the user. The error tells the
@@ -249,8 +265,8 @@ impl Store {
             .then_some(found.value)
     }
 
-    /// Whether a write renews more bytes than watches can be told at once. A renewal copies its value, so a short
-    /// request could otherwise hold up every replica for seconds.
+    /// Whether a write renews more bytes than watches can be told at once. The history copies each value, so a
+    /// short request could otherwise hold up every replica for seconds.
     #[inline]
     pub(crate) fn renews_too_much(&self, write: &Write<'_>) -> bool {
         renews(write) && self.history_bytes(write) > History::ENTRY_BYTES_MAX
@@ -322,9 +338,19 @@ impl Store {
         existed
     }
 
-    fn retime(&mut self, target: Target<'_>, expiry: Expiry) -> bool {
-        let old = self.map.get(target.hash, target.key).map(|old| (old.value.to_vec(), old.kind));
-        old.is_some_and(|(value, kind)| self.set(target, &value, kind, expiry))
+    fn retime(&mut self, Target { index, now, hash, key }: Target<'_>, expiry: Expiry) -> bool {
+        let Some(old) = self.map.get(hash, key) else { return false };
+        let deadline = expiry.deadline(now, old.deadline);
+        if (Record { deadline, ..old }).is_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
+            return self.expire(index, hash, key);
+        }
+        self.history.record(index, key, Event::Set { kind: old.kind, deadline, value: old.value });
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.set_aside(key, Saved::WithoutValue(old));
+        }
+        self.note_for_copy(key);
+        self.map.retime(hash, key, index + self.offset, deadline);
+        true
     }
 
     fn add(&mut self, target: Target<'_>, amount: i64, expiry_if_new: Expiry) -> WriteResult {

@@ -307,9 +307,14 @@ impl Sessions {
         *self = Self::default();
     }
 
-    /// The estimated memory of the sessions and their snapshot in bytes.
+    /// The estimated memory of the sessions in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.bytes + self.snapshot.as_ref().map_or(0, |snapshot| snapshot.aside_bytes)
+        self.bytes
+    }
+
+    /// The estimated memory of their snapshot in bytes.
+    pub(super) fn saved_bytes(&self) -> u64 {
+        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.aside_bytes)
     }
 
     pub(super) fn begin_snapshot(&mut self) {

@@ -1,17 +1,55 @@
 //! Snapshots: the state at one index, read while the store continues to change.
 
-use std::collections::BTreeMap;
-
 use quorate_protocol::SessionId;
 use quorate_protocol::extension::{Item, Record};
 
-use super::allocation::aside_bytes;
-use super::{Key, Session, Store, Stored, sessions};
+use super::map::{Map, ORDER_KEY_BYTES, table_bytes};
+use super::{Key, Session, Store, sessions};
 
 /// One call of [`Store::read_snapshot`] may skip this number of keys that were added after the snapshot
 /// began. That takes about a millisecond. In addition, the call may skip as many keys as were added since the
 /// previous call. Otherwise the snapshot might never end if keys are added faster than it skips them.
 const KEYS_PASSED_MAX: usize = 1024;
+
+/// What a snapshot keeps of a key that has changed.
+#[derive(Clone, Copy)]
+pub(super) enum Saved<'a> {
+    Absent,
+    /// The key was only renewed, so the store still has its value.
+    WithoutValue(Record<'a>),
+    Whole(Record<'a>),
+}
+
+impl<'a> Saved<'a> {
+    /// A record for the map, with the variant in the last two bits of its revision.
+    fn pack(self) -> Record<'a> {
+        match self {
+            Self::Absent => Record::plain(0, &[]),
+            Self::WithoutValue(old) => Record { revision: old.revision << 2 | 1, value: &[], ..old },
+            Self::Whole(old) => Record { revision: old.revision << 2 | 2, ..old },
+        }
+    }
+
+    fn unpack(packed: Record<'a>) -> Self {
+        let old = Record { revision: packed.revision >> 2, ..packed };
+        match packed.revision % 4 {
+            0 => Self::Absent,
+            1 => Self::WithoutValue(old),
+            _ => Self::Whole(old),
+        }
+    }
+
+    /// The key's record in the snapshot, if it has this one in the store.
+    fn record(self, live: Option<Record<'a>>) -> Option<Record<'a>> {
+        match self {
+            Self::Absent => None,
+            Self::WithoutValue(old) => {
+                Some(Record { value: live.expect("a value is saved before it goes").value, ..old })
+            }
+            Self::Whole(old) => Some(old),
+        }
+    }
+}
 
 /// The progress of a snapshot, and the old states that it still needs.
 #[derive(Debug, Default)]
@@ -24,9 +62,11 @@ pub(super) struct Snapshot {
     /// new keys that follow. There are many of these if keys are added in ascending order.
     keys_left: usize,
     /// The old states of the keys that have changed since the snapshot began, and that it has not read yet.
-    /// `None` stands for a key that was absent.
-    aside: BTreeMap<Key, Option<Stored>>,
-    aside_bytes: u64,
+    /// Each is [packed](Saved::pack). In a map, a key takes no more memory than it has left in the store.
+    aside: Map,
+    /// The size of the snapshot's keys and values, and that of those which were read.
+    bytes: u64,
+    read_bytes: u64,
     /// The number of keys added since the last call of [`Store::read_snapshot`], if that call stopped because
     /// it had skipped too many keys.
     came: Option<usize>,
@@ -36,33 +76,36 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     /// Saves a copy of the state of a key that is about to change, if the snapshot still needs it.
-    pub(super) fn set_aside(&mut self, key: &[u8], old: Option<Record<'_>>) {
+    pub(super) fn set_aside(&mut self, key: &[u8], present: Saved<'_>) {
         let is_read = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
-        let is_beyond = self.last.as_deref().is_none_or(|last| key > last);
-        // If a key changes several times, only its state before the first change belongs to the snapshot.
-        if !is_read && !is_beyond && !self.aside.contains_key(key) {
-            let old = old.map(Stored::new);
-            self.aside_bytes += aside_bytes(key, old.as_ref());
-            if old.is_none()
-                && let Some(came) = &mut self.came
-            {
-                *came += 1;
-            }
-            self.aside.insert(Key::from_slice(key), old);
+        if is_read || self.last.as_deref().is_none_or(|last| key > last) {
+            return;
         }
+        // If a key changes several times, only its state before the first change belongs to the snapshot.
+        let hash = self.aside.hash(key);
+        let saved = match (self.aside.get(hash, key).map(Saved::unpack), present) {
+            (None, _) => present,
+            (Some(Saved::WithoutValue(Record { revision, deadline, .. })), Saved::Whole(present)) => {
+                Saved::Whole(Record { revision, deadline, ..present })
+            }
+            (Some(_), _) => return,
+        };
+        if let (Saved::Absent, Some(came)) = (saved, &mut self.came) {
+            *came += 1;
+        }
+        self.aside.put(hash, &Item { key, record: saved.pack() });
     }
 
-    pub(super) fn memory_bytes(&self) -> u64 {
-        self.aside_bytes
+    fn memory_bytes(&self) -> u64 {
+        let keys = self.aside.len() as u64;
+        self.aside.allocated() + keys * ORDER_KEY_BYTES + table_bytes(keys)
     }
 
     /// Records that the snapshot has read all keys up to `last`, and drops their saved states.
     fn read_through(&mut self, last: Key) {
-        while let Some(first) = self.aside.first_entry()
-            && *first.key() <= last
-        {
-            self.aside_bytes -= aside_bytes(first.key(), first.get().as_ref());
-            first.remove();
+        let read = self.aside.ascending(b"").take_while(|item| *item.key <= last[..]);
+        for key in read.map(|item| Key::from_slice(item.key)).collect::<Vec<_>>() {
+            self.aside.remove(self.aside.hash(&key), &key);
         }
         self.cursor = Some(last);
     }
@@ -72,14 +115,26 @@ impl Snapshot {
 #[derive(Debug)]
 #[must_use = "dropping it may take long, so pass it to another thread"]
 #[expect(dead_code, reason = "it is only kept until it is dropped")]
-pub struct EndedSnapshot(Option<Snapshot>, Option<sessions::Snapshot>);
+pub struct EndedSnapshot(Option<Box<Snapshot>>, Option<sessions::Snapshot>);
 
 impl Store {
     /// Begins a snapshot of the current state. There is only one at a time: a running snapshot is discarded.
     pub fn begin_snapshot(&mut self) {
         let last = self.map.descending(None).next().map(|item| Key::from_slice(item.key));
-        self.snapshot = Some(Snapshot { last, keys_left: self.map.len(), ..Snapshot::default() });
+        let (keys_left, bytes) = (self.map.len(), self.bytes());
+        self.snapshot = Some(Snapshot { last, keys_left, bytes, ..Snapshot::default() }.into());
         self.sessions.begin_snapshot();
+    }
+
+    /// The estimated memory of the old states that the running snapshot has saved, in bytes.
+    pub fn saved_bytes(&self) -> u64 {
+        self.snapshot.as_deref().map_or(0, Snapshot::memory_bytes) + self.sessions.saved_bytes()
+    }
+
+    /// The part of the running snapshot that was read, from 0 to 1; none if no snapshot runs.
+    #[inline]
+    pub(crate) fn snapshot_progress(&self) -> Option<f64> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.read_bytes as f64 / snapshot.bytes.max(1) as f64)
     }
 
     /// Ends the running snapshot, if any, and returns the data that it held.
@@ -116,25 +171,24 @@ impl Store {
         let cursor = snapshot.cursor.as_deref();
         let mut live = self.map.ascending(cursor.unwrap_or_default()).peekable();
         live.next_if(|item| Some(item.key) == cursor);
-        let mut aside = snapshot.aside.iter().peekable();
+        let mut aside = snapshot.aside.ascending(b"").peekable();
         let mut last: Option<&[u8]> = None;
         let mut more = false;
         let mut passed = 0;
         while !more && snapshot.keys_left > 0 {
             // The present keys and the saved ones are merged in order. If a key is present and also saved,
             // the snapshot gets its saved state.
-            let (key, stored) = match (live.peek(), aside.peek()) {
-                (None, None) => break,
-                (Some(item), None) => (item.key, Some(item.record)),
-                (Some(item), Some((old_key, _))) if *item.key < old_key[..] => (item.key, Some(item.record)),
-                (_, Some(&(key, old))) => (&key[..], old.as_ref().map(Stored::record)),
+            let Some(key) = live.peek().into_iter().chain(aside.peek()).map(|item| item.key).min() else {
+                break;
             };
-            live.next_if(|item| item.key == key);
-            aside.next_if(|(old_key, _)| old_key[..] == *key);
+            let present = live.next_if(|item| item.key == key).map(|item| item.record);
+            let saved = aside.next_if(|item| item.key == key);
+            let stored = saved.map_or(present, |item| Saved::unpack(item.record).record(present));
             last = Some(key);
             more = match stored {
                 Some(stored) => {
                     snapshot.keys_left -= 1;
+                    snapshot.read_bytes += (key.len() + stored.value.len()) as u64;
                     !record(Item { key, record: stored })
                 }
                 None => {
@@ -143,6 +197,7 @@ impl Store {
                 }
             };
         }
+        drop(aside);
         snapshot.came = (passed == passed_max).then_some(0);
         if let Some(last) = last {
             let last = Key::from_slice(last);

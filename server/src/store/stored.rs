@@ -13,49 +13,6 @@ use quorate_protocol::extension::{Record, Timestamp, ValueKind};
 
 pub(crate) const ATTRIBUTES_BYTES: usize = 9;
 
-/// The bit beside a revision that says that the value has attributes. No log gets that long.
-const HAS_ATTRIBUTES: u64 = 1 << 63;
-
-/// A record without its key, in an allocation of its own: a large one, or one that a snapshot has saved.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Stored {
-    revision_and_flag: u64,
-    /// The value, and its attributes if it has any.
-    pub(super) bytes: Box<[u8]>,
-}
-
-impl Stored {
-    #[inline]
-    pub(super) fn new(record: Record<'_>) -> Self {
-        match attributes(&record) {
-            None => Self { revision_and_flag: record.revision, bytes: record.value.into() },
-            Some(attributes) => Self {
-                revision_and_flag: record.revision | HAS_ATTRIBUTES,
-                bytes: [record.value, &attributes].concat().into(),
-            },
-        }
-    }
-
-    #[inline]
-    pub(super) fn record(&self) -> Record<'_> {
-        unpack(self.revision_and_flag & !HAS_ATTRIBUTES, &self.bytes, !self.is_plain())
-    }
-
-    fn is_plain(&self) -> bool {
-        self.revision_and_flag & HAS_ATTRIBUTES == 0
-    }
-
-    /// Replaces the record. A plain value of the same size needs no allocation.
-    pub(super) fn replace(&mut self, record: &Record<'_>) {
-        if record.is_plain() && self.bytes.len() == record.value.len() {
-            self.revision_and_flag = record.revision;
-            self.bytes.copy_from_slice(record.value);
-        } else {
-            *self = Self::new(*record);
-        }
-    }
-}
-
 /// The size of a record's value and attributes in bytes.
 #[inline]
 pub(crate) fn stored_bytes(record: &Record<'_>) -> usize {

@@ -19,6 +19,7 @@ mod imports;
 mod lag;
 mod local;
 mod members;
+mod memory;
 mod offline;
 mod recover;
 mod replica_links;

@@ -95,13 +95,13 @@ fn a_part_whose_sync_failed_is_received_again_after_a_restart() {
     store(&disk, directory, 5, 0, &bytes).unwrap();
     disk.fail(Some(FAILED_SYNC));
     assert!(matches!(
-        load(&disk, directory, 5, owner, |_| {}),
+        Checked::open(&disk, directory, 5, owner),
         Err(InstallError::Checkpoint(CheckpointError::Sync { .. }))
     ));
     // Only the node has stopped, not the machine. So the page cache still has the bytes that the disk lacks.
     let stored = open(&disk, directory, 5, total).unwrap();
     store(&disk, directory, 5, stored, &bytes[stored as usize..]).unwrap();
-    load(&disk, directory, 5, owner, |_| {}).unwrap();
+    Checked::open(&disk, directory, 5, owner).unwrap();
     install(&disk, directory, 5).unwrap();
     let disk = SimDisk::with(disk.images().crashed(Kept::Nothing));
     verify(&disk, &path(directory, 5), 5).expect("it was installed durably");

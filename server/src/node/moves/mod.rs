@@ -6,7 +6,7 @@ mod progress;
 
 use quorate_protocol::extension::{Outcome, Payload};
 use quorate_protocol::request::Token;
-use quorate_protocol::response::{Obstacle, Refusal};
+use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{self, Answer, Report, Request, Step};
 use quorate_protocol::{Index, Term};
 
@@ -202,9 +202,7 @@ fn propose(turn: &mut Turn<'_>, writes: &mut Writes, step: Step) -> Result<Index
     }
     turn.base.check_disk(turn.now, turn.replica)?;
     let (growth, storage) = (Store::growth_by(&step), &mut turn.base.storage);
-    if !storage.memory.admits(turn.now, &storage.store, growth, false) {
-        return Err(Obstacle::MemoryFull.into());
-    }
+    storage.memory.admit(turn.now, &storage.store, growth, false)?;
     let index = writes.propose_step(turn, "shards", &Payload::Shard(step.into()))?;
     turn.base.storage.memory.appended(index, growth);
     Ok(index)

@@ -10,8 +10,8 @@ use super::query;
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
 use crate::node::effects::Effects;
-use crate::node::expiry;
 use crate::node::operation::Query;
+use crate::node::{expiry, storage};
 use crate::replica::{ReadError, ReadState, ReadTicket};
 
 /// The condition that must be met before a read can be answered.
@@ -100,6 +100,9 @@ impl Source<'_> {
     /// The entry at which a read that is ready sees the store.
     pub(super) fn position(&self, condition: &Condition) -> Result<Token, Refusal> {
         let replica = &*self.turn.replica;
+        if !self.turn.base.storage.has_keys() {
+            return Err(storage::loading());
+        }
         // If other replicas have confirmed that this node leads, it has every committed entry. For any other
         // read, this node may lack entries that have changed what users may read.
         if !matches!(condition, Condition::Confirmed(_) | Condition::Removed(..)) {

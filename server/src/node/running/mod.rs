@@ -42,6 +42,7 @@ pub(super) struct Running {
     /// This node was the leader when it was told to stop, and it has begun a leadership transfer.
     hands_over_to_stop: bool,
     outputs: Vec<Output>,
+    work: outputs::Work,
 }
 
 impl Running {
@@ -93,6 +94,7 @@ impl Running {
             promised: None,
             hands_over_to_stop: false,
             outputs: Vec::new(),
+            work: outputs::Work::default(),
         };
         running.writes.acknowledgements.follow_eras(&base.storage.store);
         running.restart_lag(base);
@@ -169,7 +171,7 @@ impl Running {
         effects: &mut impl Effects,
     ) -> Result<(), NodeError> {
         let mut outputs = std::mem::take(&mut self.outputs);
-        self.replica.finish_turn(now, &mut outputs);
+        self.replica.take_outputs(now, base.storage.can_apply(), &mut outputs);
         if let Some(calls) = effects.calls() {
             calls.begin_answers(now, self.replica.durable(), self.replica.commit());
         }
@@ -178,7 +180,11 @@ impl Running {
         // After an error nothing more is sent: the replica may count entries as applied that the store lacks.
         outputs.drain(..).try_for_each(|output| self.carry_out(base, now, output, effects))?;
         self.outputs = outputs;
-        base.storage.discard_needless(effects);
+        let stopped_at = std::mem::take(&mut self.work).stopped_at;
+        self.replica.applied_through(stopped_at.unwrap_or(self.replica.applied()));
+        base.storage.discard_needless(effects)?;
+        base.storage.bound_snapshot(effects);
+        base.storage.memory.watch_backlog(&self.replica, base.settings.uncommitted_bytes_max);
         base.storage.mark_if_extended(now, effects)?;
         let was_deposed = self.notice_leadership(base);
         base.access.update_users_in_log(&self.replica);
@@ -209,9 +215,10 @@ impl Running {
         self.writes.extension.version(&base.storage.store)
     }
 
-    /// Whether committed entries are not applied yet, or reads that are ready are not answered yet.
-    pub(super) fn has_more_to_do(&self) -> bool {
-        self.reads.waiting.go_on() || self.replica.applied() < self.replica.commit()
+    /// Whether committed entries can be applied, or reads that are ready are not answered yet.
+    pub(super) fn has_more_to_do(&self, base: &Base) -> bool {
+        self.reads.waiting.go_on()
+            || self.replica.applied() < self.replica.commit() && base.storage.can_apply()
     }
 
     fn step(&mut self, base: &mut Base, now: Time, input: Input<'_>) {
@@ -256,8 +263,10 @@ impl Running {
         }
         self.reads.freshness.tick(now, &self.replica);
         self.expiry.tick(&mut Turn { now, replica: &mut self.replica, base }, effects);
-        self.moves.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
-        self.regions.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
+        if base.storage.has_keys() {
+            self.moves.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
+            self.regions.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
+        }
         self.resume_held(base, now, effects);
         let is_sweep = base.is_sweep_due(now);
         self.answer_overdue(now, is_sweep, effects);

@@ -12,8 +12,16 @@ use crate::node::effects::Effects;
 use crate::node::events::NodeError;
 use crate::node::regions::Regions;
 use crate::node::transfer_worker::TransferCommand;
-use crate::replica::{Input, Output, PieceCommand, Time};
+use crate::replica::{APPLIED_BYTES_MAX, Input, Output, PieceCommand, Time};
 use crate::store::{AHEAD, Applied};
+
+/// What the entries of this turn have cost beyond their size.
+#[derive(Default)]
+pub(super) struct Work {
+    extra: usize,
+    /// The entry with which the cost has reached its bound. Later ones wait for the next turn.
+    pub(super) stopped_at: Option<Index>,
+}
 
 impl Running {
     pub(super) fn carry_out(
@@ -70,6 +78,7 @@ impl Running {
                 base.storage.install_part(index, base.members.identity(), effects)
             }
             Output::Restore { index, generation } => self.restore(base, now, index, generation, effects),
+            Output::Apply(_) if self.work.stopped_at.is_some() => {}
             Output::Apply(entries) => self.apply(base, now, &entries, effects)?,
             Output::Report(report) => tracing::warn!("{report}"),
             Output::Note(note) => {
@@ -128,7 +137,7 @@ impl Running {
                 batch.push((entry, decoded));
             }
             let Some((last, _)) = batch.last() else { return Ok(()) };
-            base.storage.memory.applied(last.index);
+
             base.storage.store.look_ahead(batch.iter().map(|(_, decoded)| decoded));
             for (entry, decoded) in &batch {
                 let applied = base.storage.store.apply_decoded(decoded);
@@ -155,8 +164,15 @@ impl Running {
                     base.storage.store.found_by(decoded, applied),
                     effects,
                 );
-                base.storage.applied(entry, &self.replica, base.members.identity(), effects);
+                self.work.extra +=
+                    base.storage.applied(entry, &self.replica, base.members.identity(), effects);
+                if self.work.extra >= APPLIED_BYTES_MAX {
+                    self.work.stopped_at = Some(entry.index);
+                    base.storage.memory.applied(entry.index);
+                    return Ok(());
+                }
             }
+            base.storage.memory.applied(last.index);
         }
     }
 

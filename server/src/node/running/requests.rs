@@ -9,7 +9,7 @@ use crate::node::base::{Base, Turn};
 use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::{Operation, Request};
 use crate::node::requester::Requester;
-use crate::node::{administration, health, status};
+use crate::node::{administration, health, status, storage};
 use crate::replica::Time;
 
 impl Running {
@@ -74,6 +74,13 @@ impl Running {
         // A node that has applied other entries than a majority still says what is wrong with it.
         if self.replica.has_withdrawn() && !is_about_this_node(operation) {
             return Err(Refusal::Stopping);
+        }
+        // Without its keys, a follower can still say who leads. Reads are checked when they are answered.
+        if !base.storage.has_keys()
+            && !is_about_this_node(operation)
+            && (self.replica.is_leader() || matches!(operation, Operation::Shard(_) | Operation::Region(_)))
+        {
+            return Err(storage::loading());
         }
         base.access.check_request(now, client, operation, &self.replica, &base.members, &base.storage)
     }

@@ -78,8 +78,10 @@ impl Running {
         self.administration.admissions.answer_due(turn, effects);
         self.administration.changes.answer_due(turn, effects);
         self.reads.answer_due(turn, effects);
-        self.moves.hold.answer_due(turn, effects);
-        self.regions.answer_due(turn, effects);
+        if turn.base.storage.has_keys() {
+            self.moves.hold.answer_due(turn, effects);
+            self.regions.answer_due(turn, effects);
+        }
         self.administration.hand_overs.answer_due(now, turn.replica, effects);
         self.redirects.answer_due(turn, effects);
     }

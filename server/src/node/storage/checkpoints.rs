@@ -3,7 +3,7 @@
 use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
 
-use super::Storage;
+use super::{Pressure, Storage};
 use crate::checkpoint::{self, BlockPace, CheckpointEvent, CheckpointHeader};
 use crate::directory::Identity;
 use crate::log::LogCommand;
@@ -21,12 +21,15 @@ const BYTES_PER_LOG_BYTE: u64 = 2;
 /// further behind, it ends later.
 const BEHIND_BYTES_MAX: u64 = 4 << 20;
 
+/// A checkpoint that is short of memory grows by at least this many bytes in a turn.
+const HURRIED_BYTES: u64 = 1 << 20;
+
 /// Decides when a checkpoint is due. The decision depends only on the log. So all replicas take checkpoints
 /// at the same indexes, and the checkpoint files can be compared.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
     interval_bytes: u64,
-    /// Bytes of entries applied since the last checkpoint was due.
+    /// Bytes of entries applied since the last checkpoint was due. Their extra work counts, too, as a start repeats it.
     bytes_since: u64,
     /// The size of the store in bytes when the last checkpoint was due.
     store_bytes_then: u64,
@@ -215,6 +218,7 @@ impl Checkpoints {
     }
 
     /// Whether this node is taking a checkpoint.
+    #[cfg(test)]
     pub(crate) fn is_taking(&self) -> bool {
         self.taking.is_some()
     }
@@ -301,7 +305,11 @@ impl Storage {
 
     /// Adds a block to the checkpoint under way, and more blocks while the checkpoint is behind the log.
     fn continue_checkpoint(&mut self, effects: &mut impl Effects) {
-        let mut pace = BlockPace::Limited;
+        let (mut pace, mut keeps_up) = (BlockPace::Limited, self.checkpoint_keeps_up);
+        if self.pressure != Pressure::None {
+            (pace, keeps_up) = (BlockPace::Extra, true);
+            self.checkpoints.behind_bytes = self.checkpoints.behind_bytes.max(HURRIED_BYTES);
+        }
         loop {
             let (block, is_last) = checkpoint::next_block(&mut self.store);
             if is_last {
@@ -309,7 +317,7 @@ impl Storage {
             }
             let is_behind = self.checkpoints.is_behind_after(block.bytes());
             // For an empty block the store has skipped as many keys as one turn has time for.
-            let adds_more = is_behind && self.checkpoint_keeps_up && !is_last && !block.is_empty();
+            let adds_more = is_behind && keeps_up && !is_last && !block.is_empty();
             effects.checkpoint_block(block, pace, is_last);
             if !adds_more {
                 return;
@@ -326,7 +334,7 @@ impl Storage {
     ) -> Result<(), NodeError> {
         match event {
             CheckpointEvent::WantsBlock => {
-                if self.checkpoints.is_taking() {
+                if self.store.snapshot_progress().is_some() {
                     self.continue_checkpoint(effects);
                 }
             }
@@ -338,8 +346,10 @@ impl Storage {
                     "checkpoint written"
                 );
                 self.checkpoints.written(info.index);
+                self.pressure = Pressure::None;
                 self.drop_log(replica, effects);
             }
+            CheckpointEvent::GivenUp => self.checkpoints.failed(),
             CheckpointEvent::Failed(error) => {
                 self.checkpoints.failed();
                 effects.discard_snapshot(self.store.end_snapshot());

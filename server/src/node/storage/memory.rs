@@ -7,6 +7,7 @@
 //! - deletes outside a session, so that clients can make room;
 //! - deletes in a session, until the data is 1/16 above the limit, because the session stores their results;
 //! - conditions and renewals of a deadline, on the same terms as deletes, so that locks are kept and released;
+//! - puts that make no existing key larger, on the same terms, so that a hash can lose a field;
 //! - new sessions, because their number is bounded.
 //!
 //! A follower must accept every entry that a leader with the same limit accepts. If all followers refused an
@@ -21,17 +22,16 @@
 //!   values, and then takes up to 1/3 of the limit. A session's queue of results may have four times the
 //!   capacity that it needs.
 //!
-//! While a checkpoint is written, the store keeps the old values of changed keys. These count as data, and
-//! may take a follower above its limit if it writes its checkpoint more slowly than the leader. So a follower
-//! refuses entries only when its data is 1/8 above the limit. It takes them again when the checkpoint is
-//! written. A follower goes on refusing entries after that only if its leader has a higher limit.
+//! A follower refuses entries when its data is 1/8 above the limit, which happens only if its leader has a higher
+//! limit. It also refuses them while too many committed ones wait to be applied.
+//!
+//! Background work is bounded apart from this: [writing](super::pressure) a checkpoint, and
+//! [loading](super::transfers) one.
 //!
 //! # Omissions
 //!
-//! A leader does not count in advance the old values that the store will keep for a checkpoint. They may take
-//! the store above the limit, by at most the size of the entries that are not applied yet. A follower above
-//! its limit cannot take deletes either, because they come after the entries that it refuses. It continues
-//! after a restart with a larger limit.
+//! A follower above its limit cannot take deletes either, because they come after the entries that it refuses. It
+//! continues after a restart with a larger limit.
 //!
 //! A new leader counts the entries of earlier leaders only at the end of the turn in which it was elected.
 //! With a quorum of 1, it may already accept writes in that turn, and exceed the limit. With a higher quorum,
@@ -40,8 +40,8 @@
 use std::collections::VecDeque;
 
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::extension::Write;
-use quorate_protocol::response::Obstacle;
+use quorate_protocol::extension::{Step, Write};
+use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::{Index, parse};
 
 use crate::replica::{Replica, Time};
@@ -70,37 +70,92 @@ pub(crate) struct MemoryLimit {
     refused: Option<(Time, Growth)>,
     /// The last time at which the memory was at its limit; `None` once the log has said that this is over.
     full_at: Option<Time>,
+    /// Whether too many committed entries wait to be applied.
+    has_backlog: bool,
 }
 
 impl MemoryLimit {
     pub(super) fn new(bytes_max: u64) -> Self {
         let (pending, growth) = (VecDeque::new(), Growth::default());
-        Self { bytes_max, pending, growth, opening: 0, refused: None, full_at: None }
+        Self { bytes_max, pending, growth, opening: 0, refused: None, full_at: None, has_backlog: false }
     }
 
     pub(crate) fn bytes_max(&self) -> u64 {
         self.bytes_max
     }
 
-    /// Whether the memory limit lets a leader append a write that may make the store grow by `growth`.
-    /// Remembers a refusal.
-    pub(crate) fn admits(&mut self, now: Time, store: &Store, growth: Growth, is_in_session: bool) -> bool {
-        let admits = match growth.has_keys() {
-            true => self.has_room(store, growth),
-            false if is_in_session => self.has_room_for_result(store, growth),
-            false => true,
-        };
-        if admits {
-            self.refused.take_if(|(at, _)| growth.has_keys() && now.saturating_sub(*at) >= REFUSAL_COUNTS);
-        } else {
-            self.refused = Some((now, growth));
+    /// The memory above the limit that the results of deletes may take. Background work may take as much again.
+    pub(super) fn margin(&self) -> u64 {
+        self.bytes_max / 16
+    }
+
+    /// Refuses a write for which a leader has no room. Otherwise returns how much it may add to the store.
+    #[inline]
+    pub(crate) fn admit_write(
+        &mut self,
+        now: Time,
+        store: &Store,
+        write: &Write<'_>,
+        is_in_session: bool,
+    ) -> Result<Growth, Refusal> {
+        let most = growth(write, is_in_session, store, mutation::growth);
+        if self.takes(now, store, most, is_in_session) {
+            return Ok(most);
         }
-        admits
+        let in_place = growth(write, is_in_session, store, mutation::growth_in_place);
+        self.admit(now, store, in_place, is_in_session).map(|()| in_place)
+    }
+
+    /// Refuses an entry that may make the store grow by `growth`, if a leader has no room for it.
+    pub(crate) fn admit(
+        &mut self,
+        now: Time,
+        store: &Store,
+        growth: Growth,
+        is_in_session: bool,
+    ) -> Result<(), Refusal> {
+        if self.takes(now, store, growth, is_in_session) {
+            return Ok(());
+        }
+        // The entries under way count as new keys, but may turn out to replace old ones.
+        if self.fits(store, growth, Growth::default(), is_in_session) {
+            return Err(Refusal::NotReady(
+                "the writes under way may take the rest of its memory: try again".into(),
+            ));
+        }
+        self.refused = Some((now, growth));
+        Err(Obstacle::MemoryFull.into())
+    }
+
+    #[inline]
+    fn takes(&mut self, now: Time, store: &Store, growth: Growth, is_in_session: bool) -> bool {
+        let fits = self.fits(store, growth, self.growth, is_in_session);
+        self.refused
+            .take_if(|(at, _)| fits && growth.has_keys() && now.saturating_sub(*at) >= REFUSAL_COUNTS);
+        fits
+    }
+
+    #[inline]
+    fn fits(&self, store: &Store, growth: Growth, pending: Growth, is_in_session: bool) -> bool {
+        match growth.has_keys() {
+            true => self.has_room(store, pending.and(growth)),
+            false => !is_in_session || self.has_room_for_result(store, pending.and(growth)),
+        }
+    }
+
+    /// Notes whether the committed entries that wait to be applied take more than `bytes_max`. A follower acknowledges
+    /// entries before it applies them, so nothing else would slow its leader down.
+    #[inline]
+    pub(crate) fn watch_backlog(&mut self, replica: &Replica, bytes_max: usize) {
+        let (applied, commit) = (replica.applied(), replica.commit());
+        self.has_backlog = applied < commit
+            && replica.bytes_above(applied) > bytes_max.saturating_add(replica.bytes_above(commit));
     }
 
     /// Whether the limit keeps this node from taking writes if it `leads`, or entries otherwise.
     pub(super) fn obstacle(&self, store: &Store, leads: bool) -> Option<Obstacle> {
-        let is_reached = if leads { self.is_reached(store) } else { self.is_exceeded(store) };
+        let is_reached =
+            if leads { self.is_reached(store) } else { self.has_backlog || self.is_exceeded(store) };
         is_reached.then_some(Obstacle::MemoryFull)
     }
 
@@ -124,7 +179,10 @@ impl MemoryLimit {
                 if let Some((_, session, write)) = entry.any_write()
                     && let Ok(write) = parse(write)
                 {
-                    self.appended(entry.index, growth(&write, session.is_some(), store));
+                    self.appended(
+                        entry.index,
+                        growth(&write, session.is_some(), store, mutation::growth_in_place),
+                    );
                 } else if let Ok(Payload::OpenSession) = entry.payload() {
                     self.opens_session(entry.index);
                 } else if let Some(step) = entry.shard_step() {
@@ -189,7 +247,6 @@ impl MemoryLimit {
     }
 
     fn has_room(&self, store: &Store, growth: Growth) -> bool {
-        let growth = self.growth.and(growth);
         store.memory_bytes_with(growth) <= self.bytes_max && store.has_addresses_for(growth)
     }
 
@@ -197,8 +254,8 @@ impl MemoryLimit {
     /// limit by 1/16, and the memory of the sessions themselves is not counted. So clients can still delete
     /// keys at the limit.
     fn has_room_for_result(&self, store: &Store, growth: Growth) -> bool {
-        let bytes_max = self.bytes_max.saturating_add(self.bytes_max / 16);
-        store.data_memory_bytes_with(self.growth.and(growth)) <= bytes_max
+        let bytes_max = self.bytes_max.saturating_add(self.margin());
+        store.data_memory_bytes_with(growth) <= bytes_max
     }
 
     /// Whether a follower is so far above its memory limit that it takes no more entries.
@@ -208,14 +265,19 @@ impl MemoryLimit {
     }
 }
 
-/// The most that a write can add to the store. This assumes that all its keys are new.
+/// The most that a write can add to the store. `of_step` says that for each step.
 #[inline]
-pub(crate) fn growth(write: &Write<'_>, is_in_session: bool, store: &Store) -> Growth {
+fn growth(
+    write: &Write<'_>,
+    is_in_session: bool,
+    store: &Store,
+    of_step: impl Fn(&Step<'_>, &Store) -> Growth,
+) -> Growth {
     let result = if is_in_session { Growth::of_result() } else { Growth::default() };
     if !store.owns_all(write) {
         return result; // Otherwise a full shard could not tell its clients that their slots have left.
     }
-    let growth = write.steps().map(|step| mutation::growth(&step, store)).fold(result, Growth::and);
+    let growth = write.steps().map(|step| of_step(&step, store)).fold(result, Growth::and);
     match store.region() {
         Some(_) => write.steps().map(|step| store.growth_of_stamp(step.key)).fold(growth, Growth::and),
         None => growth,

@@ -4,6 +4,7 @@ mod checkpoints;
 mod checksum;
 mod disk_watch;
 mod memory;
+mod pressure;
 mod recovery;
 mod retention;
 mod transfers;
@@ -25,13 +26,14 @@ use crate::replica::{Recovered, Replica, Time};
 use crate::store::Store;
 use disk_watch::DiskWatch;
 use memory::MemoryLimit;
+use pressure::Pressure;
 
 pub(super) use checkpoints::Checkpoints;
 pub(crate) use checkpoints::members_at;
 pub(super) use checksum::Checksum;
-pub(super) use memory::growth;
 pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint};
 pub use recovery::{Opened, RecoveryError, State, open};
+pub(super) use transfers::loading;
 
 /// The store, and what the node knows about its files.
 pub(super) struct Storage {
@@ -56,6 +58,9 @@ pub(super) struct Storage {
     /// A checkpoint from the leader that was loaded in this turn of the event loop, until it replaces the
     /// store.
     installed: Option<Installed>,
+    /// False while the store's keys have made room for such a checkpoint.
+    has_keys: bool,
+    pressure: Pressure,
     /// When to record in the directory that the store is extended, if it is; `None` once that is done.
     mark_at: Option<Time>,
 }
@@ -82,6 +87,8 @@ impl Storage {
             sending: NodeSet::default(),
             read_from: BTreeMap::new(),
             installed: None,
+            has_keys: true,
+            pressure: Pressure::None,
             mark_at: Some(Time::ZERO),
         };
         (storage, identity, recovered)
@@ -90,6 +97,18 @@ impl Storage {
     /// Why this node takes no writes if it `leads`, and no entries otherwise; `None` if it takes them.
     pub(super) fn obstacle(&self, leads: bool) -> Option<Obstacle> {
         self.disk.obstacle().or_else(|| self.memory.obstacle(&self.store, leads))
+    }
+
+    /// Whether the store has its keys. Otherwise nothing may read it.
+    #[inline]
+    pub(super) fn has_keys(&self) -> bool {
+        self.has_keys
+    }
+
+    /// Whether the store can take committed entries now.
+    #[inline]
+    pub(super) fn can_apply(&self) -> bool {
+        self.has_keys && !self.waits_for_checkpoint()
     }
 
     /// Closes the directory to releases that cannot read it, as soon as the store is extended.
@@ -151,7 +170,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Counts an entry that the store has applied, and begins a checkpoint if one is due at it.
+    /// Counts an entry that the store has applied, and begins a checkpoint if one is due at it. Returns its
+    /// [extra work](Store::take_extra_work).
     #[inline]
     pub(super) fn applied(
         &mut self,
@@ -159,12 +179,14 @@ impl Storage {
         replica: &Replica,
         identity: &Identity,
         effects: &mut impl Effects,
-    ) {
+    ) -> usize {
         self.checksum.add(entry);
         self.checkpoints.follow_members(entry);
         effects.applied(entry);
-        if self.checkpoints.applied(entry.index, entry.bytes.len(), self.store.bytes()) {
+        let extra_work = self.store.take_extra_work();
+        if self.checkpoints.applied(entry.index, entry.bytes.len() + extra_work, self.store.bytes()) {
             self.begin_checkpoint(entry.index, replica, identity, effects);
         }
+        extra_work
     }
 }

@@ -5,16 +5,19 @@
 //! earlier if the log has dropped entries that follow the checkpoint.
 //!
 //! Before a follower loads a received checkpoint, it gives up any checkpoint that it is writing itself. It
-//! begins no other until the load has ended. So no older checkpoint can appear after the received one. While
-//! it loads, the follower serves its old store, so two stores are in memory for a while.
+//! begins no other until the load has ended. So no older checkpoint can appear after the received one.
+//!
+//! A follower with a small store serves it while it loads. Two large stores would not fit into the memory limit. So it
+//! frees its keys as soon as the checkpoint is installed, and until that is loaded it neither reads nor applies. It
+//! still votes and takes entries, as these need only its log.
 
 use quorate_protocol::peer::{CheckpointAck, CheckpointState};
-use quorate_protocol::response::Obstacle;
+use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::{Index, NodeId, NodeSet};
 
 use super::checkpoints::members_at;
 use super::{Checksum, Storage};
-use crate::checkpoint::Owner;
+use crate::checkpoint::{CheckpointHeader, Owner};
 use crate::directory::Identity;
 use crate::log::LogCommand;
 use crate::mutant::{Mutant, is_on};
@@ -86,7 +89,8 @@ impl Storage {
         }
         let owner = Owner { cluster: identity.cluster_id(), origin: identity.origin };
         tracing::info!(index, "a checkpoint was received in full: checking and loading it");
-        effects.transfer(TransferCommand::InstallPart { index, owner });
+        let has_room = self.store.memory_bytes() <= self.memory.margin();
+        effects.transfer(TransferCommand::InstallPart { index, owner, has_room });
     }
 
     /// Takes the result of a [`TransferCommand`]. Returns what the replica has to learn from it.
@@ -129,13 +133,21 @@ impl Storage {
                 }
                 Some(Input::PartBlocked { index, obstacle: Obstacle::DiskFull })
             }
+            TransferEvent::Checked(checked) if checked.header.index <= replica.applied() => {
+                Some(self.count_installed(&checked.header, identity))
+            }
+            TransferEvent::Checked(checked) => {
+                self.has_keys = false;
+                effects.transfer(TransferCommand::Load(Box::new((self.store.take_keys(), *checked))));
+                None
+            }
+            TransferEvent::Unreadable(error) => {
+                return Err(NodeError::Rule(format!("{error}; check the disk, then start the node again")));
+            }
             TransferEvent::Installed(installed) => {
-                // The checkpoint is durable and loaded, so it counts even if this node no longer needs it.
-                self.checkpoints.installed(installed.header.index);
-                let terms = Terms::from_starts(installed.header.terms.clone(), installed.header.index);
-                let members = members_at(&installed.header, identity);
+                let input = self.count_installed(&installed.header, identity);
                 self.installed = Some(*installed);
-                Some(Input::PartInstalled { terms, members })
+                Some(input)
             }
             TransferEvent::Damaged { index, error } => {
                 self.checkpoints.resume();
@@ -165,6 +177,13 @@ impl Storage {
         })
     }
 
+    /// Counts a received checkpoint. It is durable, so it counts even if this node no longer needs it.
+    fn count_installed(&mut self, header: &CheckpointHeader, identity: &Identity) -> Input<'static> {
+        self.checkpoints.installed(header.index);
+        let terms = Terms::from_starts(header.terms.clone(), header.index);
+        Input::PartInstalled { terms, members: members_at(header, identity) }
+    }
+
     /// Replaces the store by the one that was loaded from the received checkpoint.
     pub(crate) fn restore(
         &mut self,
@@ -185,6 +204,7 @@ impl Storage {
             "this node has caught up by loading a checkpoint"
         );
         store.keep_history(history_bytes);
+        self.has_keys = true;
         effects.discard(std::mem::replace(&mut self.store, store));
         self.checksum = Checksum::after(index);
         self.memory.applied(index);
@@ -193,10 +213,17 @@ impl Storage {
     }
 
     /// Frees a checkpoint that was loaded in this turn of the event loop, if it has not replaced the store.
-    pub(crate) fn discard_needless(&mut self, effects: &mut impl Effects) {
-        if let Some(needless) = self.installed.take() {
-            effects.discard(needless.store);
+    pub(crate) fn discard_needless(&mut self, effects: &mut impl Effects) -> Result<(), NodeError> {
+        let Some(needless) = self.installed.take() else { return Ok(()) };
+        effects.discard(needless.store);
+        if self.has_keys {
+            return Ok(());
         }
+        Err(NodeError::Rule(format!(
+            "this node's log contradicts checkpoint {} of its former leader, so one of the two has lost acknowledged \
+             writes. Keep both data directories, and compare them with 'quorate-server dump'",
+            needless.header.index
+        )))
     }
 
     /// Logs when a follower has installed the checkpoint that it was sent.
@@ -240,4 +267,9 @@ impl Storage {
             effects.transfer(TransferCommand::Close(node));
         }
     }
+}
+
+/// The refusal of a node that has freed its keys to load a checkpoint.
+pub(crate) fn loading() -> Refusal {
+    Refusal::NotReady("it is loading a checkpoint: ask another node, or try again".into())
 }

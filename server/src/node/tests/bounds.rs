@@ -90,6 +90,31 @@ fn at_the_limit_of_memory_deletes_are_taken_however_many_sessions_are_opened() {
 }
 
 #[test]
+fn at_the_limit_of_memory_a_value_is_replaced_by_one_that_is_not_larger() {
+    let mut world = with_memory(3, 2, 100 << 10);
+    fill(&mut world);
+    for bytes in [1024, 1023, 900] {
+        world.ask(1, set("key 0", &"w".repeat(bytes))).receipt();
+    }
+    assert_eq!(world.ask(1, set("key 1", &"w".repeat(2000))).refusal(), FULL);
+}
+
+#[test]
+fn the_room_of_a_deleted_key_is_kept_for_a_write_that_was_taken_as_its_replacement() {
+    let (mut world, value) = (with_memory(1, 1, 100 << 10), "v".repeat(60 << 10));
+    world.ask(1, set("a", &value)).receipt();
+    world.request(1, 1, 1, delete("a"));
+    world.request(1, 1, 2, set("a", &value));
+    let replacement = world.machine(1).commands.pop_back().unwrap();
+    world.settle();
+    assert_eq!(world.answers(1).len(), 1);
+    assert!(matches!(world.ask_without_rest(1, set("b", &value)).refusal(), Refusal::NotReady(_)));
+    world.machine(1).commands.push_back(replacement);
+    world.only_answer(1).receipt();
+    assert_eq!(world.ask(1, set("b", &value)).refusal(), FULL);
+}
+
+#[test]
 fn a_status_tells_the_memory_that_is_taken_its_limit_and_that_it_is_reached() {
     let mut world = with_memory(1, 1, 100 << 10);
     let told = |world: &mut World| {
@@ -120,7 +145,8 @@ fn what_is_appended_and_not_applied_counts_as_well() {
         world.request(1, 1, id, set(&format!("key {id}"), &"v".repeat(1024)));
     }
     assert_eq!(world.machine(1).node.store().keys(), 0, "nothing is applied");
-    let refused = world.answers(1).iter().filter(|answer| answer.refusal() == FULL).count();
+    let refused =
+        world.answers(1).iter().filter(|answer| matches!(answer.refusal(), Refusal::NotReady(_))).count();
     assert!((100..150).contains(&refused), "{refused} of 200 refused");
     world.settle();
     world.advance(HEARTBEAT);
@@ -163,7 +189,10 @@ fn what_an_earlier_leader_has_appended_counts_as_well() {
     for id in 0..200 {
         world.request(new, 1, id, set(&format!("new {id}"), &value));
     }
-    assert_eq!(world.answers(new).iter().filter(|answer| answer.refusal() == FULL).count(), 200);
+    assert_eq!(
+        world.answers(new).iter().filter(|answer| matches!(answer.refusal(), Refusal::NotReady(_))).count(),
+        200
+    );
     world.settle();
     assert!(world.machine(new).node.store().keys() > 50, "the writes of the earlier leader are applied");
     world.ask(new, delete("old 0")).receipt();

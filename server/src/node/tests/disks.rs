@@ -222,7 +222,7 @@ fn blocks_of_two_turns(keeps_up: bool, entries: usize) -> [usize; 2] {
     }
     assert_eq!(world.machine(1).checkpoints.len(), 1);
     for _ in 0..entries {
-        world.ask(1, set("0", &value[100..]));
+        world.ask(1, set("new", &value[100..]));
     }
     [(); 2].map(|()| {
         world.event(1, Event::Checkpoint(CheckpointEvent::WantsBlock));

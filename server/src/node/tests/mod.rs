@@ -17,6 +17,7 @@ mod freshness;
 mod half_formed;
 mod health;
 mod holds;
+mod pressure;
 mod removal;
 mod repair;
 mod rights;

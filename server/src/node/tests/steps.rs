@@ -18,7 +18,7 @@ pub(super) fn put(key: &[u8], expiry: Expiry) -> Step<'_> {
     step(key, Action::Put { value: b"v", kind: ValueKind::STRING, expiry })
 }
 
-fn step<'a>(key: &'a [u8], action: Action<'a>) -> Step<'a> {
+pub(super) fn step<'a>(key: &'a [u8], action: Action<'a>) -> Step<'a> {
     Step { key, condition: None, action }
 }
 

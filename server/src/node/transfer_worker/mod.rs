@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::{Index, NodeId};
 
-use crate::checkpoint::part::{self, InstallError};
+use crate::checkpoint::part::{self, Checked, InstallError};
 use crate::checkpoint::{self, CheckpointError, CheckpointHeader, CheckpointInfo, Damage, Outgoing, Owner};
 use crate::disk::{Disk, is_shortage, is_unreadable};
 use crate::disk_work::{PieceCommand, PieceEvent, ReadFor};
@@ -43,7 +43,11 @@ pub enum TransferCommand {
         index: Index,
         /// The cluster to which the checkpoint must belong.
         owner: Owner,
+        /// Whether there is memory to load it beside the present store. Otherwise [`Load`](Self::Load) follows.
+        has_room: bool,
     },
+    /// Frees the keys of the present store, and then loads an installed checkpoint.
+    Load(Box<(Store, Checked)>),
     /// Makes room: removes received checkpoints that this node no longer needs, and then all checkpoints
     /// before the newest. The newest checkpoint is checked first, because it becomes the only one. If it is
     /// damaged, the older ones remain and no event follows.
@@ -76,7 +80,11 @@ pub enum TransferEvent {
         /// The reason.
         error: CheckpointError,
     },
-    /// [`TransferCommand::InstallPart`] has loaded the checkpoint.
+    /// [`TransferCommand::InstallPart`] has installed the checkpoint, but had no room to load it.
+    Checked(Box<Checked>),
+    /// [`TransferCommand::Load`] has failed. The node must stop, because it has no keys.
+    Unreadable(InstallError),
+    /// The checkpoint is installed and loaded.
     Installed(Box<Installed>),
     /// [`TransferCommand::InstallPart`] has found a damaged checkpoint, and removed it.
     Damaged {
@@ -180,7 +188,14 @@ impl TransferWorker {
                 let end = offset + bytes.len() as u64;
                 stored(index, part::store(disk, directory, index, offset, &bytes).map(|()| end))
             }
-            TransferCommand::InstallPart { index, owner } => self.install(index, owner)?,
+            TransferCommand::InstallPart { index, owner, has_room } => {
+                self.install(index, owner, has_room)?
+            }
+            TransferCommand::Load(both) => {
+                let (old, checked) = *both;
+                drop(old);
+                load(checked).unwrap_or_else(TransferEvent::Unreadable)
+            }
             TransferCommand::RemoveOlder { newest, applied } => self.remove_older(newest, applied)?,
         })
     }
@@ -214,20 +229,19 @@ impl TransferWorker {
         }
     }
 
-    fn install(&self, index: Index, owner: Owner) -> Option<TransferEvent> {
+    fn install(&self, index: Index, owner: Owner, has_room: bool) -> Option<TransferEvent> {
         let (disk, directory) = (&*self.disk, &*self.directory);
-        let mut store = Store::default();
-        let loaded = part::load(disk, directory, index, owner, |item| item.restore(&mut store));
+        let loaded = Checked::open(disk, directory, index, owner).and_then(|checked| match has_room {
+            true => load(checked),
+            false => Ok(TransferEvent::Checked(checked.into())),
+        });
         let _change = self.change()?;
         let installed = loaded.and_then(|loaded| {
             part::install(disk, directory, index)?;
             Ok(loaded)
         });
         Some(match installed {
-            Ok((header, info)) => {
-                store.restored(index);
-                TransferEvent::Installed(Box::new(Installed { header, info, store }))
-            }
+            Ok(event) => event,
             Err(error @ InstallError::Damaged { .. }) => match part::discard(disk, directory, index) {
                 Ok(()) => TransferEvent::Damaged { index, error },
                 Err(error) => TransferEvent::Failed(error),
@@ -292,6 +306,13 @@ impl TransferWorker {
     fn outgoing(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Outgoing>>> {
         self.outgoing.lock().expect("no thread panics while it holds the lock")
     }
+}
+
+fn load(checked: Checked) -> Result<TransferEvent, InstallError> {
+    let mut store = Store::default();
+    checked.load(|item| item.restore(&mut store))?;
+    store.restored(checked.header.index);
+    Ok(TransferEvent::Installed(Box::new(Installed { header: checked.header, info: checked.info, store })))
 }
 
 fn stored(index: Index, done: Result<u64, CheckpointError>) -> TransferEvent {

@@ -70,7 +70,7 @@ fn want_of_descriptors_or_room_while_a_checkpoint_is_installed_is_no_failure_of_
         let worker = TransferWorker::new(Arc::new(disk.clone()), DIRECTORY.into());
         let install = || {
             let owner = Owner { cluster: Some(CLUSTER), origin: None };
-            worker.carry_out(TransferCommand::InstallPart { index: INDEX, owner })
+            worker.carry_out(TransferCommand::InstallPart { index: INDEX, owner, has_room: true })
         };
         receive(&worker, &file);
         disk.fail(Some(Fault { call, number, failure, for_ever: false }));

@@ -10,14 +10,14 @@ mod sessions;
 use quorate_protocol::entry::{self, Entry};
 use quorate_protocol::extension::Write;
 use quorate_protocol::request::{Acks, WriteOptions};
-use quorate_protocol::response::{Obstacle, Refusal};
+use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, Term, reason};
 
 use super::access::changes_users;
 use super::base::Turn;
 use super::effects::Effects;
 use super::requester::Requester;
-use super::storage::growth;
+
 use crate::directory::Identity;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
@@ -142,10 +142,7 @@ impl Writes {
         let intake = self.placement.check(turn, write, ack_level)?;
         let storage = &mut turn.base.storage;
         check_renewals(&storage.store, write)?;
-        let growth = growth(write, is_in_session, &storage.store);
-        if !storage.memory.admits(turn.now, &storage.store, growth, is_in_session) {
-            return Err(Obstacle::MemoryFull.into());
-        }
+        let growth = storage.memory.admit_write(turn.now, &storage.store, write, is_in_session)?;
         if let AckLevel::Copies { copies, .. } = ack_level {
             self.acknowledgements.check_room()?;
             if let Some(at) = &options.session {

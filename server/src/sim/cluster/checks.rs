@@ -321,7 +321,9 @@ impl Cluster {
     }
 
     pub(super) fn check_store(&self, place: Place, applied: Index) {
-        let Some(life) = &self.members[place].life else { return };
+        let Some(life) = self.members[place].life.as_ref().filter(|life| life.process.node.has_keys()) else {
+            return;
+        };
         let what = format!("the store of node {}", place + 1);
         self.oracle.check_store(applied, life.process.node.store(), &what);
     }

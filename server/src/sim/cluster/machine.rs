@@ -477,10 +477,13 @@ impl Machine {
         let next = random.below(life.process.effects.transfers.len().max(1) as u64) as usize;
         let command = life.process.effects.transfers.remove(next)?;
         let event = life.process.transfer(command);
-        if let Some(TransferEvent::Installed(installed)) = &event {
-            life.installed = installed.header.index;
-            self.holdings.install(installed.header.index, committed);
-        }
+        let index = match &event {
+            Some(TransferEvent::Installed(installed)) => installed.header.index,
+            Some(TransferEvent::Checked(checked)) => checked.header.index,
+            _ => return event,
+        };
+        life.installed = index;
+        self.holdings.install(index, committed);
         event
     }
 

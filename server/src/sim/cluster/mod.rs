@@ -97,6 +97,7 @@ use quorate_protocol::peer::PeerMessage;
 use crate::checkpoint::CheckpointEvent;
 use crate::log::{Durable, LogCommand, LogError, LogEvent};
 use crate::node::NodeError;
+use crate::node::TransferEvent;
 use crate::sim::Random;
 use crate::sim::effects::{Effect, Stored};
 use crate::sim::history::checksum_of;
@@ -333,8 +334,12 @@ impl Cluster {
                 }
             }
             Doing::Answer(answer) => {
-                if matches!(*answer, Arrived::LogRead { .. }) {
-                    self.counts.add(Happened::LogReads);
+                match *answer {
+                    Arrived::LogRead { .. } => self.counts.add(Happened::LogReads),
+                    Arrived::Transfer(TransferEvent::Checked(_)) => {
+                        self.counts.add(Happened::LoadsWithoutKeys)
+                    }
+                    _ => {}
                 }
                 self.arrives(place, *answer);
             }
@@ -628,6 +633,9 @@ impl Cluster {
                         self.check_checkpoint(place, info.index);
                     }
                     self.trace.note(now, Line::Reached(place, "checkpoint at", info.index));
+                }
+                if matches!(event, CheckpointEvent::GivenUp) {
+                    self.counts.add(Happened::CheckpointsGivenUp);
                 }
                 self.arrives(place, Arrived::Checkpoint(event));
             }

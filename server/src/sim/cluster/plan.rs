@@ -221,6 +221,10 @@ impl Plan {
             older,
             steps: None,
         };
+        if seed % 7 == 5 {
+            // Checkpoints then run short of memory, both when they are written and when they are loaded.
+            plan.settings.memory_bytes_max = 12 << 10;
+        }
         if seed % 25 == 3 {
             plan.fill_memory();
         }
@@ -238,8 +242,7 @@ impl Plan {
     }
 
     /// Lets the clients open so many sessions that the memory is full. Deletes and new sessions must still be
-    /// possible. Values are short, because followers also count the old values that they keep while they
-    /// write a checkpoint. Clients are fast and faults are rare, so that there is time for enough sessions.
+    /// possible. Clients are fast and faults are rare, so that there is time for enough sessions.
     fn fill_memory(&mut self) {
         self.settings.memory_bytes_max = 20 << 10;
         (self.clients.value_bytes_max, self.clients.pause) = (16, 2 * MILLISECOND);

@@ -176,6 +176,8 @@ happened!(
     FullDisks,
     WritesWithoutRoom,
     FullMemory,
+    CheckpointsGivenUp,
+    LoadsWithoutKeys,
     Truncations,
     SyncsOvertaken,
     Checkpoints,

@@ -19,36 +19,36 @@
 mod leaf;
 mod order;
 mod page;
+mod pool;
 mod records;
 mod release;
 mod table;
+mod timeline;
 
-use std::collections::BTreeSet;
 use std::hint::black_box;
-use std::ops::Bound::{Included, Unbounded};
 
+use quorate_protocol::Index;
 use quorate_protocol::extension::{Item, Record, Timestamp};
 use smallvec::SmallVec;
 
-use super::allocation::tree_bytes;
-use super::stored::stored_bytes;
+use super::stored::{attributes, stored_bytes};
 use order::Order;
 use records::{Address, Moved, Records};
 use table::Table;
+use timeline::Timeline;
 
 pub(super) use order::ORDER_KEY_BYTES;
 pub(super) use page::record_bytes;
 pub(super) use table::table_bytes;
+pub(super) use timeline::DEADLINE_BYTES;
+pub use timeline::DuePlace;
 
 /// The number of keys to prefetch at once. It is large enough to use all memory accesses that a processor runs
 /// in parallel, and small enough that the data stays in the L1 cache (32 KiB or more) until it is used.
 pub const AHEAD: usize = 32;
 
-/// The most keys of a map. Addresses have 32 bits, and holes and pages that are not full take some of them.
+/// The most addresses that a map may use. They have 32 bits, and the rest is for the pages of writes under way.
 pub(super) const KEYS_MAX: u64 = 4_000_000_000;
-
-/// The memory that a key uses in the order of the deadlines.
-pub(super) const DEADLINE_BYTES: u64 = tree_bytes(size_of::<(Timestamp, Address)>());
 
 /// The size of a cache line in bytes.
 const LINE_BYTES: usize = 64;
@@ -64,22 +64,20 @@ pub(super) enum Change {
     Other,
 }
 
-/// A place in the order of the deadlines.
-#[derive(Clone, Copy, Debug)]
-pub struct DuePlace((Timestamp, Address));
-
 #[derive(Debug, Default)]
 pub(super) struct Map {
     records: Records,
     table: Table,
     order: Order,
-    deadlines: BTreeSet<(Timestamp, Address)>,
+    deadlines: Timeline,
     /// Fewer than [`AHEAD`] records of a bulk load that are not in the table yet, with their hashes.
     loading: Vec<(u64, Address)>,
     /// The size of all keys and values in bytes.
     bytes: u64,
     /// The memory of all records in bytes.
     allocated: u64,
+    /// The whole KiB of the values that were removed, resized or renewed, since the store has last asked.
+    pub(super) touched_kib: u64,
 }
 
 impl Map {
@@ -100,6 +98,10 @@ impl Map {
     /// The memory of the records and of their deadlines in bytes.
     pub(super) fn allocated(&self) -> u64 {
         self.allocated + self.deadlines.len() as u64 * DEADLINE_BYTES
+    }
+
+    pub(super) fn addresses(&self) -> u64 {
+        self.records.addresses()
     }
 
     /// The hash of a key, by which the other methods find it.
@@ -130,7 +132,7 @@ impl Map {
 
     #[inline]
     pub(super) fn earliest_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        self.deadlines.earliest()
     }
 
     /// The keys whose deadline is before `now`, the earliest first. They begin at the place `from`, if there is one.
@@ -139,9 +141,8 @@ impl Map {
         from: Option<DuePlace>,
         now: Timestamp,
     ) -> impl Iterator<Item = (DuePlace, &[u8])> {
-        let later = self.deadlines.range((from.map_or(Unbounded, |from| Included(from.0)), Unbounded));
-        let due = later.take_while(move |(deadline, _)| *deadline < now);
-        due.map(|place| (DuePlace(*place), self.records.key(place.1)))
+        let due = self.deadlines.ascending(from).take_while(move |place| place.deadline < now);
+        due.map(|place| (place, self.records.key(place.address)))
     }
 
     /// Loads the data for the first [`AHEAD`] of these changes into the processor's caches.
@@ -197,6 +198,21 @@ impl Map {
         if !self.records.overwrite(address, item) {
             self.relocate(hash, address, item);
         }
+    }
+
+    /// Gives a key that exists another revision and deadline. Its value is copied only if its attributes come or go.
+    pub(super) fn retime(&mut self, hash: u64, key: &[u8], revision: Index, deadline: Option<Timestamp>) {
+        let address = self.table.find(&self.records, hash, key).expect("the key exists");
+        let old = self.records.get(address).record;
+        let (new, old_deadline) = (Record { revision, deadline, kind: old.kind, value: &[] }, old.deadline);
+        self.touched_kib += old.value.len() as u64 >> 10;
+        if let Some(attributes) = attributes(&new).filter(|_| !old.is_plain())
+            && self.records.relabel(address, revision, attributes)
+        {
+            return self.change_deadline(address, old_deadline, deadline);
+        }
+        let value = &self.records.get(address).record.value.to_vec();
+        self.replace(hash, address, &Item { key, record: Record { value, ..new } });
     }
 
     /// Removes a key. Returns whether it existed.
@@ -292,10 +308,10 @@ impl Map {
 
     fn change_deadline(&mut self, address: Address, old: Option<Timestamp>, new: Option<Timestamp>) {
         if let Some(old) = old {
-            self.deadlines.remove(&(old, address));
+            self.deadlines.remove(DuePlace { deadline: old, address });
         }
         if let Some(new) = new {
-            self.deadlines.insert((new, address));
+            self.deadlines.insert(DuePlace { deadline: new, address });
         }
     }
 
@@ -307,6 +323,7 @@ impl Map {
     fn subtract(&mut self, key: &[u8], size: Size) {
         self.bytes -= (key.len() + size.value) as u64;
         self.allocated -= record_bytes(key, size.stored);
+        self.touched_kib += size.value as u64 >> 10;
     }
 }
 

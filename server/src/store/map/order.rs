@@ -14,9 +14,8 @@ use std::hint::black_box;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::ops::Range;
 
-use slab::Slab;
-
 use super::leaf::{LEAF_KEYS_MAX, Leaf, Slot};
+use super::pool::Pool;
 use super::records::{Address, Moved, Records};
 
 /// Neighbours are merged if they have at most this many keys together. So a merge is not soon followed by a split.
@@ -58,15 +57,14 @@ impl Start {
 pub(super) struct Order {
     /// The number of each leaf, by its start.
     starts: BTreeMap<Start, u32>,
-    /// The leaves are boxed, so that little is copied when this list grows.
-    leaves: Slab<Box<(Start, Leaf)>>,
+    leaves: Pool<(Start, Leaf)>,
     /// The number of the last leaf.
     last: u32,
 }
 
 impl Default for Order {
     fn default() -> Self {
-        let mut order = Self { starts: BTreeMap::new(), leaves: Slab::new(), last: 0 };
+        let mut order = Self { starts: BTreeMap::new(), leaves: Pool::default(), last: 0 };
         order.last = order.add_leaf(b"");
         order
     }
@@ -150,11 +148,11 @@ impl Order {
     }
 
     fn leaf(&self, leaf: u32) -> &Leaf {
-        &self.leaves[leaf as usize].1
+        &self.leaves[leaf].1
     }
 
     fn leaf_mut(&mut self, leaf: u32) -> &mut Leaf {
-        &mut self.leaves[leaf as usize].1
+        &mut self.leaves[leaf].1
     }
 
     fn slots(&self, leaf: u32) -> &[Slot] {
@@ -176,8 +174,7 @@ impl Order {
     }
 
     fn add_leaf(&mut self, start: &[u8]) -> u32 {
-        // There are fewer leaves than addresses, so the number fits.
-        let number = self.leaves.insert(Box::new((Start::of(start), Leaf::default()))) as u32;
+        let number = self.leaves.insert((Start::of(start), Leaf::default()));
         self.starts.insert(Start::of(start), number);
         number
     }
@@ -185,11 +182,11 @@ impl Order {
     /// Passes the first keys of a full leaf to the leaf before it, or else splits it. With splits alone, keys that
     /// come almost in order would leave all leaves half full.
     fn make_room(&mut self, records: &mut Records, leaf: u32) {
-        let before = self.between(Unbounded, Excluded(&self.leaves[leaf as usize].0)).next_back();
+        let before = self.between(Unbounded, Excluded(&self.leaves[leaf].0)).next_back();
         if let Some(before) = before.filter(|before| self.slots(*before).len() <= MERGED_KEYS_MAX) {
             self.hand_over(records, leaf, 0..FILLED_KEYS - self.slots(before).len(), before);
             let start = records.key(self.slots(leaf)[0].address);
-            self.starts.remove(&std::mem::replace(&mut self.leaves[leaf as usize].0, Start::of(start)));
+            self.starts.remove(&std::mem::replace(&mut self.leaves[leaf].0, Start::of(start)));
             self.starts.insert(Start::of(start), leaf);
         } else {
             let half = LEAF_KEYS_MAX / 2;
@@ -201,7 +198,7 @@ impl Order {
 
     /// Merges a leaf with a neighbour, if it is empty or both are small.
     fn maybe_merge(&mut self, records: &mut Records, leaf: u32) {
-        let (start, keys) = (&self.leaves[leaf as usize].0, self.slots(leaf).len());
+        let (start, keys) = (&self.leaves[leaf].0, self.slots(leaf).len());
         let fits = |other: &u32| keys == 0 || keys + self.slots(*other).len() <= MERGED_KEYS_MAX;
         let before = self.between(Unbounded, Excluded(start)).next_back().filter(fits);
         let after = || self.between(Excluded(start), Unbounded).next().filter(fits);
@@ -209,14 +206,15 @@ impl Order {
         let Some((left, right)) = pair else { return };
         self.hand_over(records, right, 0..self.slots(right).len(), left);
         self.replace_last(right, left);
-        self.starts.remove(&self.leaves.remove(right as usize).0);
+        self.starts.remove(&self.leaves.remove(right).0);
     }
 
     /// Moves the first or the last slots of the leaf `from` to the end of the leaf `to`.
     fn hand_over(&mut self, records: &mut Records, from: u32, slots: Range<usize>, to: u32) {
-        let (source, target) = self.leaves.get2_mut(from as usize, to as usize).expect("both leaves exist");
-        source.1.slots()[slots.clone()].iter().for_each(|slot| records.set_leaf(slot.address, to));
-        source.1.hand_over(records, slots, &mut target.1);
+        let mut source = std::mem::take(&mut self.leaves[from].1);
+        source.slots()[slots.clone()].iter().for_each(|slot| records.set_leaf(slot.address, to));
+        source.hand_over(records, slots, &mut self.leaves[to].1);
+        self.leaves[from].1 = source;
     }
 
     fn replace_last(&mut self, old: u32, new: u32) {
@@ -231,7 +229,7 @@ impl Order {
         assert_eq!(self.starts.len(), self.leaves.len());
         assert_eq!(self.starts.values().next_back(), Some(&self.last));
         for (start, &number) in &self.starts {
-            let (its_start, leaf) = &*self.leaves[number as usize];
+            let (its_start, leaf) = &self.leaves[number];
             leaf.check(records);
             assert!(its_start == start && (!leaf.slots().is_empty() || self.leaves.len() == 1));
             for &Slot { address, .. } in leaf.slots() {

@@ -1,6 +1,6 @@
 //! A page holds up to [`PAGE_RECORDS`] records of one class.
 //!
-//! A small record is a *cell*. Its class is its size, rounded up, so a page needs no offsets:
+//! A record of up to 128 KiB is a *cell*. Its class is its size, rounded up, so a page needs no offsets:
 //!
 //! ```text
 //!  0   4   leaf     u32 LE   the leaf of the ordered index that has the record
@@ -8,32 +8,46 @@
 //! 12   …   key, value, attributes if it has any, padding
 //! ```
 //!
-//! Any other record is of the class [`LARGE`], and its value is an allocation of its own.
+//! The header has no room for the lengths of a *wide* cell, which is one above 1 KiB. Its key length and padding follow
+//! the header, each as a u16 LE.
+//!
+//! Any other record is of the class [`LARGE`]. Its value is an allocation of its own, which never moves. When it is
+//! freed, only the system's pages at its two ends stay resident.
 
 use std::hint::black_box;
 use std::mem;
 
+use quorate_protocol::Index;
 use quorate_protocol::extension::{Item, Record};
 
-use super::release::{release, system_page_bytes};
+use super::release::{Extent, system_page_bytes};
+use crate::store::Key;
 use crate::store::allocation::{allocation, key_bytes};
-use crate::store::stored::{attributes, stored_bytes, unpack};
-use crate::store::{Key, Stored};
+use crate::store::stored::{ATTRIBUTES_BYTES, attributes, stored_bytes, unpack};
 
 /// A freed page leaves up to 4 KiB resident at its ends, so pages are large. Tests need many pages for few keys.
 pub(super) const PAGE_RECORDS: usize = if cfg!(test) { 512 } else { 4096 };
 
-/// A shrinking page returns its unused end to the system whenever its number of places is a multiple of this.
-const RELEASE_STEP_RECORDS: usize = 256;
+/// A page of wide cells has fewer records, so that it stays within this size.
+const PAGE_BYTES_MAX: usize = PAGE_RECORDS * NARROW_BYTES_MAX;
+
+/// A shrinking page returns its unused end to the system in steps of this size.
+const RELEASE_STEP_BYTES: usize = 32 << 10;
 
 const LEAF_BYTES: usize = 4;
 const HEADER_BYTES: usize = LEAF_BYTES + 8;
 
-/// Above this size, an allocation of its own adds little to a record.
-const CELL_BYTES_MAX: usize = 1 << PADDING_SHIFT;
+const WIDE_HEADER_BYTES: usize = HEADER_BYTES + 4;
 
-/// The size of a cell is its class times this.
+const NARROW_BYTES_MAX: usize = 1 << PADDING_SHIFT;
+const CELL_BYTES_MAX: usize = 128 << 10;
+
+/// The size of a narrow cell is its class times this.
 const CLASS_BYTES: usize = 8;
+const NARROW_CLASS_MAX: usize = NARROW_BYTES_MAX / CLASS_BYTES;
+
+/// The size of wide cells doubles in this number of classes, so their padding is at most 3 %.
+const CLASSES_TO_DOUBLE: usize = 32;
 
 const PADDING_SHIFT: u32 = 10;
 const PADDING_BYTES_MAX: usize = 31;
@@ -46,12 +60,12 @@ const LARGE: usize = 0;
 /// The class of a record.
 #[inline]
 pub(super) fn class(Item { key, record }: &Item<'_>) -> usize {
-    if revision_fits(record) { class_by_size(key.len() + stored_bytes(record)) } else { LARGE }
+    if revision_fits(record.revision) { class_by_size(key.len() + stored_bytes(record)) } else { LARGE }
 }
 
 #[inline]
-fn revision_fits(record: &Record<'_>) -> bool {
-    record.revision >> (u64::BITS - REVISION_SHIFT) == 0
+fn revision_fits(revision: Index) -> bool {
+    revision >> (u64::BITS - REVISION_SHIFT) == 0
 }
 
 /// The class of a record whose key, value and attributes have `content_bytes` together.
@@ -61,10 +75,38 @@ pub(super) fn class_by_size(content_bytes: usize) -> usize {
     let step = match HEADER_BYTES + content_bytes {
         ..=256 => CLASS_BYTES,
         257..=512 => 2 * CLASS_BYTES,
-        513..=CELL_BYTES_MAX => PADDING_BYTES_MAX + 1,
-        _ => return LARGE,
+        513..=NARROW_BYTES_MAX => PADDING_BYTES_MAX + 1,
+        _ => return wide_class(WIDE_HEADER_BYTES + content_bytes),
     };
     ((HEADER_BYTES + content_bytes + step - 1) & !(step - 1)) / CLASS_BYTES
+}
+
+fn wide_class(bytes: usize) -> usize {
+    if bytes > CELL_BYTES_MAX {
+        return LARGE;
+    }
+    let doublings = (bytes / NARROW_BYTES_MAX).ilog2() as usize;
+    let base = NARROW_BYTES_MAX << doublings;
+    NARROW_CLASS_MAX + doublings * CLASSES_TO_DOUBLE + (bytes - base).div_ceil(base / CLASSES_TO_DOUBLE)
+}
+
+/// The size of a place in a page of this class.
+#[inline]
+pub(super) fn place_bytes(class: usize) -> usize {
+    match class {
+        LARGE => size_of::<Large>(),
+        1..=NARROW_CLASS_MAX => class * CLASS_BYTES,
+        _ => {
+            let wide = class - NARROW_CLASS_MAX;
+            let base = NARROW_BYTES_MAX << (wide / CLASSES_TO_DOUBLE);
+            base + wide % CLASSES_TO_DOUBLE * (base / CLASSES_TO_DOUBLE)
+        }
+    }
+}
+
+/// The number of places in a page of this class.
+pub(super) fn places(class: usize) -> usize {
+    PAGE_RECORDS.min(PAGE_BYTES_MAX / place_bytes(class))
 }
 
 /// The memory of a record whose value and attributes have `stored_bytes`. This assumes a revision that fits into
@@ -73,30 +115,45 @@ pub(super) fn class_by_size(content_bytes: usize) -> usize {
 pub(in crate::store) fn record_bytes(key: &[u8], stored_bytes: usize) -> u64 {
     match class_by_size(key.len() + stored_bytes) {
         LARGE => size_of::<Large>() as u64 + key_bytes(key) + allocation(stored_bytes),
-        class => (class * CLASS_BYTES) as u64,
+        class => place_bytes(class) as u64,
     }
 }
 
 #[derive(Debug)]
 pub(super) enum Page {
-    Cells { bytes: Vec<u8>, cell_bytes: usize },
-    Large(Vec<Large>),
+    Cells { bytes: Extent<u8>, cell_bytes: usize },
+    Large(Extent<Large>),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Large {
     leaf: u32,
     key: Key,
-    stored: Stored,
+    revision: Index,
+    has_attributes: bool,
+    /// The value, and its attributes if it has any.
+    bytes: Extent<u8>,
+}
+
+impl Large {
+    fn write(&mut self, record: &Record<'_>) {
+        if self.bytes.len() != stored_bytes(record) {
+            self.bytes = Vec::with_capacity(stored_bytes(record)).into();
+        }
+        self.bytes.clear();
+        self.bytes.extend_from_slice(record.value);
+        self.bytes.extend(attributes(record).into_iter().flatten());
+        (self.revision, self.has_attributes) = (record.revision, !record.is_plain());
+    }
 }
 
 impl Page {
     /// Creates an empty page. Its memory becomes resident as it is filled.
     pub(super) fn new(class: usize) -> Self {
-        let cell_bytes = class * CLASS_BYTES;
+        let cell_bytes = place_bytes(class);
         match class {
-            LARGE => Self::Large(Vec::with_capacity(PAGE_RECORDS)),
-            _ => Self::Cells { bytes: Vec::with_capacity(PAGE_RECORDS * cell_bytes), cell_bytes },
+            LARGE => Self::Large(Extent::reserve(places(class))),
+            _ => Self::Cells { bytes: Extent::reserve(places(class) * cell_bytes), cell_bytes },
         }
     }
 
@@ -114,7 +171,8 @@ impl Page {
     #[inline]
     pub(super) fn class(&self) -> usize {
         match self {
-            Self::Cells { cell_bytes, .. } => cell_bytes / CLASS_BYTES,
+            Self::Cells { cell_bytes: bytes @ ..=NARROW_BYTES_MAX, .. } => bytes / CLASS_BYTES,
+            Self::Cells { cell_bytes, .. } => wide_class(*cell_bytes),
             Self::Large(_) => LARGE,
         }
     }
@@ -123,25 +181,31 @@ impl Page {
     #[inline]
     pub(super) fn grow(&mut self) {
         match self {
-            Self::Cells { bytes, cell_bytes } => bytes.resize(bytes.len() + *cell_bytes, 0),
+            Self::Cells { bytes, cell_bytes } => {
+                let end = bytes.len() + *cell_bytes;
+                bytes.resize(end, 0);
+            }
             Self::Large(records) => records.push(Large::default()),
         }
     }
 
-    /// Keeps only the first `places` places.
-    pub(super) fn truncate(&mut self, places: usize) {
+    /// Removes the last place.
+    pub(super) fn shrink(&mut self) {
         match self {
-            Self::Cells { bytes, cell_bytes } => bytes.truncate(places * *cell_bytes),
-            Self::Large(records) => records.truncate(places),
-        }
-        if places.is_multiple_of(RELEASE_STEP_RECORDS) {
-            self.release_unused();
+            Self::Cells { bytes, cell_bytes } => {
+                let end = bytes.len() - *cell_bytes;
+                bytes.truncate(end);
+                if end % RELEASE_STEP_BYTES < *cell_bytes {
+                    bytes.release_unused();
+                }
+            }
+            Self::Large(records) => drop(records.pop()),
         }
     }
 
     pub(super) fn release_unused(&mut self) {
         if let Self::Cells { bytes, .. } = self {
-            release(bytes.spare_capacity_mut());
+            bytes.release_unused();
         }
     }
 
@@ -150,7 +214,8 @@ impl Page {
         match self {
             Self::Cells { bytes, cell_bytes } => {
                 let cell = &bytes[at * cell_bytes..];
-                &cell[HEADER_BYTES..][..header(cell) as usize % CELL_BYTES_MAX]
+                let Layout { start, key_bytes, .. } = Layout::of(cell, *cell_bytes);
+                &cell[start..][..key_bytes]
             }
             Self::Large(records) => &records[at].key,
         }
@@ -162,11 +227,14 @@ impl Page {
             Self::Cells { bytes, cell_bytes } => {
                 let cell = &bytes[at * cell_bytes..][..*cell_bytes];
                 let header = header(cell);
-                let end = cell_bytes - ((header >> PADDING_SHIFT) as usize & PADDING_BYTES_MAX);
-                let (key, stored) = cell[HEADER_BYTES..end].split_at(header as usize % CELL_BYTES_MAX);
+                let Layout { start, key_bytes, end } = Layout::of(cell, *cell_bytes);
+                let (key, stored) = cell[start..end].split_at(key_bytes);
                 Item { key, record: unpack(header >> REVISION_SHIFT, stored, header & HAS_ATTRIBUTES != 0) }
             }
-            Self::Large(records) => Item { key: &records[at].key, record: records[at].stored.record() },
+            Self::Large(records) => {
+                let Large { key, revision, has_attributes, bytes, .. } = &records[at];
+                Item { key, record: unpack(*revision, bytes, *has_attributes) }
+            }
         }
     }
 
@@ -178,7 +246,7 @@ impl Page {
                 let cell = &bytes[at * cell_bytes..][..*cell_bytes];
                 (&cell[HEADER_BYTES..], cell)
             }
-            Self::Large(records) => (&records[at].key, &records[at].stored.bytes),
+            Self::Large(records) => (&records[at].key, &records[at].bytes),
         }
     }
 
@@ -187,7 +255,8 @@ impl Page {
     pub(super) fn fill(&mut self, at: usize, item: &Item<'_>) {
         match self {
             Self::Cells { bytes, cell_bytes } => {
-                bytes[at * *cell_bytes + HEADER_BYTES..][..item.key.len()].copy_from_slice(item.key);
+                bytes[at * *cell_bytes + header_bytes(*cell_bytes)..][..item.key.len()]
+                    .copy_from_slice(item.key);
             }
             Self::Large(records) => records[at].key = Key::from_slice(item.key),
         }
@@ -201,15 +270,15 @@ impl Page {
             Self::Cells { bytes, cell_bytes } => {
                 write_cell(&mut bytes[at * *cell_bytes..][..*cell_bytes], key.len(), record);
             }
-            Self::Large(records) => records[at].stored.replace(record),
+            Self::Large(records) => records[at].write(record),
         }
     }
 
-    /// Replaces a plain value in a cell by another one of the same size. Returns false, and changes nothing, in any
+    /// Replaces a plain value in a narrow cell by another one of the same size. Returns false, and changes nothing, in any
     /// other case.
     #[inline]
     pub(super) fn overwrite_alike(&mut self, at: usize, Item { key, record }: &Item<'_>) -> bool {
-        let Self::Cells { bytes, cell_bytes } = self else { return false };
+        let Self::Cells { bytes, cell_bytes: cell_bytes @ ..=NARROW_BYTES_MAX } = self else { return false };
         let cell = &mut bytes[at * *cell_bytes..][..*cell_bytes];
         let shape = header(cell) % (1 << REVISION_SHIFT);
         // With attributes, this is larger than any padding.
@@ -218,13 +287,32 @@ impl Page {
         let is_alike = padding <= PADDING_BYTES_MAX
             && start + record.value.len() + padding == cell.len()
             && record.is_plain()
-            && revision_fits(record);
+            && revision_fits(record.revision);
         if is_alike {
-            cell[LEAF_BYTES..HEADER_BYTES]
-                .copy_from_slice(&(record.revision << REVISION_SHIFT | shape).to_le_bytes());
+            set_header(cell, record.revision, shape);
             cell[start..][..record.value.len()].copy_from_slice(record.value);
         }
         is_alike
+    }
+
+    /// Replaces the revision and the attributes of a record that has attributes. Returns false, and changes nothing, if
+    /// the revision does not fit.
+    pub(super) fn relabel(&mut self, at: usize, revision: Index, attributes: [u8; ATTRIBUTES_BYTES]) -> bool {
+        let content = match self {
+            Self::Cells { .. } if !revision_fits(revision) => return false,
+            Self::Cells { bytes, cell_bytes } => {
+                let cell = &mut bytes[at * *cell_bytes..];
+                set_header(cell, revision, header(cell) % (1 << REVISION_SHIFT));
+                let Layout { start, end, .. } = Layout::of(cell, *cell_bytes);
+                &mut cell[start..end]
+            }
+            Self::Large(records) => {
+                records[at].revision = revision;
+                &mut records[at].bytes[..]
+            }
+        };
+        *content.last_chunk_mut().expect("the record has attributes") = attributes;
+        true
     }
 
     /// Frees what a record has allocated. Its place must be filled before it is read again.
@@ -270,10 +358,39 @@ impl Page {
     }
 }
 
-impl Drop for Page {
-    fn drop(&mut self) {
-        self.truncate(0);
+/// Where a cell has its key, value and attributes.
+struct Layout {
+    start: usize,
+    key_bytes: usize,
+    end: usize,
+}
+
+impl Layout {
+    #[inline(always)]
+    fn of(cell: &[u8], cell_bytes: usize) -> Self {
+        if cell_bytes <= NARROW_BYTES_MAX {
+            let header = header(cell) as usize;
+            let padding = header >> PADDING_SHIFT & PADDING_BYTES_MAX;
+            return Self {
+                start: HEADER_BYTES,
+                key_bytes: header % NARROW_BYTES_MAX,
+                end: cell_bytes - padding,
+            };
+        }
+        let lengths =
+            u32::from_le_bytes(*cell[HEADER_BYTES..].first_chunk().expect("the cell is wide")) as usize;
+        Self { start: WIDE_HEADER_BYTES, key_bytes: lengths % (1 << 16), end: cell_bytes - (lengths >> 16) }
     }
+}
+
+#[inline]
+fn header_bytes(cell_bytes: usize) -> usize {
+    if cell_bytes <= NARROW_BYTES_MAX { HEADER_BYTES } else { WIDE_HEADER_BYTES }
+}
+
+#[inline]
+fn set_header(cell: &mut [u8], revision: Index, shape: u64) {
+    cell[LEAF_BYTES..HEADER_BYTES].copy_from_slice(&(revision << REVISION_SHIFT | shape).to_le_bytes());
 }
 
 #[inline]
@@ -284,7 +401,8 @@ fn header(cell: &[u8]) -> u64 {
 /// Writes all of a cell but its leaf and its key.
 #[inline]
 fn write_cell(cell: &mut [u8], key_bytes: usize, record: &Record<'_>) {
-    let (value, rest) = cell[HEADER_BYTES + key_bytes..].split_at_mut(record.value.len());
+    let start = header_bytes(cell.len());
+    let (value, rest) = cell[start + key_bytes..].split_at_mut(record.value.len());
     value.copy_from_slice(record.value);
     let (padding, flag) = match attributes(record) {
         None => (rest.len(), 0),
@@ -293,7 +411,11 @@ fn write_cell(cell: &mut [u8], key_bytes: usize, record: &Record<'_>) {
             (rest.len() - attributes.len(), HAS_ATTRIBUTES)
         }
     };
-    debug_assert!(padding <= PADDING_BYTES_MAX, "the record is of the cell's class");
-    let header = record.revision << REVISION_SHIFT | flag | (padding << PADDING_SHIFT | key_bytes) as u64;
-    cell[LEAF_BYTES..HEADER_BYTES].copy_from_slice(&header.to_le_bytes());
+    if cell.len() <= NARROW_BYTES_MAX {
+        debug_assert!(padding <= PADDING_BYTES_MAX, "the record is of the cell's class");
+        set_header(cell, record.revision, flag | (padding << PADDING_SHIFT | key_bytes) as u64);
+    } else {
+        set_header(cell, record.revision, flag);
+        cell[HEADER_BYTES..start].copy_from_slice(&((padding << 16 | key_bytes) as u32).to_le_bytes());
+    }
 }

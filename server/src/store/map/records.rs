@@ -13,14 +13,19 @@
 use std::hint::black_box;
 use std::thread::{self, JoinHandle};
 
+use quorate_protocol::Index;
 use quorate_protocol::extension::Item;
 use slab::Slab;
 
 use super::page::{self, PAGE_RECORDS, Page};
 use super::{AHEAD, LINE_BYTES, touch};
+use crate::store::stored::ATTRIBUTES_BYTES;
 
 /// With this many holes, records seldom move while about as many are added as removed.
 const HOLES_MAX: usize = 64;
+
+/// There are hundreds of classes, so their holes are also bounded in bytes. Each may have one hole, however large.
+const HOLES_BYTES_MAX: usize = 32 << 10;
 
 /// A class with fewer pages is not worth a thread.
 const UNPREPARED_PAGES: usize = 2;
@@ -34,6 +39,9 @@ const LINES: usize = 4;
 pub(super) struct Address(u32);
 
 impl Address {
+    pub(super) const MIN: Self = Self(0);
+    pub(super) const MAX: Self = Self(u32::MAX);
+
     fn new(page: usize, at: usize) -> Self {
         Self(u32::try_from(page * PAGE_RECORDS + at).expect("a leader refuses more keys than `KEYS_MAX`"))
     }
@@ -64,6 +72,8 @@ pub(super) struct Moved {
 #[derive(Debug, Default)]
 struct Class {
     pages: Vec<usize>,
+    page_places: usize,
+    holes_max: usize,
     /// The number of records and holes.
     places: usize,
     holes: Vec<Address>,
@@ -72,11 +82,16 @@ struct Class {
 }
 
 impl Class {
+    fn new(number: usize) -> Self {
+        let holes_max = (HOLES_BYTES_MAX / page::place_bytes(number)).clamp(1, HOLES_MAX);
+        Self { page_places: page::places(number), holes_max, ..Self::default() }
+    }
+
     /// Page faults take almost half of a bulk load. So a class that grows in one has another thread make its next
     /// page resident. If the process may start no thread, the faults happen here.
-    fn new_page(&mut self, number: usize, is_loading: bool) -> Page {
+    fn new_page(&mut self, number: usize, prepares: bool) -> Page {
         let prepared = self.prepared_page();
-        if is_loading && self.pages.len() >= UNPREPARED_PAGES {
+        if prepares && self.pages.len() >= UNPREPARED_PAGES {
             self.next_page =
                 thread::Builder::new().name("restore".into()).spawn(move || Page::resident(number)).ok();
         }
@@ -122,6 +137,11 @@ impl Records {
         self.pages[address.page()].class() == page::class_by_size(content_bytes)
     }
 
+    /// The number of addresses that the pages take. One of wide cells uses only a part of its addresses.
+    pub(super) fn addresses(&self) -> u64 {
+        self.pages.len() as u64 * PAGE_RECORDS as u64
+    }
+
     pub(super) fn begin_load(&mut self) {
         self.is_loading = true;
     }
@@ -130,9 +150,8 @@ impl Records {
     pub(super) fn end_load(&mut self) {
         self.is_loading = false;
         for class in &mut self.classes {
-            if class.prepared_page().is_some()
-                && let Some(last) = class.pages.last()
-            {
+            drop(class.prepared_page());
+            if let Some(last) = class.pages.last() {
                 self.pages[*last].release_unused();
             }
         }
@@ -142,13 +161,15 @@ impl Records {
     pub(super) fn add(&mut self, item: &Item<'_>) -> Address {
         let number = page::class(item);
         if self.classes.len() <= number {
-            self.classes.resize_with(number + 1, Class::default);
+            self.classes.extend((self.classes.len()..=number).map(Class::new));
         }
         let class = &mut self.classes[number];
         let address = class.holes.pop().unwrap_or_else(|| {
-            let (page, at) = (class.places / PAGE_RECORDS, class.places % PAGE_RECORDS);
+            let (page, at) = (class.places / class.page_places, class.places % class.page_places);
             if at == 0 {
-                let new = class.new_page(number, self.is_loading);
+                // If all classes prepared a page, that could double the memory.
+                let prepares = self.is_loading && class.pages.len() >= self.pages.len() / 3;
+                let new = class.new_page(number, prepares);
                 class.pages.push(self.pages.insert(new));
             }
             class.places += 1;
@@ -176,6 +197,16 @@ impl Records {
         self.pages[address.page()].overwrite_alike(address.at(), item)
     }
 
+    /// See [`Page::relabel`].
+    pub(super) fn relabel(
+        &mut self,
+        address: Address,
+        revision: Index,
+        attributes: [u8; ATTRIBUTES_BYTES],
+    ) -> bool {
+        self.pages[address.page()].relabel(address.at(), revision, attributes)
+    }
+
     /// Removes a record. Another one may move into its place.
     #[must_use]
     pub(super) fn remove(&mut self, address: Address) -> Option<Moved> {
@@ -183,13 +214,14 @@ impl Records {
         page.clear(address.at());
         let class = &mut self.classes[page.class()];
         class.holes.push(address);
-        if class.holes.len() <= HOLES_MAX {
+        if class.holes.len() <= class.holes_max {
             return None;
         }
         class.places -= 1;
-        let last = Address::new(class.pages[class.places / PAGE_RECORDS], class.places % PAGE_RECORDS);
+        let last =
+            Address::new(class.pages[class.places / class.page_places], class.places % class.page_places);
         let last_as_hole = class.holes.iter().position(|hole| *hole == last);
-        let hole = class.holes.swap_remove(last_as_hole.unwrap_or(HOLES_MAX));
+        let hole = class.holes.swap_remove(last_as_hole.unwrap_or(class.holes_max));
         if hole.page() == last.page() {
             self.pages[last.page()].move_record(last.at(), None, hole.at());
         } else {
@@ -200,7 +232,7 @@ impl Records {
             class.pages.pop();
             self.pages.remove(last.page());
         } else {
-            self.pages[last.page()].truncate(last.at());
+            self.pages[last.page()].shrink();
         }
         (hole != last).then_some(Moved { from: last, to: hole })
     }
@@ -226,7 +258,7 @@ impl Records {
     /// The number of pages, and that of the holes in them.
     #[cfg(test)]
     pub(super) fn pages_and_holes(&self) -> (usize, usize) {
-        assert!(self.classes.iter().all(|class| class.holes.len() <= HOLES_MAX));
+        assert!(self.classes.iter().all(|class| class.holes.len() <= class.holes_max));
         (self.pages.len(), self.classes.iter().map(|class| class.holes.len()).sum())
     }
 }

@@ -7,7 +7,19 @@ use quorate_protocol::limits;
 
 use super::page::PAGE_RECORDS;
 use super::*;
-use crate::store::Stored;
+
+/// A record that owns its value.
+struct Stored(Record<'static>, Vec<u8>);
+
+impl Stored {
+    fn new(Record { revision, kind, deadline, value }: Record<'_>) -> Self {
+        Self(Record { revision, kind, deadline, value: &[] }, value.to_vec())
+    }
+
+    fn record(&self) -> Record<'_> {
+        Record { value: &self.1, ..self.0 }
+    }
+}
 
 /// A map, and a model that gets the same calls.
 #[derive(Default)]
@@ -28,6 +40,14 @@ impl Both {
         self.model.insert(key.to_vec(), Stored::new(record));
     }
 
+    fn retime(&mut self, key: &[u8], Record { revision, deadline, .. }: Record<'_>) {
+        let Some(stored) = self.model.get_mut(key) else { return };
+        (stored.0.revision, stored.0.deadline) = (revision, deadline);
+        self.map.end_load();
+        self.map.retime(self.map.hash(key), key, revision, deadline);
+        assert_eq!(self.map.get(self.map.hash(key), key), Some(stored.record()));
+    }
+
     fn remove(&mut self, key: &[u8]) {
         assert_eq!(self.map.remove(self.map.hash(key), key), self.model.remove(key).is_some());
         assert_eq!(self.map.get(self.map.hash(key), key), None);
@@ -39,6 +59,7 @@ impl Both {
         let map = &self.map;
         let all: Vec<_> = self.model.iter().map(|(key, its)| Item { key, record: its.record() }).collect();
         map.order.check(&map.records);
+        map.deadlines.check();
         map.look_ahead(all.iter().map(|item| (map.hash(item.key), Change::Remove)));
         assert!(all.iter().all(|item| map.get(map.hash(item.key), item.key) == Some(item.record)));
         assert!(map.ascending(b"").eq(all.iter().copied()));
@@ -82,6 +103,7 @@ fn the_map_is_what_a_plain_model_says_while_it_grows_and_shrinks() {
             match random.u8(..100) {
                 number if number < removals_percent => both.remove(&key),
                 99 => both.load(&key, record),
+                90.. => both.retime(&key, record),
                 _ => both.put(&key, record),
             }
             if step % 1000 == 999 {
@@ -102,6 +124,31 @@ fn a_record_of_any_size_and_revision_is_read_as_it_was_written() {
         }
     }
     both.check(b"key");
+}
+
+#[test]
+fn records_around_the_size_of_each_wide_class_are_renewed_and_waste_little() {
+    let (mut both, mut bytes) = (Both::default(), vec![0; 140 << 10]);
+    fastrand::Rng::with_seed(0).fill(&mut bytes);
+    let cells = (128..).map(page::place_bytes).take_while(|cell| *cell <= bytes.len());
+    for size in cells.flat_map(|cell| [28, 27, 19, 18].map(|less| cell - less)) {
+        both.put(b"key", Record::plain(1, &bytes[..size]));
+        for (revision, deadline) in [(2, Some(7)), (3, Some(8)), (1 << 48, Some(9)), (4, None)] {
+            both.retime(b"key", Record { deadline, ..Record::plain(revision, b"") });
+        }
+        assert!((size..size + size / 32 + 20).contains(&(both.map.allocated() as usize)), "{size}");
+    }
+    both.check(b"");
+}
+
+#[test]
+fn pages_of_wide_cells_are_given_back_whichever_keys_go() {
+    let (mut both, value) = (Both::default(), vec![7; 16_000]);
+    (0..640_u32).for_each(|key| both.put(&key.to_be_bytes(), Record::plain(key.into(), &value)));
+    assert_eq!(both.map.records.pages_and_holes(), (20, 0));
+    (0..640_u32).filter(|key| key % 10 != 0).for_each(|key| both.remove(&key.to_be_bytes()));
+    assert_eq!(both.map.records.pages_and_holes(), (3, 2));
+    both.check(b"");
 }
 
 #[test]

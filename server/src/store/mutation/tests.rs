@@ -4,7 +4,7 @@ use quorate_protocol::request::{Mutation, Range, RangeEnd};
 
 use super::*;
 use crate::mutant::{Mutant, finds};
-use crate::store::{Applied, Stored};
+use crate::store::Applied;
 
 const NEW: WriteResult = WriteResult::Applied { existed: 0 };
 const OLD: WriteResult = WriteResult::Applied { existed: 1 };
@@ -233,7 +233,6 @@ fn a_remembered_failure_tells_no_value_to_a_step_that_needs_no_right_to_read() {
 
 #[test]
 fn only_keys_with_a_deadline_pay_for_it_and_never_more_than_the_leader_has_expected() {
-    assert_eq!(size_of::<Stored>(), size_of::<(Index, Box<[u8]>)>());
     let (mut log, key, value) = (Log::new(), [7; 40], [0; 104]);
     let mut after = |action| {
         let expected = log.store.memory_bytes_with(growth(&step(&key, action), &log.store));

@@ -139,6 +139,7 @@ impl Store {
             .map(Key::from_slice)
             .collect();
         standing.unstamped = keys.split_off(keys.len().min(TIDY_KEYS)).pop().map(Key::into_vec);
+        self.walked += keys.len() as u64;
         for key in keys {
             if self.change_of(&key).is_none() {
                 self.record(counts, &key, Stamp::default(), None);
@@ -156,6 +157,7 @@ impl Store {
         let gone: Vec<_> = tombstones.map(|(at, change)| (at, twin_key(change.key), change.stamp)).collect();
         standing.tidied = standing.tidied.max(changes.next().map_or(through, |(next, _)| next - 1));
         drop(changes);
+        self.walked += gone.len() as u64;
         for (position, twin, stamp) in gone {
             self.forget(counts, position);
             self.discard(&twin);
@@ -168,6 +170,7 @@ impl Store {
     fn remove_stamps(&mut self) -> bool {
         let all = self.scan(&Range { start: ALL, end: RangeEnd::Prefix(ALL) });
         let keys: Vec<_> = all.take(TIDY_KEYS).map(|item| Key::from_slice(item.key)).collect();
+        self.walked += keys.len() as u64;
         keys.iter().for_each(|key| self.discard(key));
         self.get(STANDING_KEY).is_some() // It is the last of them.
     }

@@ -352,7 +352,7 @@ proptest! {
                 }
             }
             assert_is_model(&log.store, &model);
-            prop_assert_eq!(log.store.sessions.memory_bytes(), counted(&log.store.sessions));
+            prop_assert_eq!(log.store.sessions.memory_bytes() + log.store.sessions.saved_bytes(), counted(&log.store.sessions));
         }
         if let Some((began, mut read)) = snapshot {
             while log.store.read_snapshot_sessions(|id, session| {

@@ -192,6 +192,7 @@ impl Store {
                 standing.sweep = Some(item.key.to_vec());
                 break;
             }
+            self.walked += 1;
             if slot_of(item.key).is_some_and(|slot| !standing.owned.contains(slot)) {
                 foreign.push(Key::from_slice(item.key));
             }

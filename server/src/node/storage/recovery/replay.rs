@@ -102,7 +102,8 @@ impl Replay {
             self.store.apply_decoded(&decoded);
             self.checksum.add(&entry);
             self.checkpoints.follow_members(&entry);
-            self.checkpoints.replayed(entry.index, entry.bytes.len(), self.store.bytes());
+            let work = entry.bytes.len() + self.store.take_extra_work();
+            self.checkpoints.replayed(entry.index, work, self.store.bytes());
             self.applied = entry.index;
         }
     }

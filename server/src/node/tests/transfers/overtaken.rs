@@ -12,12 +12,19 @@ use crate::mutant::{Mutant, shows};
 /// A cluster whose node 3 was isolated for three checkpoints of about 20 large entries each. So node 3 lacks
 /// more entries than it can apply in one turn of the event loop.
 fn with_a_long_log_missing() -> World {
+    with_a_long_log_missing_and_memory(u64::MAX)
+}
+
+fn with_a_long_log_missing_and_memory(bytes: u64) -> World {
     let mut world = World::with(3, 2, |settings| {
+        settings.memory_bytes_max = bytes;
         settings.checkpoint_interval_bytes = 200_000;
         settings.tail_bytes_max = 0;
         settings.log_retention_bytes = 0;
     })
     .form();
+    world.ask(1, set("old", &"v".repeat(10_000))).receipt();
+    catch_up(&mut world);
     world.isolate(3);
     for _ in 0..3 {
         while world.machine(1).checkpoints.is_empty() {
@@ -68,7 +75,7 @@ fn feed_from_the_log(world: &mut World) -> Index {
         previous_index = entry::iterate(&entries).last().unwrap().unwrap().index;
     }
     append(commit, commit, &[], world);
-    assert!(world.machine(3).node.has_more_to_do(), "it knows more to be committed than it has applied");
+    assert!(world.machine(3).node.replica().unwrap().applied() < commit);
     commit
 }
 
@@ -76,6 +83,51 @@ fn apply_all(world: &mut World) {
     while world.machine(3).node.has_more_to_do() {
         world.finish(3);
     }
+}
+
+#[test]
+fn a_follower_without_room_for_two_stores_frees_its_keys_first_and_answers_no_read_without_them() {
+    for is_overtaken in [false, true] {
+        let mut world = with_a_long_log_missing_and_memory(100_000);
+        let (install, _) = receive_all(&mut world);
+        let read = |world: &mut World| world.ask_without_rest(3, get(Consistency::Local, "old"));
+        assert!(value(&read(&mut world)).1.is_some());
+        world.transfer(3, install);
+        if is_overtaken {
+            feed_from_the_log(&mut world);
+            apply_all(&mut world);
+        }
+        assert_eq!(world.status_without_rest(3).status().keys, 0);
+        assert!(matches!(read(&mut world).refusal(), Refusal::NotReady(_)));
+        assert!(matches!(world.ask_without_rest(3, set("a", "")).refusal(), Refusal::NotLeader { .. }));
+        catch_up(&mut world);
+        assert_whole(&mut world);
+        assert!(value(&read(&mut world)).1.is_some());
+    }
+}
+
+#[test]
+fn a_follower_keeps_its_keys_if_it_has_applied_all_of_a_checkpoint_meanwhile() {
+    let mut world = with_a_long_log_missing_and_memory(100_000);
+    let (install, _) = receive_all(&mut world);
+    feed_from_the_log(&mut world);
+    apply_all(&mut world);
+    world.transfer(3, install);
+    assert_eq!(world.status_without_rest(3).status().keys, 2);
+    catch_up(&mut world);
+    assert_whole(&mut world);
+}
+
+#[test]
+fn a_follower_takes_no_more_entries_while_too_many_wait_to_be_applied() {
+    let mut world = with_a_long_log_missing_and_memory(100_000);
+    let (install, _) = receive_all(&mut world);
+    world.machine(3).node.base.settings.uncommitted_bytes_max = 100_000;
+    world.transfer(3, install);
+    feed_from_the_log(&mut world);
+    assert_eq!(world.status_without_rest(3).status().obstacle, Some(Obstacle::MemoryFull));
+    catch_up(&mut world);
+    assert_whole(&mut world);
 }
 
 #[test]
