@@ -19,7 +19,7 @@ use std::mem::size_of;
 use quorate_protocol::extension::Record;
 
 use super::Store;
-use super::map::{DEADLINE_BYTES, KEYS_MAX, ORDER_KEY_BYTES, record_bytes, table_bytes};
+use super::map::{DEADLINE_BYTES, KEYS_MAX, ORDER_KEY_BYTES, SLOT_BYTES, record_bytes, table_bytes};
 use super::sessions::{Done, RESULT_BYTES_MAX, SESSION_BYTES};
 
 use super::stored::{ATTRIBUTES_BYTES, stored_bytes};
@@ -32,8 +32,8 @@ pub struct Growth {
     sessions: u64,
     bytes: u64,
     /// The memory of records that take the place of others, which are at least as large. It is needed only if an earlier
-    /// write removes those, so it must not be promised to a later one.
-    replacing_bytes: u64,
+    /// write removes those.
+    pub(crate) replacing_bytes: u64,
 }
 
 impl Growth {
@@ -72,6 +72,11 @@ impl Growth {
         self.keys > 0
     }
 
+    /// The memory of the records that are written, whether they are new or not.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.replacing_bytes + if self.has_keys() { self.bytes } else { 0 }
+    }
+
     /// The sum of two growths.
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -101,16 +106,17 @@ impl Store {
 
     /// The estimated memory of the store once it has grown by `growth`.
     pub fn memory_bytes_with(&self, growth: Growth) -> u64 {
-        let room = self.map.room() as u64;
-        self.key_memory_bytes_with(growth, room) + growth.replacing_bytes + self.sessions.memory_bytes()
+        let table = table_bytes((self.keys() + growth.keys).max(self.map.room() as u64));
+        self.key_memory_bytes_with(growth) + table + growth.replacing_bytes + self.sessions.memory_bytes()
     }
 
     /// The estimated memory of the keys, their values and the results of sessions, once the store has grown
-    /// by `growth`. It leaves out what a restart frees: the hash table's slots for deleted keys, and free
+    /// by `growth`. It leaves out the free slots of the hash table, so one key adds little, and the free
     /// places in the queues of results. It also leaves out the sessions themselves, whose number is bounded.
     pub fn data_memory_bytes_with(&self, growth: Growth) -> u64 {
         let results = self.session_results() * size_of::<Done>() as u64;
-        self.key_memory_bytes_with(growth, 0) + results - growth.sessions * SESSION_BYTES
+        let slots = (self.keys() + growth.keys) * SLOT_BYTES;
+        self.key_memory_bytes_with(growth) + slots + results - growth.sessions * SESSION_BYTES
     }
 
     /// Whether the store can hold the keys of `growth`, however much memory there is.
@@ -118,11 +124,11 @@ impl Store {
         self.map.addresses() + growth.keys <= KEYS_MAX
     }
 
-    /// The estimated memory without the sessions, if the hash table has room for at least `room` keys.
-    fn key_memory_bytes_with(&self, growth: Growth, room: u64) -> u64 {
+    /// The estimated memory without the sessions and the hash table.
+    fn key_memory_bytes_with(&self, growth: Growth) -> u64 {
         let keys = self.keys() + growth.keys;
 
-        self.map.allocated() + growth.bytes + keys * ORDER_KEY_BYTES + table_bytes(keys.max(room))
+        self.map.allocated() + growth.bytes + keys * ORDER_KEY_BYTES
     }
 }
 

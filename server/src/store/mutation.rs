@@ -113,7 +113,8 @@ pub(crate) fn growth_in_place(step: &Step<'_>, store: &Store) -> Growth {
         let (Action::Put { value, kind, expiry }, old) = (step.action, store.get(step.key)?) else {
             return None;
         };
-        let deadline = expiry.deadline(0, old.deadline);
+        // The memory of a deadline stays taken, as a renewal that counts as free may bring it back.
+        let deadline = old.deadline.or(expiry.deadline(0, None));
         Growth::of_replacing(step.key, &old, &Record { kind, deadline, value, ..old })
     };
     replacing().unwrap_or_else(|| growth(step, store))

@@ -19,6 +19,7 @@ use super::redirects::Redirects;
 use super::regions::Regions;
 use super::storage::Storage;
 use super::writes::Writes;
+use crate::log::Durable;
 use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
 
 pub(crate) use waiting::Backlog;
@@ -43,6 +44,8 @@ pub(super) struct Running {
     hands_over_to_stop: bool,
     outputs: Vec<Output>,
     work: outputs::Work,
+    /// The last sync of the log, until the replica is told of it.
+    durable: Option<Durable>,
 }
 
 impl Running {
@@ -95,6 +98,7 @@ impl Running {
             hands_over_to_stop: false,
             outputs: Vec::new(),
             work: outputs::Work::default(),
+            durable: None,
         };
         running.writes.acknowledgements.follow_eras(&base.storage.store);
         running.restart_lag(base);
@@ -136,7 +140,8 @@ impl Running {
             }
             Event::Log(event) => {
                 if let Some(durable) = base.log_event(event) {
-                    self.step(base, now, Input::Durable(durable));
+                    self.durable = Some(durable);
+                    self.count_durable(base, now);
                 }
             }
             Event::LogRead { to, read } => {
@@ -184,7 +189,7 @@ impl Running {
         self.replica.applied_through(stopped_at.unwrap_or(self.replica.applied()));
         base.storage.discard_needless(effects)?;
         base.storage.bound_snapshot(effects);
-        base.storage.memory.watch_backlog(&self.replica, base.settings.uncommitted_bytes_max);
+        self.count_durable(base, now);
         base.storage.mark_if_extended(now, effects)?;
         let was_deposed = self.notice_leadership(base);
         base.access.update_users_in_log(&self.replica);
@@ -219,6 +224,18 @@ impl Running {
     pub(super) fn has_more_to_do(&self, base: &Base) -> bool {
         self.reads.waiting.go_on()
             || self.replica.applied() < self.replica.commit() && base.storage.can_apply()
+    }
+
+    /// Tells the replica of the last sync, unless more than a window of committed entries waits to be applied. The leader
+    /// then slows down as for a slow disk. Otherwise these entries would pile up in memory.
+    fn count_durable(&mut self, base: &mut Base, now: Time) {
+        let (applied, commit) = (self.replica.applied(), self.replica.commit());
+        let waiting_bytes = || self.replica.bytes_above(applied) - self.replica.bytes_above(commit);
+        if let Some(durable) =
+            self.durable.take_if(|_| applied == commit || waiting_bytes() <= base.settings.window_bytes_max)
+        {
+            self.step(base, now, Input::Durable(durable));
+        }
     }
 
     fn step(&mut self, base: &mut Base, now: Time, input: Input<'_>) {

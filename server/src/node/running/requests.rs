@@ -75,14 +75,18 @@ impl Running {
         if self.replica.has_withdrawn() && !is_about_this_node(operation) {
             return Err(Refusal::Stopping);
         }
-        // Without its keys, a follower can still say who leads. Reads are checked when they are answered.
-        if !base.storage.has_keys()
-            && !is_about_this_node(operation)
-            && (self.replica.is_leader() || matches!(operation, Operation::Shard(_) | Operation::Region(_)))
-        {
+        if !base.storage.has_keys() && self.needs_keys(operation) {
             return Err(storage::loading());
         }
         base.access.check_request(now, client, operation, &self.replica, &base.members, &base.storage)
+    }
+
+    /// Whether this node would look at its keys to begin an operation. Reads are checked when they are answered.
+    fn needs_keys(&self, operation: &Operation<'_>) -> bool {
+        match operation {
+            Operation::Write { .. } => self.replica.is_leader(),
+            other => matches!(other, Operation::Shard(_) | Operation::Region(_)),
+        }
     }
 
     /// Answers a request, or lets it [wait](super::waiting). After an error it has got no answer.

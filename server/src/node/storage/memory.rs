@@ -23,7 +23,7 @@
 //!   capacity that it needs.
 //!
 //! A follower refuses entries when its data is 1/8 above the limit, which happens only if its leader has a higher
-//! limit. It also refuses them while too many committed ones wait to be applied.
+//! limit.
 //!
 //! Background work is bounded apart from this: [writing](super::pressure) a checkpoint, and
 //! [loading](super::transfers) one.
@@ -55,6 +55,10 @@ const REFUSAL_COUNTS: Time = Time::from_secs(60);
 /// each write.
 const ROOM_PATIENCE: Time = Time::from_secs(10);
 
+/// While entries wait for a checkpoint, a leader lets records of this size wait. Reads and the renewals of locks wait
+/// behind them.
+const THROTTLED_BYTES_MAX: u64 = 4 << 20;
+
 /// The memory limit of the store, and how much the store may grow with the entries that are not applied yet.
 #[derive(Debug)]
 pub(crate) struct MemoryLimit {
@@ -70,14 +74,14 @@ pub(crate) struct MemoryLimit {
     refused: Option<(Time, Growth)>,
     /// The last time at which the memory was at its limit; `None` once the log has said that this is over.
     full_at: Option<Time>,
-    /// Whether too many committed entries wait to be applied.
-    has_backlog: bool,
+    /// Whether entries are applied only as fast as a checkpoint advances.
+    pub(super) is_throttled: bool,
 }
 
 impl MemoryLimit {
     pub(super) fn new(bytes_max: u64) -> Self {
         let (pending, growth) = (VecDeque::new(), Growth::default());
-        Self { bytes_max, pending, growth, opening: 0, refused: None, full_at: None, has_backlog: false }
+        Self { bytes_max, pending, growth, opening: 0, refused: None, full_at: None, is_throttled: false }
     }
 
     pub(crate) fn bytes_max(&self) -> u64 {
@@ -137,25 +141,22 @@ impl MemoryLimit {
 
     #[inline]
     fn fits(&self, store: &Store, growth: Growth, pending: Growth, is_in_session: bool) -> bool {
-        match growth.has_keys() {
-            true => self.has_room(store, pending.and(growth)),
-            false => !is_in_session || self.has_room_for_result(store, pending.and(growth)),
+        if self.is_throttled && growth.written_bytes() > 0 && pending.written_bytes() > THROTTLED_BYTES_MAX {
+            return false;
         }
-    }
-
-    /// Notes whether the committed entries that wait to be applied take more than `bytes_max`. A follower acknowledges
-    /// entries before it applies them, so nothing else would slow its leader down.
-    #[inline]
-    pub(crate) fn watch_backlog(&mut self, replica: &Replica, bytes_max: usize) {
-        let (applied, commit) = (replica.applied(), replica.commit());
-        self.has_backlog = applied < commit
-            && replica.bytes_above(applied) > bytes_max.saturating_add(replica.bytes_above(commit));
+        let mut all = pending.and(growth);
+        if growth.has_keys() {
+            // Records that replace others seldom need memory, so they may take it from the margin.
+            all.replacing_bytes = all.replacing_bytes.saturating_sub(self.margin() / 2);
+            return self.has_room(store, all);
+        }
+        let keeps_new_keys_out = growth.replacing_bytes > 0 && pending.replacing_bytes > self.margin() / 4;
+        !keeps_new_keys_out && (!is_in_session || self.has_room_for_result(store, all))
     }
 
     /// Whether the limit keeps this node from taking writes if it `leads`, or entries otherwise.
     pub(super) fn obstacle(&self, store: &Store, leads: bool) -> Option<Obstacle> {
-        let is_reached =
-            if leads { self.is_reached(store) } else { self.has_backlog || self.is_exceeded(store) };
+        let is_reached = if leads { self.is_reached(store) } else { self.is_exceeded(store) };
         is_reached.then_some(Obstacle::MemoryFull)
     }
 

@@ -1,6 +1,6 @@
 //! Bounds the memory of the old values that the store keeps while a checkpoint is written.
 //!
-//! They never make a node refuse a write. They may take the memory that the store leaves free, and 1/16 of the limit
+//! They never make a store count as full. They may take the memory that the store leaves free, and 1/16 of the limit
 //! more. As they grow, the checkpoint gives way in steps:
 //!
 //! 1. It is written as fast as the disk allows, whatever its rate.
@@ -26,6 +26,7 @@ impl Storage {
     /// Hurries the checkpoint under way or gives it up, if its old values take too much memory.
     #[inline]
     pub(crate) fn bound_snapshot(&mut self, effects: &mut impl Effects) {
+        self.memory.is_throttled = self.waits_for_checkpoint();
         if self.store.snapshot_progress().is_none() || self.pressure == Pressure::GivenUp {
             return;
         }

@@ -133,7 +133,7 @@ impl Storage {
                 }
                 Some(Input::PartBlocked { index, obstacle: Obstacle::DiskFull })
             }
-            TransferEvent::Checked(checked) if checked.header.index <= replica.applied() => {
+            TransferEvent::Checked(checked) if checked.header.index <= replica.commit() => {
                 Some(self.count_installed(&checked.header, identity))
             }
             TransferEvent::Checked(checked) => {

@@ -1,6 +1,6 @@
 //! Tests of checkpoints in a store that is almost full, and of entries that cost far more than their size.
 
-use quorate_protocol::extension::{Action, Expiry};
+use quorate_protocol::extension::{Action, Expiry, ValueKind};
 
 use super::disks::take_checkpoint;
 use super::steps::{step, steps};
@@ -103,6 +103,42 @@ fn the_checkpoint_after_one_that_was_given_up_slows_writes_down_and_succeeds() {
     assert!(meanwhile > 0, "writes go on before the checkpoint reaches their keys");
     finish_checkpoint(&mut world);
     assert_eq!(at_once + meanwhile + written(&mut world), 100);
+}
+
+#[test]
+fn overwrites_under_way_keep_no_new_key_out_of_a_store_with_room() {
+    let mut world = super::bounds::with_memory(1, 1, 500_000);
+    let value = "v".repeat(4000);
+    (0..100).for_each(|number| _ = world.ask(1, set(&key(number), &value)).receipt());
+    (0..100).for_each(|number| world.request(1, 1, 1, set(&key(number), &value)));
+    assert!(world.answers(1).iter().all(|answer| matches!(answer.refusal(), Refusal::NotReady(_))));
+    world.request(1, 1, 2, set("new", ""));
+    world.settle();
+    world.answers(1).iter().find(|answer| answer.id() == 2).unwrap().receipt();
+}
+
+#[test]
+fn no_mix_of_writes_under_way_takes_a_full_store_past_its_margin() {
+    let (mut world, mut random) = (super::bounds::with_memory(1, 1, 4000), fastrand::Rng::with_seed(1));
+    let later = Expiry::After(60_000);
+    for _ in 0..4000 {
+        let key = [random.u8(1..30)];
+        let bytes = world.machine(1).node.store().get(&key).map_or(100, |old| old.value.len());
+        let value = &vec![0; bytes + random.usize(..32)];
+        let put = |expiry| Action::Put { value, kind: ValueKind::STRING, expiry };
+        let actions = match random.u8(..30) {
+            0 => vec![Action::Delete],
+            1 => vec![Action::Retime(Expiry::Never)],
+            2..6 => vec![put(Expiry::Keep)],
+            _ => vec![put(Expiry::Never), Action::Retime(later)],
+        };
+        world.request_extension(1, 1, steps(actions.into_iter().map(|action| step(&key, action))));
+        let applied = random.usize(..=world.machine(1).commands.len());
+        let delayed = world.machine(1).commands.split_off(applied);
+        world.settle();
+        world.machine(1).commands = delayed;
+        assert!(world.machine(1).node.store().memory_bytes() <= 4000 + 4000 / 16);
+    }
 }
 
 /// Appends renewals of one key in a single turn.

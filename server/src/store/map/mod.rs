@@ -39,7 +39,7 @@ use timeline::Timeline;
 
 pub(super) use order::ORDER_KEY_BYTES;
 pub(super) use page::record_bytes;
-pub(super) use table::table_bytes;
+pub(super) use table::{SLOT_BYTES, table_bytes};
 pub(super) use timeline::DEADLINE_BYTES;
 pub use timeline::DuePlace;
 

@@ -19,7 +19,7 @@ use hashbrown::HashTable;
 use super::records::{Address, Moved, Records};
 
 /// The size of a slot, including its control byte.
-const SLOT_BYTES: u64 = size_of::<Address>() as u64 + 1;
+pub(in crate::store) const SLOT_BYTES: u64 = size_of::<Address>() as u64 + 1;
 
 /// The number of slots in the smallest hash table.
 const SLOTS_MIN: u64 = 4;

@@ -373,11 +373,11 @@ fn a_snapshot_of_sessions_costs_nothing_to_begin_and_has_only_what_has_changed()
     }
     let before = log.store.sessions.memory_bytes();
     log.store.begin_snapshot();
-    assert_eq!(log.store.sessions.memory_bytes(), before);
+    assert_eq!(log.store.saved_bytes(), 0);
     let aside = |log: &Log| log.store.sessions.snapshot.as_ref().map(|snapshot| snapshot.aside.len());
     assert_eq!(aside(&log), Some(0), "however many sessions there are");
     let taken = |log: &Log| {
-        let bytes = log.store.sessions.memory_bytes();
+        let bytes = log.store.sessions.memory_bytes() + log.store.saved_bytes();
         assert_eq!(bytes, counted(&log.store.sessions));
         bytes
     };

@@ -119,13 +119,15 @@ fn a_follower_keeps_its_keys_if_it_has_applied_all_of_a_checkpoint_meanwhile() {
 }
 
 #[test]
-fn a_follower_takes_no_more_entries_while_too_many_wait_to_be_applied() {
+fn a_follower_acknowledges_no_more_entries_while_too_many_wait_to_be_applied() {
     let mut world = with_a_long_log_missing_and_memory(100_000);
     let (install, _) = receive_all(&mut world);
-    world.machine(3).node.base.settings.uncommitted_bytes_max = 100_000;
+    world.machine(3).node.base.settings.window_bytes_max = 100_000;
     world.transfer(3, install);
+    let before = last(&mut world, 3);
     feed_from_the_log(&mut world);
-    assert_eq!(world.status_without_rest(3).status().obstacle, Some(Obstacle::MemoryFull));
+    world.work_log(3);
+    assert_eq!(world.status_without_rest(3).status().durable, before);
     catch_up(&mut world);
     assert_whole(&mut world);
 }
