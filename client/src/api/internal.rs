@@ -7,6 +7,7 @@ use quorate_protocol::extension::{Expiry, Record, WriteResult};
 use quorate_protocol::shard::{Report, Request};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
+pub use super::lock::LockTrouble;
 pub use super::regions::no_region;
 pub use super::shards::users::copy as copy_users;
 use super::steps::Steps;
@@ -19,7 +20,9 @@ pub use crate::model::lock;
 use crate::model::reply::{Records, Reply};
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
-use crate::{Client, Condition, Conditional, Entry, Error, KeyRange, NodeStatus, Receipt, WriteCall};
+use crate::{
+    Client, Condition, Conditional, Entry, Error, KeyRange, LockGuard, NodeStatus, Receipt, WriteCall,
+};
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
 #[inline]
@@ -48,6 +51,10 @@ pub fn if_all<'a>(write: WriteCall<'a>, condition: Condition<'a>) -> Conditional
 pub async fn own_report(client: &Client) -> Result<Report, Error> {
     let _open_call = client.handle.shared.calls.enter(client.deadline)?;
     router(client).report(HOME, Request::Report, client.deadline).await
+}
+
+pub fn lock_trouble(guard: &LockGuard) -> Option<LockTrouble> {
+    guard.trouble()
 }
 
 pub fn router(client: &Client) -> &Router {

@@ -4,16 +4,17 @@
 //! none of them is left. Those that must be ended would otherwise sleep for longer than any test may take.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 
 use crate::commands::{DEADLINE, ended, start};
-use crate::programs::{PATIENCE, Program, quorate, servers};
+use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
 use quorate_command_line::hangup;
 use quorate_server::testing::TestCluster;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 /// Starts a process that has left its parent and its session, and ignores SIGTERM. It prints `ready`.
 const DAEMON: &str = r#"(setsid sh -c 'trap "" TERM; echo ready; exec sleep 600' &)"#;
@@ -24,9 +25,11 @@ fn cluster() -> (TestCluster, String) {
     (cluster, servers)
 }
 
-/// Runs a line of the shell under the lock `l`, and waits until it has printed `ready`.
+/// Runs a line of the shell under the lock `l` in a new process group, and waits until it has printed `ready`.
 fn hold(servers: &str, ttl: &str, line: &str) -> Child {
-    let mut holder = start(servers, &["lock", "l", "--ttl", ttl, "--", "sh", "-c", line]);
+    let mut holder = quorate(servers, &["lock", "l", "--ttl", ttl, "--", "sh", "-c", line]);
+    holder.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut holder = holder.spawn().unwrap();
     assert_eq!(next_line(holder.stdout.as_mut().unwrap()), "ready\n");
     holder
 }
@@ -115,15 +118,21 @@ fn a_lock_that_cannot_be_renewed_ends_the_command_and_all_its_descendants() {
     cluster.kill_leader().unwrap();
     let (code, stdout, stderr) = ended(all_ended(holder));
     assert_eq!((code, stdout.as_str()), (Some(7), "asked\n"), "{stderr}");
-    assert!(stderr.contains("may be lost"), "{stderr}");
+    assert!(
+        stderr.contains("may be lost, so the command was ended: no renewal succeeded in time: "),
+        "{stderr}"
+    );
 }
 
 #[test]
 fn a_lock_that_is_taken_away_ends_the_command_and_stays_with_its_new_holder() {
     let (_cluster, servers) = cluster();
-    let holder = hold(&servers, "8s", "echo ready; sleep 600");
-    quorate(&servers, &["set", "l", "another"]).printed();
-    assert_eq!(all_ended(holder).status.code(), Some(7));
+    for (change, why) in [(&["delete", "l"][..], "was deleted"), (&["set", "l", "another"], "has taken")] {
+        let holder = hold(&servers, "1h", "echo ready; exec sleep 600");
+        quorate(&servers, change).printed();
+        let (code, _, stderr) = ended(all_ended(holder));
+        assert!(code == Some(7) && stderr.contains(why), "{code:?}: {stderr}");
+    }
     assert_eq!(quorate(&servers, &["get", "l"]).printed(), "another\n");
 }
 
@@ -139,20 +148,156 @@ fn no_process_of_the_command_outlives_a_quorate_or_a_keeper_that_is_killed() {
     assert_eq!(all_ended(holder).status.signal(), Some(Signal::KILL.as_raw()));
 }
 
-/// `script` of util-linux provides the terminal.
 #[test]
-fn the_command_reads_from_the_terminal_and_ctrl_c_releases_the_lock() {
+fn no_process_of_the_command_outlives_a_process_group_that_is_killed() {
     let (_cluster, servers) = cluster();
-    let line =
-        r#"exec "$PROGRAM" --timeout 20s lock l --ttl 1h -- sh -c 'read a </dev/tty; echo "got $a"; read a'"#;
-    let mut terminal = Command::new("script");
-    terminal.args(["--quiet", "--return", "--command", line, "/dev/null"]).env("SHELL", "/bin/sh");
-    terminal.env("PROGRAM", env!("CARGO_BIN_EXE_quorate")).env("QUORATE_SERVERS", &servers);
-    let mut terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    terminal.stdin.as_mut().unwrap().write_all(b"this\n").unwrap();
-    let mut lines = BufReader::new(terminal.stdout.as_mut().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().contains("got this")));
-    terminal.stdin.as_mut().unwrap().write_all(b"\x03").unwrap();
-    assert_eq!(all_ended(terminal).status.code(), Some(130));
-    assert!(is_free(&servers));
+    let holder = hold(&servers, "1h", &format!("{DAEMON}; sleep 600"));
+    kill_process_group(Pid::from_child(&holder), Signal::KILL).unwrap();
+    assert_eq!(all_ended(holder).status.signal(), Some(Signal::KILL.as_raw()));
+}
+
+#[test]
+fn a_keeper_that_is_stopped_still_ends_the_command() {
+    let (_cluster, servers) = cluster();
+    let holder = hold(&servers, "1h", "kill -STOP $PPID; echo ready; exec sleep 600");
+    quorate(&servers, &["delete", "l"]).printed();
+    assert_eq!(all_ended(holder).status.code(), Some(7));
+}
+
+/// Returns a line that prints `ready`, and the id of a process that has its own session and ignores SIGTERM.
+fn stubborn(program: &str) -> String {
+    format!(r#"setsid sh -c 'trap "" TERM; echo ready; echo $$; exec {program}' & wait"#)
+}
+
+fn runs(process: &str) -> bool {
+    Path::new("/proc").join(process.trim()).exists()
+}
+
+#[test]
+fn the_command_ends_while_quorate_is_stopped() {
+    let (_cluster, servers) = cluster();
+    let mut holder = hold(&servers, "5s", &stubborn("sleep 600"));
+    let job = next_line(holder.stdout.as_mut().unwrap());
+    kill_process_group(Pid::from_child(&holder), Signal::STOP).unwrap();
+    wait_for("the job ends", || (!runs(&job)).then_some(()));
+    kill_process_group(Pid::from_child(&holder), Signal::CONT).unwrap();
+    let (code, _, stderr) = ended(all_ended(holder));
+    assert!(code == Some(7) && stderr.contains("quorate was stopped"), "{code:?}: {stderr}");
+}
+
+#[test]
+fn the_command_ends_while_standard_error_is_blocked() {
+    let (_cluster, servers) = cluster();
+    let mut holder = hold(&servers, "8s", &stubborn("yes >&2"));
+    let job = next_line(holder.stdout.as_mut().unwrap());
+    quorate(&servers, &["delete", "l"]).printed();
+    wait_for("the job ends", || (!runs(&job)).then_some(()));
+    assert_eq!(all_ended(holder).status.code(), Some(7));
+}
+
+#[test]
+fn a_signal_that_quorate_gets_after_the_command_has_died_of_it_cuts_no_cleanup_short() {
+    let (_cluster, servers) = cluster();
+    let child =
+        r#"trap 'trap "" TERM; echo asked; read a <&3; echo $a; exit' TERM; sleep 600 & echo ready; wait"#;
+    let mut holder = hold(&servers, "1h", &format!("exec 3<&0; ({child}) & read a; kill $$"));
+    holder.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+    assert_eq!(next_line(holder.stdout.as_mut().unwrap()), "asked\n");
+    kill_process_group(Pid::from_child(&holder), Signal::TERM).unwrap();
+    assert!(!is_free(&servers));
+    holder.stdin.as_mut().unwrap().write_all(b"clean\n").unwrap();
+    let (code, stdout, _) = ended(all_ended(holder));
+    assert_eq!((code, stdout.as_str()), (Some(143), "clean\n"));
+}
+
+/// An interactive shell with job control. `script` of util-linux provides its terminal.
+struct Terminal {
+    script: Child,
+    lines: mpsc::Receiver<String>,
+}
+
+impl Terminal {
+    /// Types a command under the lock, in which `sh -c "$JOB"` is a job. Also returns the process of that job.
+    fn lock(servers: &str, ttl: &str, command: &str) -> (Self, String) {
+        let mut script = Command::new("script");
+        // Tests in the background of a shell would pass on signals as ignored.
+        let shell = "exec env --default-signal bash --norc --noediting +o history -i";
+        script.args(["--quiet", "--command", shell, "/dev/null"]).env("SHELL", "/bin/sh");
+        script.env("PROGRAM", env!("CARGO_BIN_EXE_quorate")).env("QUORATE_SERVERS", servers);
+        script.env("JOB", "echo job=$$; exec sleep 600").env("PROMPT_COMMAND", "echo code=$?");
+        let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let (output, (sender, lines)) = (BufReader::new(script.stdout.take().unwrap()), mpsc::channel());
+        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        let mut terminal = Self { script, lines };
+        terminal.press("", "code=");
+        let job =
+            terminal.press(&format!("\"$PROGRAM\" --timeout 20s lock l --ttl {ttl} -- {command}\n"), "job=");
+        (terminal, job)
+    }
+
+    /// Presses keys, waits for these words, and returns the rest of their line.
+    fn press(&mut self, keys: &str, words: &str) -> String {
+        self.script.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
+        loop {
+            if let Some((_, rest)) = self.lines.recv_timeout(DEADLINE).expect(words).split_once(words) {
+                return rest.trim().into();
+            }
+        }
+    }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        _ = self.script.kill();
+        _ = self.script.wait();
+    }
+}
+
+const CTRL_C: &str = "\x03";
+const CTRL_Z: &str = "\x1a";
+
+#[test]
+fn ctrl_c_or_a_failure_ends_the_whole_job_and_releases_the_lock() {
+    let (_cluster, servers) = cluster();
+    for (command, keys, code) in [
+        (r#"sh -c "$JOB""#, CTRL_C, "130"),
+        (r#"bash -c 'trap "exit 1" INT TERM; sh -c "$JOB" & wait'"#, CTRL_C, "1"),
+        (r#"bash -c 'trap "exit 0" INT TERM; sh -c "$JOB" & wait'"#, CTRL_C, "0"),
+        (r#"timeout 1h sh -c "$JOB""#, CTRL_C, "130"),
+        (r#"setsid sh -c "$JOB""#, CTRL_C, "130"),
+        (r#"sh -ec 'sh -c "$JOB" & read a; false; wait'"#, "\n", "1"),
+    ] {
+        let (mut terminal, job) = Terminal::lock(&servers, "1h", command);
+        assert_eq!(terminal.press(keys, "code="), code, "{command}");
+        assert!(!runs(&job) && is_free(&servers), "{command}");
+    }
+}
+
+#[test]
+fn after_ctrl_z_a_job_in_its_own_group_has_ended_before_the_next_holder_begins() {
+    let (_cluster, servers) = cluster();
+    let (mut terminal, job) = Terminal::lock(&servers, "8s", r#"timeout 1h sh -c "$JOB""#);
+    terminal.press(CTRL_Z, "code=");
+    quorate(&servers, &["lock", "l", "--", "test", "!", "-e", &format!("/proc/{job}")]).printed();
+    terminal.press("fg\n", "quorate was stopped");
+    assert_eq!(terminal.press("", "code="), "7");
+}
+
+#[test]
+fn the_command_reads_from_the_terminal_also_after_a_short_ctrl_z() {
+    let (_cluster, servers) = cluster();
+    let command = r#"sh -c 'sh -c "$JOB" & read a </dev/tty; exit $a'"#;
+    let (mut terminal, _) = Terminal::lock(&servers, "1h", command);
+    terminal.press(CTRL_Z, "code=");
+    terminal.press("fg\n", "lock l");
+    assert_eq!(terminal.press("42\n", "code="), "42");
+}
+
+#[test]
+fn a_hang_up_ends_the_whole_job_and_releases_the_lock() {
+    let (_cluster, servers) = cluster();
+    let (terminal, job) = Terminal::lock(&servers, "1h", r#"sh -c 'setsid sh -c "$JOB" & wait'"#);
+    drop(terminal);
+    wait_for("the release", || is_free(&servers).then_some(()));
+    assert!(!runs(&job));
 }

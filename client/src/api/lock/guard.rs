@@ -38,7 +38,11 @@ pub struct LockGuard {
 
 impl LockGuard {
     pub(super) fn new(claim: Claim) -> Self {
-        let state = Arc::new(State { lease: Mutex::new(Some(claim.lease)), ended: Changes::default() });
+        let state = Arc::new(State {
+            lease: Mutex::new(Some(claim.lease)),
+            trouble: Mutex::default(),
+            ended: Changes::default(),
+        });
         let keeping = Tenure(state.clone()).keep(claim.terms.clone(), claim.lease);
         claim.terms.client.handle.shared.spawn(keeping);
         Self { tenure: Tenure(state), claim }
@@ -77,6 +81,10 @@ impl LockGuard {
         self.tenure.ended().await;
     }
 
+    pub(crate) fn trouble(&self) -> Option<LockTrouble> {
+        lock(&self.tenure.0.trouble).clone()
+    }
+
     /// Releases the lock. Returns false if it had expired or was removed, so that another may have held it. After
     /// an error the lock expires by itself.
     pub async fn release(self) -> Result<bool, Error> {
@@ -91,6 +99,23 @@ impl fmt::Debug for LockGuard {
     }
 }
 
+/// What has gone wrong with a lock since its last renewal.
+#[derive(Clone, Debug)]
+pub enum LockTrouble {
+    /// Its key is gone.
+    Deleted,
+    /// Its key has another value.
+    Taken,
+    /// A renewal has failed.
+    NotRenewed(Error),
+}
+
+impl LockTrouble {
+    fn displaced(key_exists: bool) -> Self {
+        if key_exists { Self::Taken } else { Self::Deleted }
+    }
+}
+
 /// The time for which a lock is held. The guard and the task that keeps the lock have one each, and dropping
 /// either ends both.
 struct Tenure(Arc<State>);
@@ -98,6 +123,7 @@ struct Tenure(Arc<State>);
 struct State {
     /// The lease of the last write that has succeeded; none once the tenure has ended.
     lease: Mutex<Option<Lease>>,
+    trouble: Mutex<Option<LockTrouble>>,
     ended: Changes,
 }
 
@@ -130,11 +156,15 @@ impl Tenure {
     /// Keeps the lock for as long as it can. It does not release a lock that may be lost: the holder may need the
     /// rest of the time to live to stop its work.
     async fn keep(self, terms: Terms, lease: Lease) {
-        future::or(self.ended(), future::or(self.renew(&terms, lease), displaced(&terms))).await;
+        let gone = async {
+            let trouble = future::or(self.renew(&terms, lease), displaced(&terms)).await;
+            *lock(&self.0.trouble) = Some(trouble);
+        };
+        future::or(self.ended(), gone).await;
     }
 
     /// Renews the lock until it turns out to be gone.
-    async fn renew(&self, terms: &Terms, first: Lease) {
+    async fn renew(&self, terms: &Terms, first: Lease) -> LockTrouble {
         let Terms { client, key, value, ttl } = terms;
         let (mut pause, mut backoff) = (first.until_renewal(), terms.backoff());
         loop {
@@ -143,24 +173,34 @@ impl Tenure {
             pause = match client.expire(key, *ttl).deadline(deadline).if_value(value).await {
                 Ok(Ok(_)) => {
                     lock(&self.0.lease).iter_mut().for_each(|lease| *lease = next);
+                    *lock(&self.0.trouble) = None;
                     backoff.reset();
                     next.until_renewal()
                 }
-                Ok(Err(_)) | Err(Error::Closed) => return,
+                Ok(Err(failed)) => return LockTrouble::displaced(failed.revision.is_some()),
+                Err(Error::Closed) => return LockTrouble::NotRenewed(Error::Closed),
                 // Whatever became of this renewal, the last lease still holds.
-                Err(_) => backoff.next_pause(),
+                Err(error) => {
+                    let mut trouble = lock(&self.0.trouble);
+                    // The last tries have too little time to find the cause.
+                    if trouble.is_none() || error != Error::Deadline {
+                        *trouble = Some(LockTrouble::NotRenewed(error));
+                    }
+                    backoff.next_pause()
+                }
             };
         }
     }
 }
 
 /// Waits until the key is no longer that of this holder. If it cannot be watched, the next renewal finds out.
-async fn displaced(terms: &Terms) {
+async fn displaced(terms: &Terms) -> LockTrouble {
     let (own, mut holders, mut backoff) = (Holder::of(&terms.value), Holders::fresh(terms), terms.backoff());
     while let Some(holder) = holders.next().await {
         match holder {
             Ok(Some(holder)) if holder == own => backoff.reset(),
-            Ok(_) | Err(Error::Closed) => return,
+            Ok(other) => return LockTrouble::displaced(other.is_some()),
+            Err(Error::Closed) => return LockTrouble::NotRenewed(Error::Closed),
             Err(_) => _ = Timer::after(backoff.next_pause()).await,
         }
     }

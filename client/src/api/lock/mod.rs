@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 
 use self::claim::Claim;
-pub use self::guard::LockGuard;
+pub use self::guard::{LockGuard, LockTrouble};
 pub use self::holders::{Holder, Holders};
 use super::{CallFuture, Data};
 use crate::cluster::backoff::Backoff;

@@ -1,173 +1,210 @@
-//! The keeper: a second process of this program, between `quorate lock` and its command.
-//!
-//! ```text
-//! quorate lock ── keeper ── command ── its children
-//! ```
+//! The keeper: a second process of this program, which ends the command by its own timer.
 //!
 //! The command stays in the process group of `quorate`, so the terminal, pipelines and Ctrl-Z work as they do
-//! without a lock. That group may have other programs, too, so it cannot be used to end the command. Instead,
-//! the keeper adopts each process whose parent ends, and finds all its descendants in `/proc`. It outlives a
-//! `quorate` that is killed, and then kills them.
+//! without a lock. The keeper moves to a session of its own, so that no signal for that group stops or kills it. It
+//! can start a process in the group only before it moves. So that process first waits as the *starter*, and then
+//! becomes the command.
+//!
+//! The keeper prints nothing while the command runs, because standard error may block.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, PipeReader};
+use std::os::fd::AsRawFd;
 use std::os::unix::process::{CommandExt, parent_id};
-use std::process::{self, Command, ExitCode};
+use std::process::{self, Command, ExitCode, ExitStatus};
 use std::time::Duration;
-use std::{env, fs, io, mem, thread};
+use std::{env, panic, thread};
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, setsid, wait};
-use signal_hook::iterator::Signals;
+use async_io::{Async, Timer};
+use futures_lite::future;
+use quorate_client::internal::within;
+use rustix::process::{Pid, Signal, getppid, kill_process, kill_process_group, setsid};
+use signal_hook::consts::SIGALRM;
+use signal_hook::low_level::emulate_default_handler;
 
+use super::notices::{Deadlines, Notice, Signals, Stop, uptime};
+use super::processes::{adopt_orphans, exit_code, leads_group, reap, signal_descendants};
+use super::{GRACE_MAX, LOOK_PAUSE_MAX};
 use crate::cli::exit::{Exit, say};
-use crate::cli::signals::stop_signals;
 
-/// The program runs as the keeper if it is started under this name.
-const NAME: &str = "quorate-lock-keeper";
+// The names under which this program runs as the keeper and as the starter.
+const KEEPER: &str = "quorate-lock-keeper";
+const STARTER: &str = "quorate-lock-starter";
 
-/// Tells the keeper to send SIGTERM to all its descendants.
-pub(super) const TERMINATE_ALL: Signal = Signal::USR1;
+/// The keeper ends by this signal if it has ended the command for its lease. All exit codes are the command's.
+pub(super) const LEASE_OVER: i32 = SIGALRM;
 
-/// Tells the keeper to send SIGKILL to all its descendants.
-pub(super) const KILL_ALL: Signal = Signal::USR2;
+/// Signals this soon after the first are copies of it. `timeout`, systemd and a hang-up each cause two.
+const COPIES_TIME: Duration = Duration::from_secs(1);
 
-/// The longest time between SIGTERM and SIGKILL.
-pub(super) const GRACE_MAX: Duration = Duration::from_secs(5);
+/// Ctrl-C may end the command before the holder has passed it on. The holder looks for signals between any two
+/// leases, so the keeper waits for this many before it takes a command for undisturbed.
+const LEASES_TO_SPARE: u32 = 2;
 
-// The exit codes of shells.
+/// The exit code of shells for a missing program.
 const NOT_FOUND: u8 = 127;
-pub(super) const SIGNALLED: u8 = 128;
 
-/// Returns what starts a keeper for this command. The keeper's exit code is that of the command. The main
-/// thread must start it, because the kernel tells it when its parent *thread* ends.
-pub(super) fn command(command: &[OsString]) -> Command {
-    // This path still works if an upgrade has replaced the program while it waited for the lock.
-    let mut keeper = Command::new("/proc/self/exe");
-    keeper.arg0(NAME).arg(process::id().to_string()).args(command);
-    keeper
+/// Returns what starts a keeper for this command. The pipe must hold the first lease, and stay open.
+pub(super) fn command(pipe: &PipeReader, command: &[OsString]) -> Command {
+    // An inherited descriptor would need `unsafe`.
+    this_program(KEEPER, &format!("/proc/{}/fd/{}", process::id(), pipe.as_raw_fd()), command)
 }
 
-/// Runs the keeper, if this process was started as one.
+fn this_program(name: &str, parent: &str, command: &[OsString]) -> Command {
+    // This path still works if an upgrade has replaced the program while it waited for the lock.
+    let mut program = Command::new("/proc/self/exe");
+    program.arg0(name).arg(parent).args(command);
+    program
+}
+
+/// Runs the keeper or the starter, if this process was started as one.
 pub(in crate::cli) fn main() -> Option<ExitCode> {
     let arguments: Vec<_> = env::args_os().collect();
-    let [name, parent, program, arguments @ ..] = &arguments[..] else { return None };
-    (name == NAME).then(|| {
-        let code = keep(parent, Command::new(program).args(arguments)).unwrap_or_else(|error| {
-            say(format_args!("cannot run {program:?}: {error}"));
-            if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { Exit::CannotStart as u8 }
-        });
-        ExitCode::from(code)
-    })
+    let ([name, parent], command @ [program, ..]) = arguments.split_first_chunk()? else { return None };
+    let error = match name.to_str()? {
+        KEEPER => match smol::block_on(keep(parent, command)) {
+            Ok(code) => return Some(code.into()),
+            Err(error) => io::Error::other(format!("{KEEPER} has failed: {error}")),
+        },
+        STARTER => start(parent, Command::new(program).args(&command[1..])),
+        _ => return None,
+    };
+    say(format_args!("cannot run {program:?}: {error}"));
+    Some(if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { Exit::CannotStart as u8 }.into())
 }
 
-fn keep(parent: &OsString, command: &mut Command) -> io::Result<u8> {
-    let own = [Signal::CHILD, TERMINATE_ALL, KILL_ALL].map(Signal::as_raw);
-    let mut signals = Signals::new(stop_signals().map(|signal| signal as i32).chain(own))?;
-    adopt_orphans()?;
+/// Becomes the command once the keeper has left the process group, which it does within moments.
+fn start(keeper: &OsStr, command: &mut Command) -> io::Error {
+    // This ends at least the command itself if the holder and the keeper are killed at once.
     #[cfg(target_os = "linux")]
-    rustix::process::set_parent_process_death_signal(Some(KILL_ALL))?;
-    if *parent != *parent_id().to_string() {
-        return Err(io::Error::other("the holder of the lock has ended"));
+    let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
+    while *keeper == *parent_id().to_string() {
+        if getppid().is_some_and(leads_group) {
+            return command.exec();
+        }
+        thread::sleep(Duration::from_millis(1));
     }
-    let command = Pid::from_child(&command.spawn()?);
-    // Signals for the whole group now reach the command directly, and spare the keeper. This fails only for
-    // the leader of a group.
-    let _ = setsid();
+    io::Error::other(format!("{KEEPER} has ended"))
+}
 
-    let mut code = None;
-    let (mut has_forwarded, mut is_terminated, mut is_killed) = (false, false, false);
+async fn keep(pipe: &OsStr, command: &[OsString]) -> io::Result<u8> {
+    let (mut signals, pipe) = (Signals::catch()?, Async::new(File::open(pipe)?)?);
+    adopt_orphans()?;
+    let report = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        signal_descendants(Signal::KILL);
+        report(panic);
+    }));
+    let starter = this_program(STARTER, &process::id().to_string(), command).spawn()?;
+    let mut keeper = Keeper::new(Pid::from_child(&starter));
     loop {
-        let mut must_terminate = false;
-        for signal in signals.wait().filter_map(Signal::from_named_raw) {
-            match signal {
-                Signal::CHILD => {}
-                TERMINATE_ALL => must_terminate = true,
-                _ if signal == KILL_ALL || code.is_some() => is_killed = true,
-                _ => has_forwarded |= kill_process(command, signal).is_ok(),
+        signals.take().for_each(|stop| keeper.pass_on(stop));
+        let had_ended = keeper.status.is_some();
+        let has_children = reap(keeper.command, &mut keeper.status);
+        let has_holder = keeper.receive(pipe.get_ref(), had_ended);
+        if let Some(status) = keeper.status.filter(|_| !has_children || keeper.spares_daemons()) {
+            if keeper.is_lease_over {
+                emulate_default_handler(LEASE_OVER)?;
+            }
+            return Ok(exit_code(status));
+        }
+        let pause = keeper.enforce(uptime());
+        if !keeper.has_started && keeper.kill_at.is_none() {
+            setsid()?;
+            keeper.has_started = true;
+        }
+        let told = async { if has_holder { _ = pipe.readable().await } else { future::pending().await } };
+        within(Timer::after(pause), future::or(signals.arrived(), told)).await;
+    }
+}
+
+struct Keeper {
+    command: Pid,
+    /// Whether the starter may have become the command.
+    has_started: bool,
+    /// How the command has ended.
+    status: Option<ExitStatus>,
+    leases_since_end: u32,
+    lease: Deadlines,
+    is_lease_over: bool,
+    first_stop_at: Option<Duration>,
+    /// When all descendants get SIGKILL; none before they were told to end. It is never put off.
+    kill_at: Option<Duration>,
+}
+
+impl Keeper {
+    fn new(command: Pid) -> Self {
+        Self {
+            command,
+            has_started: false,
+            status: None,
+            leases_since_end: 0,
+            lease: Deadlines::default(),
+            is_lease_over: false,
+            first_stop_at: None,
+            kill_at: None,
+        }
+    }
+
+    /// Takes all notices from the pipe, and returns whether the holder still lives.
+    fn receive(&mut self, pipe: &File, are_after_end: bool) -> bool {
+        loop {
+            match Notice::receive(pipe) {
+                Ok(Notice::Stop(stop)) => self.pass_on(stop),
+                Ok(Notice::Lease(lease)) => {
+                    self.lease = lease;
+                    self.leases_since_end += u32::from(are_after_end);
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
+                Err(_) => {
+                    self.lease = Deadlines::default();
+                    return false;
+                }
             }
         }
-        let has_children = reap(command, &mut code);
-        if let Some(code) = code {
-            // A command that ends by itself may leave a daemon. But a shell that a signal ends leaves its
-            // current program running, and that must not go on without the lock.
-            must_terminate |= has_forwarded || code > SIGNALLED;
-            if !has_children || !(must_terminate || is_terminated || is_killed) {
-                return Ok(code);
-            }
+    }
+
+    fn pass_on(&mut self, stop: Stop) {
+        let (signal, now) = (Signal::from_named_raw(stop.signal).expect("stop signals have names"), uptime());
+        let is_repeated = now > *self.first_stop_at.get_or_insert(now) + COPIES_TIME;
+        match self.status {
+            Some(_) if is_repeated => self.kill_at = Some(now),
+            Some(_) => {}
+            None if !stop.is_ctrl_c || !self.has_started => _ = kill_process(self.command, signal),
+            None if leads_group(self.command) => _ = kill_process_group(self.command, signal),
+            // The terminal has reached it. Many programs take a second Ctrl-C as an order to skip their cleanup.
+            None => {}
         }
-        if is_killed {
+    }
+
+    /// Whether the processes that the command has left are daemons, and not workers of a job that was cut short.
+    fn has_succeeded_undisturbed(&self) -> bool {
+        self.status.is_some_and(|status| status.success()) && self.first_stop_at.or(self.kill_at).is_none()
+    }
+
+    fn spares_daemons(&self) -> bool {
+        self.has_succeeded_undisturbed() && self.leases_since_end >= LEASES_TO_SPARE
+    }
+
+    /// Sends the signals that are due, and returns the time until the next look.
+    fn enforce(&mut self, now: Duration) -> Duration {
+        self.is_lease_over |= now >= self.lease.terminate;
+        if !self.is_lease_over && (self.status.is_none() || self.has_succeeded_undisturbed()) {
+            return (self.lease.terminate - now).min(LOOK_PAUSE_MAX);
+        }
+        let latest = self.kill_at.unwrap_or(now + GRACE_MAX);
+        let kill_at = if self.is_lease_over { latest.min(self.lease.kill) } else { latest };
+        let were_told = self.kill_at.replace(kill_at).is_some();
+        if now >= kill_at {
             // A process may have started another just before it was killed, so each round looks again.
             signal_descendants(Signal::KILL);
-        } else if must_terminate && !mem::replace(&mut is_terminated, true) {
-            terminate_all();
+            return LOOK_PAUSE_MAX;
         }
-    }
-}
-
-/// Collects the children that have ended, and notes the exit code of the command if it is among them. Returns
-/// whether any child is left.
-fn reap(command: Pid, code: &mut Option<u8>) -> bool {
-    loop {
-        match wait(WaitOptions::NOHANG) {
-            Ok(Some((child, status))) if child == command && code.is_none() => {
-                let signalled = status.terminating_signal().map(|signal| i32::from(SIGNALLED) + signal);
-                *code = status.exit_status().or(signalled).map(|code| code as u8);
-            }
-            Ok(Some(_)) => {}
-            Ok(None) => return true,
-            Err(_) => return false,
+        if !were_told {
+            // A stopped process can clean up only if it runs.
+            [Signal::TERM, Signal::CONT].into_iter().for_each(signal_descendants);
         }
-    }
-}
-
-/// Asks all descendants to end, and has them killed if they do not.
-fn terminate_all() {
-    signal_descendants(Signal::TERM);
-    thread::spawn(|| {
-        thread::sleep(GRACE_MAX);
-        kill_process(getpid(), KILL_ALL)
-    });
-}
-
-/// Makes this process the parent of each descendant whose own parent ends, so that none gets out of sight.
-pub(super) fn adopt_orphans() -> io::Result<()> {
-    if !fs::read_link("/proc/self").is_ok_and(|own| *own.as_os_str() == *process::id().to_string()) {
-        return Err(io::Error::other("/proc does not show this process: mount it"));
-    }
-    #[cfg(target_os = "linux")]
-    rustix::process::set_child_subreaper(Some(getpid()))?;
-    Ok(())
-}
-
-/// Sends a signal to all descendants, parents first. It misses those that run as another user.
-pub(super) fn signal_descendants(signal: Signal) {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut others: Vec<_> =
-        entries.filter_map(|entry| with_parent(&fs::read(entry.path().join("stat")).ok()?)).collect();
-    let mut parents = vec![getpid()];
-    while let Some(next) = parents.pop() {
-        for (child, _) in others.extract_if(.., |(_, parent)| *parent == next) {
-            let _ = kill_process(child, signal);
-            parents.push(child);
-        }
-    }
-}
-
-/// Returns a process and its parent from `/proc/PID/stat`, which begins with `PID (NAME) STATE PARENT`. The
-/// name may have any bytes.
-fn with_parent(stat: &[u8]) -> Option<(Pid, Pid)> {
-    let stat = String::from_utf8_lossy(stat);
-    let pid = |text: &str| Pid::from_raw(text.parse::<u32>().ok()?.try_into().ok()?);
-    Some((pid(stat.split_once(' ')?.0)?, pid(stat.rsplit_once(") ")?.1.split(' ').nth(1)?)?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_name_of_a_process_does_not_hide_its_parent() {
-        let pid = |pid| Pid::from_raw(pid).unwrap();
-        assert_eq!(with_parent(b"12 (a) S 7 \xff) R 34 12 12 0"), Some((pid(12), pid(34))));
-        assert_eq!(with_parent(b"1 (init) S 0 1 1 0"), None);
+        kill_at.saturating_sub(uptime()).min(LOOK_PAUSE_MAX)
     }
 }
