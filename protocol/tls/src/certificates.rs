@@ -225,12 +225,16 @@ fn check_names(
         (Owner::Node(node), Some(whose)) => {
             format!("is the certificate of {whose}, and this is node {node}: {renewal}")
         }
-        (_, None) if names.is_empty() => {
-            format!("names no node and no client, as its subjectAltName lacks {needed}: {renewal}")
-        }
         (_, None) if Identity::find(&small, &domain.to_ascii_lowercase()).is_some() => format!(
             "names {}, and {AUTHORITY} \"{domain}\", but only a client's own name may have capitals: get \
              certificates with small letters",
+            quoted(&names)
+        ),
+        (_, None) if names.is_empty() => {
+            format!("names no node and no client, as its subjectAltName lacks {needed}: {renewal}")
+        }
+        (_, None) if small.iter().any(|name| format!(".{name}").ends_with(&format!(".{domain}"))) => format!(
+            "names {}, but no node and no client, as its subjectAltName needs {needed}: {renewal}",
             quoted(&names)
         ),
         (_, None) => format!(

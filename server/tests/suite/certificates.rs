@@ -139,6 +139,7 @@ fn a_refused_file_of_another_authority_is_told_its_own_fault_and_no_command_of_q
         ("orders", "capitals", "node", "get certificates with small letters"),
         ("orders", "middle capitals", "node", "get certificates with small letters"),
         ("orders", "host", "node", "with DNS:node-2.orders, DNS:orders in subjectAltName"),
+        ("orders", "cluster-only", "node", "no node and no client, as its subjectAltName needs DNS:node-2."),
         ("orders", "no-names", "node", "its subjectAltName lacks DNS:node-2.orders, DNS:orders"),
         ("orders", "critical", "node", "certificate.pem has a critical extension"),
         ("orders", "server-only", "node", "its extendedKeyUsage"),
