@@ -19,7 +19,7 @@ use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
 use crate::cluster::trace;
-use crate::model::error::Error;
+use crate::model::error::{Error, failure_at};
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
 use crate::model::settings::Settings;
@@ -309,6 +309,12 @@ impl Shared {
     /// Returns the error of a call that has run out of time. If a node has answered and only the leader is out
     /// of reach, the error says that, and not what the last try has happened to meet.
     pub(crate) fn explain(&self, error: Error) -> Error {
+        if let Error::Refused(Refusal::NotLeader { leader: Some(leader) }) = &error
+            && let Some(met) = lock(&self.servers).route.met_instead_of(leader)
+        {
+            let why = format!("it leads to node {met}, but each node needs an address of its own");
+            return Error::out_of_reach(met, leader.node, &failure_at(&leader.address, why));
+        }
         let explained = || {
             let servers = lock(&self.servers);
             let (at, answered) = (servers.route.leader_out_of_reach()?, servers.route.reached_node()?);
@@ -349,7 +355,14 @@ impl Shared {
         match refusal {
             Refusal::NotLeader { leader } => {
                 let elsewhere = self.note(link, |route, at| route.not_leader(at, leader.as_ref()));
-                if leader.is_some() && self.note(link, Route::turns_back_to) == Some(true) {
+                // Behind a load balancer, the next connection may lead to the leader.
+                let is_balanced = |route: &mut Route, at| {
+                    leader.as_ref().is_some_and(|leader| {
+                        route.turns_back_to(at)
+                            || *link.address == *leader.address && route.met_instead_of(leader).is_some()
+                    })
+                };
+                if self.note(link, is_balanced) == Some(true) {
                     link.connect_again();
                 }
                 elsewhere.unwrap_or(true)

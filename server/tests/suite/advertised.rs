@@ -6,15 +6,26 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{Cluster, PATIENCE, PROGRAM, Server, command, wait_for};
-use quorate_client::{Client, ErrorKind};
+use quorate_client::{Client, ErrorKind, Reason};
 
 /// Starts a cluster whose nodes advertise addresses at which no program listens. Node 1 leads.
 fn hidden_cluster() -> Cluster {
-    let mut cluster = Cluster::start(0);
+    advertising(Cluster::start(0), |cluster, node| {
+        format!("{}:749{node}", cluster.addresses.client(node).ip())
+    })
+}
+
+/// Starts a cluster whose nodes all advertise one balancer, which passes connections to these nodes.
+fn balanced_cluster(order: [u8; 3]) -> (Cluster, String) {
+    let cluster = Cluster::start(0);
+    let balancer = balancer(order.map(|node| cluster.addresses.client(node)));
+    (advertising(cluster, |_, _| balancer.clone()), balancer)
+}
+
+fn advertising(mut cluster: Cluster, address: impl Fn(&Cluster, u8) -> String) -> Cluster {
     for node in 1..=3 {
         let mut command = command(PROGRAM);
-        let advertised = format!("{}:749{node}", cluster.addresses.client(node).ip());
-        command.args(cluster.arguments(node)).args(["--advertise", &advertised]);
+        command.args(cluster.arguments(node)).args(["--advertise", &address(&cluster, node)]);
         let log = cluster.directory.path().join(format!("node-{node}.log"));
         cluster.servers.push(Server::start(command, &log));
     }
@@ -32,7 +43,7 @@ fn balancer(servers: [SocketAddr; 3]) -> String {
     };
     thread::spawn(move || {
         for (client, server) in listener.incoming().flatten().zip(servers.iter().cycle()) {
-            let Ok(server) = TcpStream::connect(server) else { return };
+            let Ok(server) = TcpStream::connect(server) else { continue };
             pass(&client, &server);
             pass(&server, &client);
         }
@@ -61,4 +72,25 @@ fn a_client_behind_a_load_balancer_connects_again_until_it_meets_the_leader() {
         let client = Client::builder().servers([balancer]).deadline(PATIENCE).connect().unwrap();
         smol::block_on(client.set("a", "1")).unwrap();
     }
+}
+
+#[test]
+fn a_client_meets_the_leader_although_all_nodes_advertise_one_balancer() {
+    let (cluster, balancer) = balanced_cluster([2, 3, 1]);
+    for named in [&balancer, &balancer, &cluster.addresses.client(2).to_string()] {
+        let client = Client::builder().servers([named]).deadline(PATIENCE).connect().unwrap();
+        smol::block_on(client.set("a", "1")).unwrap();
+    }
+}
+
+#[test]
+fn the_error_names_advertise_if_the_address_of_the_leader_always_leads_to_another_node() {
+    let (_cluster, balancer) = balanced_cluster([2, 2, 2]);
+    let client =
+        Client::builder().servers([balancer]).deadline(Duration::from_millis(500)).connect().unwrap();
+    let error = wait_for("the cause", || {
+        smol::block_on(client.set("a", "1")).err().filter(|error| error.reason() == Reason::LeaderOutOfReach)
+    });
+    assert!(["it leads to node 2", "--advertise"].iter().all(|it| error.to_string().contains(it)), "{error}");
+    assert_eq!(error.kind(), ErrorKind::Retryable);
 }

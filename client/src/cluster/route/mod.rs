@@ -46,6 +46,8 @@ const FAILURES_TO_MOVE: u32 = 2;
 struct Server {
     address: Arc<str>,
     node: Option<NodeId>,
+    /// The node that has accepted the last connection. Unlike `node`, no report of another server changes it.
+    answered: Option<NodeId>,
     /// The address that the cluster reports for this server. It comes from the server's own handshake, or
     /// before that from another server. None if no server has reported it.
     reported: Option<String>,
@@ -93,6 +95,7 @@ impl Server {
         Self {
             address,
             node,
+            answered: None,
             is_named: reported.is_none(),
             reported,
             was_reached: false,
@@ -115,7 +118,7 @@ impl Server {
     }
 
     fn has_introduced_itself_as(&self, node: &NodeAddress) -> bool {
-        self.was_reached && self.node == Some(node.node) && self.reported.as_ref() == Some(&node.address)
+        self.answered == Some(node.node) && self.reported.as_ref() == Some(&node.address)
     }
 
     /// Whether the server can be asked where the leader is.
@@ -304,7 +307,7 @@ impl Route {
         // have the same node number now, so do not identify a removed node by its number.
         let is_member = own.is_some() || welcome.nodes.is_empty();
         let server = &mut self.servers[at];
-        server.was_reached = true;
+        (server.was_reached, server.answered) = (true, Some(welcome.node));
         server.node = is_member.then_some(welcome.node);
         server.reported = own.map(|own| own.address.clone());
         (server.lost, server.refusal, server.failures) = (None, None, 0);
@@ -359,6 +362,12 @@ impl Route {
         let is_reached = |server: &Server| server.node == leader.node && server.was_reached;
         let is_out = !leader.is_named && !leader.was_reached && leader.lost.is_some();
         (is_out && !self.servers.iter().any(|other| is_reached(other) && other.lost.is_none())).then_some(at)
+    }
+
+    /// Returns the other node to which the address of `leader` has led, as that of a load balancer may.
+    pub(crate) fn met_instead_of(&self, leader: &NodeAddress) -> Option<NodeId> {
+        let server = self.servers.iter().find(|server| *server.address == *leader.address)?;
+        server.answered.filter(|node| *node != leader.node)
     }
 
     /// Returns the node at a position in the list, if it is known.
