@@ -138,3 +138,48 @@ fn at_the_memory_limit_writes_are_refused_and_a_lock_can_still_be_released() {
         raw.ask(&format!(r#"SETRANGE a 999 x ; GET lock ; EVAL "{release}" 1 lock ; EXISTS a lock"#));
     assert_eq!(kinds(&replies), ["-OOM", "$me", ":1", ":0"]);
 }
+
+/// One read cannot hold these values, and a transaction cannot be split. So it would fail if it fetched them.
+#[test]
+fn commands_that_need_no_value_fetch_none_and_leave_it_whole() {
+    let (_cluster, face) = small(&[]);
+    let (mut raw, keys, value) = (face.connect(), ["a", "b", "c", "d"], "v".repeat(900_000));
+    keys.iter().for_each(|key| assert_eq!(raw.call(&["HSET", key, "f", &value]), ":1"));
+    assert_eq!(raw.ask("SET small 1 ; WATCH a b c d"), "+OK ; +OK");
+    let mut transaction = |commands: &str, replies: &str| {
+        let said = raw.ask(&format!("MULTI ; {commands} ; EXEC"));
+        assert!(said.ends_with(&format!("*[{replies}]")), "{commands}: {said}");
+    };
+    for (command, reply) in [
+        ("EXISTS _", ":1"),
+        ("TYPE _", "+hash"),
+        ("TTL _", ":-1"),
+        ("PERSIST _", ":0"),
+        ("EXPIRE _ 9000 XX", ":0"),
+        ("SETNX _ v", ":0"),
+        ("SET _ v NX", "$-1"),
+        ("EXISTS _ ; GET small", ":1 $1"),
+    ] {
+        transaction(&keys.map(|key| command.replace('_', key)).join(" ; "), &[reply; 4].join(" "));
+    }
+    transaction("EXPIREAT a 4000000000 ; EXPIRE b 9000 ; EXISTS c d ; RENAME b e", ":1 :1 :2 +OK");
+    transaction("EXPIRETIME a ; HSTRLEN a f ; HSTRLEN e f", ":4000000000 :900000 :900000");
+    transaction(r#"TTL c ; EVAL "return redis.call('HSTRLEN', 'c', 'f')" 0"#, ":-1 :900000");
+    transaction("DEL a c ; UNLINK d e", ":2 :2");
+}
+
+#[test]
+fn keys_with_and_without_their_values_are_read_at_one_moment() {
+    let (_cluster, face) = small(&[]);
+    let (mut writer, mut reader) = (face.connect(), face.connect());
+    let writing = thread::spawn(move || {
+        for (command, reply) in [("MSET a 1 b 1", "+OK"), ("DEL a b", ":2")].repeat(200) {
+            assert_eq!(writer.ask(command), reply);
+        }
+    });
+    while !writing.is_finished() {
+        let seen = reader.ask("MULTI ; GET a ; EXISTS b ; EXEC");
+        assert!(seen.ends_with("*[$1 :1]") || seen.ends_with("*[$-1 :0]"), "{seen}");
+    }
+    writing.join().unwrap();
+}

@@ -27,6 +27,7 @@ pub(super) struct Snapshot {
 pub(super) struct Stored {
     pub(super) revision: Index,
     pub(super) kind: ValueKind,
+    /// May be left empty if no command of the group needs it.
     pub(super) value: Bytes,
     pub(super) expiry: Expiry,
 }

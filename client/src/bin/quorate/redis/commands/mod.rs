@@ -177,6 +177,17 @@ impl Command {
         }
     }
 
+    /// Whether the command may need more of its keys than their existence, type and expiry.
+    pub(super) fn reads_values(&self) -> bool {
+        match self.name() {
+            "del" | "unlink" | "exists" | "touch" | "type" | "setnx" | "msetnx" => false,
+            "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => false,
+            "ttl" | "pttl" | "expiretime" | "pexpiretime" => false,
+            "set" => self[3..].iter().any(|word| is(word, "get")),
+            _ => self.reads(),
+        }
+    }
+
     pub(super) fn may_write(&self) -> bool {
         match self.spec.action {
             Action::Changes(_) | Action::Overwrites(_) => true,

@@ -6,7 +6,7 @@ use futures_lite::future::yield_now;
 use indexmap::IndexSet;
 use quorate_client::{Client, Error, ErrorKind, Receipt, internal};
 
-use super::unit::{OverLimit, Runner, in_one_slot};
+use super::unit::{OverLimit, Runner, in_one_slot, with_values};
 use super::user::User;
 use super::{Job, UNITS_MAX, Unit, direct, snapshot};
 use crate::redis::commands::Keys;
@@ -115,7 +115,15 @@ async fn attempt(user: &User, units: &[&Unit], deadline: Instant) -> Result<Answ
     let (mut needs_read, mut units) = (!keys.is_empty(), units);
     loop {
         let snapshot = match needs_read {
-            true => snapshot::read(user, &client_until(user, deadline), &keys, may_split).await?,
+            true => {
+                let client = client_until(user, deadline);
+                match with_values(units, &keys) {
+                    None => snapshot::read(user, &client, &keys, true, may_split).await?,
+                    Some(valued) => {
+                        Box::pin(snapshot::read_sparingly(user, &client, &keys, &valued, may_split)).await?
+                    }
+                }
+            }
             false => Some(Snapshot::default()),
         };
         let snapshot = snapshot.ok_or(Setback::OverLimit(0, REPLY_TOO_LARGE))?;

@@ -2,6 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures_lite::future::try_zip;
 use indexmap::IndexSet;
 use quorate_client::{Client, Data, Entry, Error, ErrorKind, Index, internal};
 use quorate_protocol::extension::{Expiry, Timestamp};
@@ -17,6 +18,7 @@ pub(super) async fn read(
     user: &User,
     client: &Client,
     keys: &IndexSet<Bytes>,
+    values: bool,
     may_split: bool,
 ) -> Result<Option<Snapshot>, Error> {
     let wanted: Vec<Data<'_>> = keys.iter().map(Data::from).collect();
@@ -24,7 +26,7 @@ pub(super) async fn read(
     let mut held = user.common.counts.hold();
     let now = loop {
         piece = piece.min(wanted.len() - found.len());
-        match internal::records(client, &wanted[found.len()..][..piece], true).await {
+        match internal::records(client, &wanted[found.len()..][..piece], values).await {
             Err(error) if error.kind() == ErrorKind::Refused && may_split && piece > 1 => piece /= 2,
             Err(error) => return Err(error),
             Ok(records) => {
@@ -50,6 +52,31 @@ pub(super) async fn read(
     };
     let keys = keys.iter().cloned().zip(found.into_iter().map(|entry| entry.map(stored))).collect();
     Ok(Some(Snapshot { now: Some(timestamp(now)), keys }))
+}
+
+/// Like [`read`], but only the keys in `valued` need their values, as the others may be large.
+///
+/// A read has all values or none, so this makes two at once. The one without values says what the keys are, and the
+/// other only adds the values of those revisions. If a write comes between them, a third read takes everything.
+pub(super) async fn read_sparingly(
+    user: &User,
+    client: &Client,
+    keys: &IndexSet<Bytes>,
+    valued: &IndexSet<Bytes>,
+    may_split: bool,
+) -> Result<Option<Snapshot>, Error> {
+    let bare = read(user, client, keys, false, may_split);
+    if valued.is_empty() {
+        return bare.await;
+    }
+    let revision = |stored: &Option<Stored>| stored.as_ref().map(|its| its.revision);
+    if let (Some(mut all), Some(some)) = try_zip(bare, read(user, client, valued, true, may_split)).await?
+        && some.keys.iter().all(|(key, stored)| revision(stored) == revision(&all.keys[key]))
+    {
+        all.keys.extend(some.keys);
+        return Ok(Some(all));
+    }
+    read(user, client, keys, true, may_split).await
 }
 
 /// Reads the revision of each key, without its value.

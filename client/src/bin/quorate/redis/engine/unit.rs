@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 use quorate_client::Index;
 use quorate_protocol::limits::{REQUEST_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::shard::{Slot, slot_of};
@@ -68,6 +68,19 @@ impl Unit {
             }
         }
     }
+}
+
+/// Those of `keys` whose values the units may need; none if that is all of them.
+pub(super) fn with_values(units: &[&Unit], keys: &IndexSet<Bytes>) -> Option<IndexSet<Bytes>> {
+    let commands = || units.iter().flat_map(|unit| unit.commands());
+    let is_plain = |unit: &&Unit| matches!(unit, Unit::Command(it) if it.reads_values() || !it.reads());
+    // A script may read a key that only another command names.
+    if units.iter().all(is_plain) || commands().any(|command| matches!(command.spec.action, Action::Script)) {
+        return None;
+    }
+    let named = commands().filter(|command| command.reads_values()).flat_map(Command::keys);
+    let needed: IndexSet<_> = named.filter(|key| keys.contains(*key)).cloned().collect();
+    (needed.len() < keys.len()).then_some(needed)
 }
 
 /// How many of the first units stay within one slot. The first always counts.
