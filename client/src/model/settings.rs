@@ -84,6 +84,9 @@ pub enum WhenFull {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Consistency {
     /// The read sees every write that was committed before the read began. The leader answers.
+    ///
+    /// If it meets an expired key, the leader first removes that. With a full disk or fewer than n replicas, the read
+    /// is then refused as a write would be. The other levels still work, and may show the key.
     #[default]
     Linearizable,
     /// The read sees what this client has written or read before, and never goes backwards, also across

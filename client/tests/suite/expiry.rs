@@ -2,9 +2,12 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::commands::{error, quorate};
+use crate::fake::always;
 use crate::programs::{cluster_and_client, text_of, wait_for};
 use quorate_client::blocking::{Wait, iter};
 use quorate_client::{Acks, Client, Error, ErrorKind, InvalidRequest, Ttl, ValueKind, WriteResult, limits};
+use quorate_protocol::response::{Obstacle, Refusal};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -109,4 +112,18 @@ fn several_keys_are_read_in_the_order_in_which_they_are_named() {
     assert_eq!(client.get_many(["a", ""]).wait(), Err(InvalidRequest::EmptyKey.into()));
     let error = client.get_many(["a"; limits::BATCH_MUTATIONS_MAX + 1]).wait().unwrap_err();
     assert_eq!(error.to_string(), "a read of 4097 keys is over the limit of 4096: split it");
+}
+
+#[test]
+fn a_read_that_is_refused_like_a_write_names_the_expired_key_and_the_way_out() {
+    let no_quorum = Refusal::NoQuorum { have: 2, need: 3 };
+    for (refusal, code) in [(Obstacle::DiskFull.into(), 1), (Obstacle::DiskStalled.into(), 4), (no_quorum, 4)]
+    {
+        let (server, _calls) = always(refusal.clone());
+        for command in ["get", "scan", "export", "ttl", "delete"] {
+            let said = error(&quorate(&server, &[command, "k"]).code(code));
+            assert!(said.starts_with(&format!("quorate: {refusal}")), "{said}");
+            assert_eq!(said.contains("expired key") && said.contains("--read local"), command != "delete");
+        }
+    }
 }

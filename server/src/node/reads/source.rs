@@ -42,6 +42,9 @@ impl Condition {
     /// If a linearizable read that is ready meets due keys, has them removed, and returns its next condition.
     /// Their values would be wrong. And if the read only hid them, a leader with a slower clock could show them
     /// again (R32).
+    ///
+    /// Only here does a read get the refusal of a write, so clients can name the cause. A refusal with a text of its
+    /// own would change how released clients retry.
     #[inline]
     pub(super) fn remove_due(
         self,
@@ -129,7 +132,8 @@ impl Source<'_> {
                 "too few replicas have confirmed in time that it still leads: try again".into(),
             ),
             Condition::Removed(..) if replica.is_leader() => Refusal::NotReady(
-                "a key has expired, and too few replicas have stored that in time: try again".into(),
+                "a key has expired, and too few replicas have stored that in time: try again, or make a local read \
+                 (--read local), which may show expired keys".into(),
             ),
             _ => self.turn.not_leader(),
         }

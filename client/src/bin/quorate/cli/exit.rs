@@ -118,6 +118,18 @@ impl From<io::Error> for Failure {
     }
 }
 
+/// Converts the error of a read. It is refused like a write only if it has to remove an expired key (R32).
+pub(super) fn read_failure(error: Error) -> Failure {
+    if !matches!(error, Error::Refused(Refusal::Blocked(_) | Refusal::NoQuorum { .. })) {
+        return error.into();
+    }
+    let message = format!(
+        "{error}; the read has met an expired key, which only a write can remove; meanwhile, `get`, `scan` and \
+         `export` work with --read local, which may show expired keys"
+    );
+    Failure::new(exit_of(&error), message)
+}
+
 pub(super) fn absent() -> Failure {
     Failure::new(Exit::Absent, "the key is absent")
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_client::{Acks, Client, Error, Refusal, Ttl};
 
 use super::arguments::{Acknowledged, Format, TimeToLive};
-use super::exit::{Exit, Failure, absent, exit_of, printed};
+use super::exit::{Exit, Failure, absent, exit_of, printed, read_failure};
 use super::output::{self, Kind};
 use super::signals::unless_interrupted;
 use super::write;
@@ -23,7 +23,7 @@ pub(super) async fn ttl(
         Some(TimeToLive(Some(ttl))) => client.expire(key, ttl),
         Some(TimeToLive(None)) => client.persist(key),
         None => {
-            let ttl = client.ttl(key).await?;
+            let ttl = client.ttl(key).await.map_err(read_failure)?;
             output::ttl(out, format, key, ttl, client.session_token())?;
             return if ttl == Ttl::Absent { Err(absent()) } else { Ok(()) };
         }

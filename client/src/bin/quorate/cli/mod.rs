@@ -41,7 +41,7 @@ use quorate_command_line::reference::Reference;
 use quorate_tls::{Owner, Tls};
 
 use self::arguments::{Arguments, Command, ESCAPES_HINT, Format, Freshness, ReadConsistency};
-use self::exit::{Exit, Failure, PROGRAM, absent, exit_of, printed, say};
+use self::exit::{Exit, Failure, PROGRAM, absent, exit_of, printed, read_failure, say};
 use self::output::Kind;
 use self::shards::choice;
 use self::signals::unless_interrupted;
@@ -337,7 +337,7 @@ async fn get(
     end: &str,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let lookup = client.get(key).await?;
+    let lookup = client.get(key).await.map_err(read_failure)?;
     output::lookup(out, format, key, &lookup, end)?;
     match lookup.value {
         Some(_) => Ok(()),
@@ -360,7 +360,7 @@ async fn scan<W: Write>(
     while left > 0
         && let Some(page) = scan.next_page().await
     {
-        let page = page?;
+        let page = page.map_err(read_failure)?;
         for item in page.entries.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
             show(out, item, page.token)?;
             left -= 1;

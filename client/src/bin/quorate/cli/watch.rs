@@ -18,7 +18,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 
 use super::arguments::{Format, WatchArguments};
-use super::exit::{Exit, Failure, say};
+use super::exit::{Exit, Failure, read_failure, say};
 use super::output;
 use super::signals::StopSignals;
 
@@ -95,7 +95,7 @@ fn failure(error: Error, token: Option<WatchPosition>) -> Failure {
         error,
         Error::Refused(Refusal::HistoryLost { .. } | Refusal::TokenLost | Refusal::Behind { .. })
     );
-    let mut failure = Failure::from(error);
+    let mut failure = read_failure(error);
     if let Some(token) = token
         && !is_useless
     {
