@@ -111,10 +111,10 @@ fn each_help_fits_a_terminal_of_80_columns() {
 #[test]
 fn each_command_is_documented_and_was_tried_without_its_right() {
     let commands = commands(&[]);
-    let page = include_str!("../../../docs/using/command-line.md");
+    let page = include_str!("../../../docs/command-line.md");
     for command in &commands {
         let first = command.split(' ').next().unwrap();
-        assert!(page.contains(&format!("`{first}")), "docs/using/command-line.md lacks `{first}`");
+        assert!(page.contains(&format!("`{first}")), "docs/command-line.md lacks `{first}`");
     }
     let tried = REFUSED.iter().map(|(_, line, _)| {
         let begins = |command: &&String| format!("{line} ").starts_with(&format!("{command} "));

@@ -89,6 +89,9 @@ pub(super) struct Arguments {
 
     /// Read the keys, prefixes and values among the arguments with the escapes that `scan` prints, as in
     /// 'stock@\x02tea\x00'
+    ///
+    /// It also takes `\0`, `\"`, `\'` and `\u{N}`, and no other backslash. Standard input and the command of `lock`
+    /// stay as they are. For the value `-`, write `\x2d`.
     #[arg(long, global = true, help_heading = EVERYWHERE)]
     escaped: bool,
 
@@ -114,6 +117,8 @@ pub(super) enum Format {
 #[derive(Subcommand, Debug)]
 pub(super) enum Command {
     /// Give a key a value, and print how safe the write is
+    ///
+    /// If a condition does not hold, JSON has `"applied":false`, and the `revision` that was found.
     Set {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -155,7 +160,7 @@ pub(super) enum Command {
         #[arg(required_unless_present = "prefix")]
         key: Option<OsString>,
         /// Remove all keys that begin with PREFIX, and print how many. It must not be empty. The keys are
-        /// removed in batches, not all at once
+        /// removed in batches, not all at once. JSON has the number in `deleted`
         #[arg(long, conflicts_with_all = ["key", "acks", "Conditions"])]
         prefix: Option<OsString>,
         #[command(flatten)]
@@ -165,7 +170,8 @@ pub(super) enum Command {
     },
     /// Print how long a key has left, or change that; exit code 3 if the key is absent
     ///
-    /// The time is printed like 1h29m58s, or as `none` if the key does not expire. JSON has it in `ttl_ms`.
+    /// The time is printed like 1h29m58s, or as `none` if the key does not expire. JSON has `key`, `exists`
+    /// and `ttl_ms`, which is null without an expiry.
     Ttl {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -176,7 +182,7 @@ pub(super) enum Command {
     /// Add to the whole number in a key, exactly once, and print the sum
     ///
     /// An absent key counts as 0. The exit code is 1, and nothing changes, if the value is no whole number or
-    /// the sum does not fit into 64 bits.
+    /// the sum does not fit into 64 bits. JSON has `key`, and the sum in `number`.
     Increment {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -223,7 +229,8 @@ pub(super) enum Command {
     /// Print every change of the keys that begin with PREFIX, in order, as it is committed, until Ctrl-C
     ///
     /// A text line has these columns, separated by tabs: `set` or `delete`, the index in the log, the key,
-    /// and for `set` the value. A key that has expired is a `delete` with `expired` after the key.
+    /// and for `set` the value. A key that has expired is a `delete` with `expired` after the key, or
+    /// with `"expired":true` in JSON.
     ///
     /// A JSON line also has a `token`: another watch with `--after TOKEN` continues
     /// after that line. A write that changes nothing is not printed. When the watch ends, it says on standard
@@ -231,14 +238,20 @@ pub(super) enum Command {
     /// fails, the watch continues at another one without a gap. If it reaches no node for as long as
     /// `--timeout`, it ends with exit code 4. Nodes keep a limited history: if it no longer reaches back to
     /// `--after`, the exit code is 1.
+    ///
+    /// If its output is not read, a signal ends the watch after 2 s, and it does not say how to continue.
     Watch(WatchArguments),
     /// Wait for a lock, run a command while holding it, and pass on the command's exit code
     ///
     /// The command finds the lock's fencing token in QUORATE_FENCING_TOKEN. Each holder gets a higher number
-    /// than those before it. Standard input and output belong to the command, and SIGINT, SIGTERM and SIGHUP
-    /// are passed on to it. With `--format json`, one object with the token is printed before it starts.
+    /// than those before it. Standard input and output belong to the command. With `--format json`, one object
+    /// with `key`, `fencing_token` and `token` is printed before it starts.
     ///
-    /// If the lock may be lost, the command and its children get SIGTERM, and SIGKILL before the lock
+    /// SIGINT, SIGTERM and SIGHUP are passed on to the command; Ctrl-C reaches it only once. If it ends after
+    /// a signal, or fails, its remaining processes get SIGTERM, and SIGKILL 5 s later. A further signal, more
+    /// than a second after the first, kills them at once. The lock is released when none is left.
+    ///
+    /// If the lock may be lost, also after Ctrl-Z, all these processes get SIGTERM, and SIGKILL before the lock
     /// expires. The exit code is then 7. It is 4 if the lock was not free in time, 126 or 127 if the command
     /// cannot be started, and 128 + N if signal N has ended it.
     Lock(LockArguments),
@@ -247,7 +260,8 @@ pub(super) enum Command {
     /// This is not a snapshot: each page of 1000 keys is read separately. Of two changes made during the
     /// export, the lines may contain only the later one.
     ///
-    /// The line of a key that expires has its deadline, as `expires_at_ms` in milliseconds since 1970.
+    /// The line of a key that expires has its deadline, as `expires_at_ms` in milliseconds since 1970. JSON
+    /// has that field and `kind` also in `scan` and `watch`.
     Export {
         /// Leave PREFIX out for all keys; write `--` before one that begins with a dash
         #[arg(default_value = "")]
@@ -263,13 +277,16 @@ pub(super) enum Command {
     /// later one wins. If the outcome of a batch is unknown, it is sent again until `--timeout`, and never
     /// written twice. Keys keep their deadlines, and a line whose deadline has passed is skipped.
     ///
-    /// The text is UTF-8 or UTF-16, with or without a byte-order mark, with the line ends of any system.
+    /// The text is UTF-8 or UTF-16, with the line ends of any system. UTF-16 needs a byte-order mark, unless it
+    /// begins with two ASCII characters.
     /// Empty lines are ignored. Tabs, line ends and other control characters within a key or value must be
     /// escaped, as `export` does.
     ///
     /// The import ends at the first line that it cannot read or write, after it has written all lines before
     /// that one. Ctrl-C, SIGTERM or SIGHUP ends it once the lines already sent are written; a second signal
     /// ends it at once. The import prints how many lines were written, and with which line to continue.
+    ///
+    /// JSON has `written`, `skipped` and `token`, and `expired` if any of the skipped lines were.
     #[command(
         override_usage = "quorate import [OPTIONS] < FILE\n       quorate import [OPTIONS] --from-redis HOST:PORT"
     )]
@@ -297,6 +314,8 @@ pub(super) enum Command {
     ///
     /// Writes are refused until the new leader is elected, usually for less than 100 ms. The exit code is 1
     /// if this cluster cannot transfer leadership, and 4 if no other node has become leader.
+    ///
+    /// JSON has `term` and `leader`, which is null if no node could name it.
     HandOver {
         /// The number of the new leader [default: the follower with the most complete log]
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
@@ -306,6 +325,12 @@ pub(super) enum Command {
     ///
     /// A change waits until it is complete, and prints its steps on standard error. If it was interrupted or
     /// has failed, run it again: it continues. With `--format json`, one object is printed at the end.
+    ///
+    /// JSON has `replicas`, `quorum` and `election_quorum`; `down_max`, how many voters may be down while writes go
+    /// on; `index`, the log entry that set the members, or 0; `settled`, whether the change is complete; and
+    /// `members`, each with `node`, `role` (voter, learner) and `address`. The list also has `state` (leads, up,
+    /// behind, not-admitted, not-reached) and `entries_behind`, which are null without a leader or a needed access
+    /// token.
     Members(MembersArguments),
     /// Set how many voting members must store a write durably before it is acknowledged
     Quorum {
@@ -317,12 +342,24 @@ pub(super) enum Command {
     ///
     /// In a cluster with users, a client needs a token, and may only do what its user is allowed to do.
     /// Without users, every client may do everything.
+    ///
+    /// In JSON, each user has `user`, the number of valid `tokens`, and `rights`, each with `right` (read, write,
+    /// administer) and, for the first two, `prefix` or `prefix_hex`. `add` and `new-token` print `user` and
+    /// `token`, which is null with --no-token.
     Users(UsersArguments),
     /// Print the shards of the cluster, or add, balance and remove them while it runs
     ///
     /// Each key belongs to one of 16384 slots, and each slot to one shard, which has nodes of its own. A change
     /// waits until it is complete, at least 15 s for each step, and prints its progress on standard error. You
     /// can interrupt or kill it at any time: all keys stay served, and it goes on when you run it again.
+    ///
+    /// JSON has the open `moves`, the `unowned` ranges, and `shards`, each with `shard`, `slots`, `ranges`, `keys`,
+    /// `memory_bytes`, `nodes_up`, `servers`, `leaving`, `sweeping` and `health` (well, has problems, takes no
+    /// writes, not reached, refuses, restored, replaced, not added). What is unknown is null. A move has `from`,
+    /// `to`, the number of `slots`, and their `ranges`.
+    ///
+    /// `rebalance`, `move` and `remove` print `moves`; `add` prints `shard`; `slot` prints `slot` and `shard`; and
+    /// `repair` prints `resumed`, `emptied` and `users_copied_to`.
     #[command(after_help = shards::EXAMPLES)]
     Shards {
         #[command(subcommand)]
@@ -333,6 +370,11 @@ pub(super) enum Command {
     /// Each region is a cluster that takes writes to the shared keys, also while it is cut off. Of two writes to a
     /// key, the later one wins. The lag is the time since a region last had all changes of another; a second is
     /// normal. The clock is that of the region's leader, compared with this machine's.
+    ///
+    /// A region that does not answer leaves the exit code at 0. JSON has `prefix`, `keep_tombstones_ms`,
+    /// `problems`, and `regions`, each with `region`, `servers`, `state`, `clock_ahead_ms`, `tombstones`,
+    /// `conflicts`, and in `lag_ms` a number for each other region. What is unknown is null. `add` prints `added`,
+    /// and `remove` prints `removed`.
     #[command(after_help = regions::EXAMPLES)]
     Regions {
         #[command(subcommand)]
@@ -384,7 +426,7 @@ pub(super) struct WatchArguments {
     #[arg(long, value_name = "TOKEN", value_parser = |text: &str| text.parse::<WatchPosition>().or(Err(InvalidToken)))]
     pub(super) after: Option<WatchPosition>,
     /// First print each key that is there as a `set`, and then a line `current`. No change is missed in
-    /// between
+    /// between. If the nodes lose the history that it needs, it prints what differs, and `current` again
     #[arg(long, conflicts_with = "after")]
     pub(super) with_current: bool,
     /// End after N changes; the keys of --with-current count, too

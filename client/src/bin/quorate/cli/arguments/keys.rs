@@ -42,7 +42,7 @@ impl Conditions {
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct LockArguments {
-    /// The key that stands for the lock. It exists while the lock is held
+    /// The key that stands for the lock. It exists while the lock is held, and names the holder's process and host
     pub(in crate::cli) name: OsString,
     /// The program and its arguments. For a line of the shell, write sh -c 'LINE'
     #[arg(last = true, required = true)]

@@ -26,6 +26,8 @@ Examples:
 pub(in crate::cli) struct RegionOptions {
     /// For `get`, `set` and `delete` of a shared key: write to W and read from R of the regions, so that none of
     /// them is needed. Give --servers an address of each
+    ///
+    /// JSON has `copies` and `superseded` for a write, and `key` and `value` for a read.
     #[arg(long, value_name = "W,R", value_parser = quorums, global = true, help_heading = HEADING)]
     pub(in crate::cli) leaderless: Option<(usize, usize)>,
     /// For --leaderless. With 2, each key is linearizable. With 1, clocks order the writes, and a later one can
@@ -67,6 +69,10 @@ pub(in crate::cli) enum RegionsCommand {
     ///
     /// Each region keeps its latest 1000 conflicts, with 4 KiB of each lost value. The table shows only how a value
     /// begins; --raw and `--format json` print all that is kept.
+    ///
+    /// If a region fails, the command prints the rest, and fails, too. JSON has `found_at_ms`, `key`, `won`,
+    /// `lost`, `value` and its full size in `value_bytes`. `won` and `lost` name regions, and are null for a
+    /// leaderless client or a removed region. `value` is null for a delete.
     Conflicts {
         /// Print only the conflicts of this key
         key: Option<OsString>,
