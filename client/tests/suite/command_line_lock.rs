@@ -286,9 +286,11 @@ fn after_ctrl_z_a_job_in_its_own_group_has_ended_before_the_next_holder_begins()
 #[test]
 fn the_command_reads_from_the_terminal_also_after_a_short_ctrl_z() {
     let (_cluster, servers) = cluster();
-    let command = r#"sh -c 'sh -c "$JOB" & read a </dev/tty; exit $a'"#;
-    let (mut terminal, _) = Terminal::lock(&servers, "1h", command);
+    let command = r#"sh -c 'echo "job"=$$; read a </dev/tty; exit $a'"#;
+    let (mut terminal, job) = Terminal::lock(&servers, "1h", command);
     terminal.press(CTRL_Z, "code=");
+    // Until it has stopped, its read may take the keys that are meant for the shell.
+    wait_for("it stops", || std::fs::read_to_string(format!("/proc/{job}/stat")).unwrap().find(") T "));
     terminal.press("fg\n", "lock l");
     assert_eq!(terminal.press("42\n", "code="), "42");
 }
