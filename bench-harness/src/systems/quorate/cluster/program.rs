@@ -50,6 +50,13 @@ impl Program {
         Self { is_harness: true, ..Self::server(path) }
     }
 
+    /// Starts a [server](Self::server) through the executable of the harness, so that the kernel kills the nodes
+    /// when the calling process ends.
+    #[must_use]
+    pub fn with_launcher(self, harness: impl Into<PathBuf>) -> Self {
+        Self { launcher: Some(harness.into()), ..self }
+    }
+
     /// Adds server options that every node gets.
     #[must_use]
     pub fn with_options(mut self, options: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
@@ -90,7 +97,7 @@ impl Program {
         asked.wait_until(Instant::now() + VERSION_TIME_MAX);
         match last_lines(&output.path().to_owned(), 1).concat().split(' ').next() {
             Some("bench-harness") => Ok(Self::harness(path)),
-            Some("quorate-server") => Ok(Self { launcher: Some(launcher::harness()?), ..Self::server(path) }),
+            Some("quorate-server") => Ok(Self::server(path).with_launcher(launcher::harness()?)),
             _ => bail!("this is no build of Quorate: {advice}"),
         }
     }
