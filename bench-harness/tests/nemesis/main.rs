@@ -7,6 +7,7 @@
 //! - At the end, all nodes must hold the same data.
 //!
 //! `shards/` has a cluster of several shards, whose slots move. `regions/` has clusters that share keys.
+//! `endurance/` has a nearly full cluster in everyday use, and checks its resources, too.
 //!
 //! By default each cluster gets about one round of faults. These commands run a million calls, or a longer
 //! time with another seed, or with 64 clients that make one call at a time:
@@ -28,6 +29,7 @@ mod checker;
 mod checker_tests;
 mod clients;
 mod counters;
+mod endurance;
 mod failovers;
 mod faults;
 mod gray;

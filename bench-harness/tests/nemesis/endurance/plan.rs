@@ -1,0 +1,109 @@
+//! Which runs are made, and the settings that follow from the size of a run.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::MIB;
+use super::programs::Programs;
+use crate::support::{DEADLINE, sample_or_all, setting};
+
+/// Ten times the default, so that a busy machine causes no election. A killed leader is replaced without it.
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
+
+const SAMPLE: Plan = Plan { seed: 1, time: Duration::ZERO, memory_mib: 16 };
+
+/// With much less memory, the fixed allowance would hide a store that takes twice its size.
+const MINUTE: Plan = Plan { seed: 1, time: Duration::from_secs(60), memory_mib: 192 };
+
+const LONG: Plan = Plan { seed: 21, time: Duration::from_secs(1800), ..MINUTE };
+
+/// One run.
+#[derive(Clone, Copy)]
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    /// The time in which events begin. Zero: each kind happens once, however long that takes.
+    pub(crate) time: Duration,
+    memory_mib: u64,
+}
+
+impl Plan {
+    /// The runs that the variables ask for.
+    pub(crate) fn chosen() -> Vec<Self> {
+        let variables = ["SEED", "SEEDS", "SECONDS", "MEMORY_MIB"];
+        match variables.map(|name| setting(&format!("QUORATE_ENDURANCE_{name}"))) {
+            [None, None, None, None] => sample_or_all(vec![SAMPLE], MINUTE.seeds(20).chain([LONG]).collect()),
+            [seed, seeds, seconds, memory_mib] => {
+                let first = Self {
+                    seed: seed.unwrap_or(MINUTE.seed),
+                    time: seconds.map_or(MINUTE.time, Duration::from_secs),
+                    memory_mib: memory_mib.unwrap_or(MINUTE.memory_mib),
+                };
+                assert!(first.memory_mib >= SAMPLE.memory_mib, "give at least {} MiB", SAMPLE.memory_mib);
+                first.seeds(seeds.unwrap_or(1)).collect()
+            }
+        }
+    }
+
+    fn seeds(self, count: u64) -> impl Iterator<Item = Self> {
+        (self.seed..self.seed + count).map(move |seed| Self { seed, ..self })
+    }
+
+    /// The command that repeats this run.
+    pub(crate) fn command(self, programs: &Programs) -> String {
+        format!(
+            "QUORATE_ENDURANCE_SEED={} QUORATE_ENDURANCE_SECONDS={} QUORATE_ENDURANCE_MEMORY_MIB={} \
+             QUORATE_ENDURANCE_PROGRAMS='{}' cargo test --workspace --test nemesis endurance -- --nocapture",
+            self.seed,
+            self.time.as_secs(),
+            self.memory_mib,
+            programs.directory.display()
+        )
+    }
+
+    /// Whether the store is as small as in the sample, which runs with unoptimised programs.
+    pub(crate) fn is_sample(self) -> bool {
+        self.memory_mib == SAMPLE.memory_mib
+    }
+
+    /// The nodes' memory limit.
+    pub(crate) fn memory_bytes(self) -> u64 {
+        self.memory_mib * MIB
+    }
+
+    pub(crate) fn segment_bytes(self) -> u64 {
+        (self.memory_mib / 16).min(64) * MIB
+    }
+
+    /// The longest time between two events.
+    pub(crate) fn calm_max(self) -> Duration {
+        (self.time / 15).min(Duration::from_secs(20))
+    }
+
+    /// How long the test waits for something that may have to move the whole store.
+    pub(crate) fn patience(self) -> Duration {
+        2 * DEADLINE + Duration::from_secs(self.memory_mib / 2)
+    }
+
+    /// The options of the nodes. Checkpoints keep their default pace, and little log is kept for followers.
+    pub(crate) fn options(self) -> impl Iterator<Item = String> {
+        let options = [
+            ("memory-mib", self.memory_mib),
+            ("watch-history-mib", 4),
+            ("checkpoint-mib", self.memory_mib / 2),
+            ("segment-mib", self.segment_bytes() / MIB),
+            ("log-retention-mib", self.segment_bytes() / MIB),
+            ("election-timeout-ms", ELECTION_TIMEOUT.as_millis() as u64),
+            // Other tests share the disk and the cores.
+            ("disk-stall-ms", 30_000),
+            ("disk-timeout-ms", 600_000),
+            ("busy-poll-us", 0),
+        ];
+        options.into_iter().map(|(name, value)| format!("--{name}={value}"))
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "seed {}, limit {} MiB", self.seed, self.memory_mib)
+    }
+}
