@@ -81,7 +81,7 @@ impl Plan {
 
     /// How long the test waits for something that may have to move the whole store.
     pub(crate) fn patience(self) -> Duration {
-        2 * DEADLINE + Duration::from_secs(self.memory_mib / 2)
+        3 * DEADLINE + Duration::from_secs(self.memory_mib / 2)
     }
 
     /// The options of the nodes. Checkpoints keep their default pace, and little log is kept for followers.

@@ -14,8 +14,8 @@ use crate::endurance::MIB;
 /// The typical sizes of the eras. The store packs records of up to 1,000 bytes, and allocates larger ones.
 const SIZES: [usize; 6] = [600, 2_000, 10_000, 40_000, 200_000, 1_000_000];
 
-/// The size at the start and in a rush, where it saves calls.
-const BULK_SIZE: usize = 40_000;
+/// The size with which the store is filled.
+const FIRST_SIZE: usize = 40_000;
 
 pub(super) struct Documents {
     population: Population,
@@ -26,7 +26,7 @@ pub(super) struct Documents {
 
 impl Documents {
     pub(super) fn new(budget_bytes: usize) -> Self {
-        Self { population: Population::new("document/", budget_bytes), size: BULK_SIZE, remaining: 0 }
+        Self { population: Population::new("document/", budget_bytes), size: FIRST_SIZE, remaining: 0 }
     }
 
     fn begin_era(&mut self, caller: &mut Caller<'_>) {
@@ -47,11 +47,7 @@ impl Application for Documents {
         if self.remaining == 0 {
             self.begin_era(caller);
         }
-        let (began, limit) = (Instant::now(), caller.plan.memory_bytes());
-        let (size, bytes_per_second) = match caller.demand.is_rush() {
-            true => (BULK_SIZE, (limit / 4).clamp(32 * MIB, 128 * MIB)),
-            false => (self.size, (limit / 32).clamp(2 * MIB, 16 * MIB)),
-        };
+        let began = Instant::now();
         let mut old = if self.population.has_room() { Vec::new() } else { self.population.take(caller) };
         self.remaining = self.remaining.saturating_sub(old.len());
         if !old.is_empty() && caller.rng.u8(..4) == 0 {
@@ -59,7 +55,7 @@ impl Application for Documents {
         }
 
         // New documents overwrite old ones. The old ones that are left over are deleted.
-        let mut new = self.population.invent(caller, size, None);
+        let mut new = self.population.invent(caller, self.size, None);
         let surplus = old.split_off(new.len().min(old.len()));
         new.iter_mut().zip(old).for_each(|(new, old)| new.key = old.key);
         if !surplus.is_empty() {
@@ -68,7 +64,7 @@ impl Application for Documents {
         if !new.is_empty() {
             caller.set(&new)?;
         }
-        pace(began, &new, bytes_per_second);
+        pace(began, &new, (caller.plan.memory_bytes() / 32).clamp(2 * MIB, 16 * MIB));
         self.population.put(new);
         Ok(())
     }

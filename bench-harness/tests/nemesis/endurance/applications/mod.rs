@@ -6,6 +6,7 @@
 mod caller;
 mod counters;
 mod documents;
+mod feeds;
 mod jobs;
 mod locks;
 mod model;
@@ -42,14 +43,16 @@ pub(crate) trait Application: Send {
 fn all(deployment: &Deployment<'_>, rng: &mut Rng) -> Vec<Box<dyn Application>> {
     let percent = deployment.plan.memory_bytes() as usize / 100;
     // The level swings by a few percent around `full`.
-    let (full, sessions) = (rng.usize(74..=87), rng.usize(48..=66));
-    vec![
+    let (full, sessions) = (rng.usize(74..=86), rng.usize(48..=66));
+    let mut all: Vec<Box<dyn Application>> = vec![
         Box::new(sessions::Sessions::new(sessions * percent)),
         Box::new(documents::Documents::new((full - sessions) * percent)),
         Box::new(counters::Counters::default()),
         Box::new(jobs::Jobs::new(&deployment.client)),
         Box::new(locks::Locks::new(&deployment.client)),
-    ]
+    ];
+    all.extend((0..feeds::FEEDS).map(|number| Box::new(feeds::Feed::new(number)) as _));
+    all
 }
 
 /// What the run asks of the applications.

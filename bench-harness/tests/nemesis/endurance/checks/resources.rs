@@ -27,7 +27,7 @@ const ALLOWANCE_MIB: u64 = 64;
 /// The proxy keeps no data, and has at most a few MiB of commands under way.
 const PROXY_MEMORY_MIB_MAX: u64 = 96;
 
-/// For the connections of about ten clients, the links, and files other than the segments of the log.
+/// For the connections of a dozen clients, the links, and files other than the segments of the log.
 const DESCRIPTORS_MAX: u64 = 96;
 
 /// Disk space that does not depend on the size of the store: padding, and the log while a checkpoint is late.
@@ -94,8 +94,9 @@ impl<'a> Resources<'a> {
         if status.role != Role::Leader {
             return;
         }
-        let is_nearly_full = (70..90).contains(&(100 * status.memory_bytes / status.memory_bytes_max));
-        self.journal.count("seen", if is_nearly_full { NEARLY_FULL } else { "store at another level" });
+        if (70..90).contains(&(100 * status.memory_bytes / status.memory_bytes_max)) {
+            self.journal.count("seen", NEARLY_FULL);
+        }
         if status.checkpoint > self.checkpoint {
             self.checkpoint = status.checkpoint;
             self.journal.count("seen", CHECKPOINT);
