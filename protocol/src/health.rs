@@ -52,6 +52,8 @@ pub enum ProblemKind {
     NotHeard,
     /// The node's shard serves no key until `quorate shards add` or `quorate shards repair` is run.
     ShardWaits = 8,
+    /// The node's wall clock differs from the time of the other members.
+    ClockDiffers = 9,
     /// A kind of a later release.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]

@@ -10,12 +10,16 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::extension::Timestamp;
 use crate::message::bounded;
 use crate::response::Obstacle;
 use crate::{ClusterId, Index, MessageError, NodeSet, Term, frame, parse};
 
 /// The first protocol version in which a message may have a [`Postscript`].
 pub const POSTSCRIPT_VERSION: u16 = 7;
+
+/// The first protocol version whose replicas compare their clocks, and the results of their entries.
+pub const CLOCKS_VERSION: u16 = 10;
 
 /// The largest number of checksums in a [`Postscript::Checksums`].
 pub const CHECKSUMS_MAX: usize = 8;
@@ -24,7 +28,7 @@ pub const CHECKSUMS_MAX: usize = 8;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PeerMessage<'a> {
     /// The sender has stored the id of this cluster (R26). Sent as soon as the id is stored, on every new
-    /// connection, and twice a second with [`Postscript::Checksums`].
+    /// connection, and with the postscripts by which replicas compare checksums and clocks.
     Stored(ClusterId),
     /// Entries for a follower's log, or a heartbeat.
     Append(#[serde(borrow)] Append<'a>),
@@ -67,6 +71,50 @@ pub enum Postscript {
         /// far as its difference from the receiver.
         differs_from: NodeSet,
     },
+    /// Takes the place of [`Checksums`](Self::Checksums) from [`CLOCKS_VERSION`] on.
+    WideChecksums {
+        /// The lower half of each checksum is that of the entries. The upper half also covers what they did.
+        #[serde(deserialize_with = "bounded::<_, _, CHECKSUMS_MAX>")]
+        samples: Vec<(Index, u64)>,
+        /// The nodes from which the sender differs, or may differ.
+        differs_from: NodeSet,
+    },
+    /// After [`PeerMessage::Stored`]: asks what the receiver's clock shows (R40).
+    ClockQuestion(ClockQuestion),
+    /// After [`PeerMessage::Stored`]: repeats such a question, and answers it.
+    ClockAnswer(ClockQuestion, ClockAnswer),
+}
+
+impl Postscript {
+    /// The first protocol version whose replicas can read this postscript.
+    pub fn version(&self) -> u16 {
+        match self {
+            Self::Committed(..) | Self::Checksums { .. } => POSTSCRIPT_VERSION,
+            Self::WideChecksums { .. } | Self::ClockQuestion(_) | Self::ClockAnswer(..) => CLOCKS_VERSION,
+        }
+    }
+}
+
+/// Says when a replica has asked for the time, so that it knows how old the answer can be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClockQuestion {
+    /// A random number of the process that asks.
+    pub process: u64,
+    /// The monotonic clock of that process, in milliseconds.
+    pub asked_ms: u64,
+}
+
+/// What a replica says about its clock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClockAnswer {
+    /// What its wall clock shows.
+    pub wall_clock: Timestamp,
+    /// The time that it goes by. This is its wall clock, unless it takes that for wrong.
+    pub time: Timestamp,
+    /// Whether a majority has agreed with that time, or a leader has gone by it.
+    pub is_established: bool,
+    /// Whether enough members answer it for an election and for writes.
+    pub hears_enough: bool,
 }
 
 impl<'a> PeerMessage<'a> {
@@ -293,10 +341,17 @@ mod tests {
         let vote = PeerMessage::Vote(Vote { term: 4, pre_vote: false, granted: true });
         let checksums =
             Postscript::Checksums { samples: vec![(0, 0), (7, 300)], differs_from: NodeSet::default() };
+        let wide =
+            Postscript::WideChecksums { samples: vec![(7, 1 << 35)], differs_from: NodeSet::default() };
+        let question = ClockQuestion { process: 6, asked_ms: 7 };
+        let answer = ClockAnswer { wall_clock: 8, time: 9, is_established: true, hears_enough: false };
         for (postscript, body) in [
             (None, &[5, 4, 0, 1][..]),
             (Some(Postscript::Committed(9, 3)), &[5, 4, 0, 1, 0, 9, 3]),
             (Some(checksums), &[5, 4, 0, 1, 1, 2, 0, 0, 7, 0xac, 2, 0]),
+            (Some(wide), &[5, 4, 0, 1, 2, 1, 7, 0x80, 0x80, 0x80, 0x80, 0x80, 1, 0]),
+            (Some(Postscript::ClockQuestion(question)), &[5, 4, 0, 1, 3, 6, 7]),
+            (Some(Postscript::ClockAnswer(question, answer)), &[5, 4, 0, 1, 4, 6, 7, 8, 9, 1, 0]),
         ] {
             let mut framed = Vec::new();
             vote.encode(postscript.as_ref(), &mut framed);

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use event_listener::Event as Signal;
 use quorate_protocol::extension::{self, Timestamp};
-use quorate_protocol::peer::{Append, POSTSCRIPT_VERSION, PeerMessage, Postscript};
+use quorate_protocol::peer::{Append, PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term, frame};
 
@@ -135,7 +135,7 @@ impl IoEffects {
 impl Effects for IoEffects {
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
         let Some((stream, version)) = self.peers.get(&to) else { return };
-        stream.push(|out| message.encode(postscript.filter(|_| *version >= POSTSCRIPT_VERSION), out));
+        stream.push(|out| message.encode(postscript.filter(|its| *version >= its.version()), out));
         if stream.waiting() > LINK_BYTES_MAX {
             stream.close();
         }
