@@ -2,12 +2,12 @@
 //!
 //! The file `diverged` is empty. It says that the node has applied other entries than a majority of the members.
 //!
-//! The file `checksum` is a [small file](super::small_file) with the magic "QRMCSUM\n", version 1, and this
+//! The file `checksum` is a [small file](super::small_file) with the magic "QRMCSUM\n", version 2, and this
 //! payload. Without it, a restart would leave the entries in a checkpoint out of all later comparisons.
 //!
 //! ```text
 //! count         varint
-//! for each:     index u64 varint, running checksum of the applied entries at that index u32 varint
+//! for each:     index u64 varint, running checksum of the applied entries at that index u64 varint
 //! ```
 
 use std::collections::BTreeMap;
@@ -25,16 +25,16 @@ pub(crate) const MARKS_MAX: usize = 1 << 14;
 
 const FILE: SmallFile = SmallFile {
     magic: *b"QRMCSUM\n",
-    version: 1,
-    payload_bytes_max: 3 + 15 * MARKS_MAX,
+    version: 2,
+    payload_bytes_max: 3 + 20 * MARKS_MAX,
     name: CHECKSUM,
     temporary: CHECKSUM_TEMPORARY,
     not_one: "it does not begin with the magic number of a checksum file",
 };
 
-/// Loads the running checksum at some indexes. A file that is missing or damaged has none, as a node can do
-/// without them.
-pub(crate) fn load_checksum(disk: &dyn Disk, directory: &Path) -> BTreeMap<Index, u32> {
+/// Loads the running checksum at some indexes. A file that is missing, damaged or of another version has none,
+/// as a node can do without them.
+pub(crate) fn load_checksum(disk: &dyn Disk, directory: &Path) -> BTreeMap<Index, u64> {
     FILE.load(disk, directory).ok().and_then(|payload| parse(&payload).ok()).unwrap_or_default()
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn load_checksum(disk: &dyn Disk, directory: &Path) -> BTreeMap<Index
 pub(crate) fn store_checksum(
     disk: &dyn Disk,
     directory: &Path,
-    marks: &BTreeMap<Index, u32>,
+    marks: &BTreeMap<Index, u64>,
 ) -> Result<(), DirectoryError> {
     FILE.store(
         disk,

@@ -247,7 +247,7 @@ impl Effects for IoEffects {
         self.writer.store("store an identity in", move || directory::store_extended(&*disk, &directory))?
     }
 
-    fn store_checksum(&mut self, marks: &BTreeMap<Index, u32>) {
+    fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
         let (disk, directory, marks) =
             (self.writer.disk.clone(), self.writer.directory.clone(), marks.clone());
         // The checkpoint that begins now reports a disk that is full or fails.

@@ -101,6 +101,11 @@ pub trait Effects {
     /// Stores the running checksum of the applied entries at these indexes, in the background (R31).
     fn store_checksum(&mut self, _: &BTreeMap<Index, u32>) {}
 
+    /// Like [`store_checksum`](Self::store_checksum), with the upper half, which covers what the entries did.
+    fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
+        self.store_checksum(&marks.iter().map(|(index, sum)| (*index, *sum as u32)).collect());
+    }
+
     /// Connects this node to the other members in this map, at their `HOST:PORT`, and to no other node. Only
     /// production uses it, because tests connect the nodes themselves.
     fn connect_to(&mut self, _: &BTreeMap<NodeId, String>) {}

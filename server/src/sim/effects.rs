@@ -41,7 +41,7 @@ pub(crate) enum Effect {
         changes: Range<usize>,
         is_durable: bool,
     },
-    Checksums(BTreeMap<Index, u32>),
+    Checksums(BTreeMap<Index, u64>),
     ConnectTo(NodeSet),
     Applied {
         index: Index,
@@ -217,7 +217,7 @@ impl Effects for Recorder {
         self.store(Stored::Identity(identity.clone()), |own| identity.store(&own.disk, Path::new(DATA)))
     }
 
-    fn store_checksum(&mut self, marks: &BTreeMap<Index, u32>) {
+    fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
         self.recorded.push(Effect::Checksums(marks.clone()));
     }
 

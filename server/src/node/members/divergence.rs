@@ -1,4 +1,4 @@
-//! The last line of defence: finds replicas that have applied different entries (R31).
+//! The last line of defence: finds replicas that have applied different entries, or with different effects (R31).
 //!
 //! No fault that the rules allow for leads there. A bug does, or a data directory that was edited or set back.
 //!
@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_protocol::peer::{PeerMessage, Postscript};
+use quorate_protocol::peer::{CLOCKS_VERSION, PeerMessage, Postscript};
 use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet};
 
 use super::Members;
 use crate::node::effects::Effects;
-use crate::node::storage::Checksum;
+use crate::node::storage::{Checksum, Samples};
 use crate::replica::{Replica, Time};
 
 /// A replica sends its checksum at this interval.
@@ -68,7 +68,7 @@ pub(super) struct Comparisons {
 #[derive(Debug)]
 struct Comparison {
     incarnation: Incarnation,
-    samples: Vec<(Index, u32)>,
+    samples: Samples,
     /// The index up to which a difference was first found. Later samples may not reach back as far.
     differs_at: Option<Index>,
     /// The last index at which the checksums were compared.
@@ -111,7 +111,7 @@ impl Members {
         *sent = now;
         others.retain(|node, _| replica.nodes().contains(*node));
         for to in self.links.connected.keys() {
-            let samples = checksum.samples(others.get(to).map_or(&[], |its| &its.samples));
+            let samples = checksum.samples(others.get(to).map_or(&[], |its| &its.samples.sums));
             // Another replica takes this node's side only if the two were found equal as far as the difference.
             // If a checkpoint has replaced this node's data since, later comparisons say nothing about it.
             let disputed = others.get(to).and_then(|its| its.differs_at);
@@ -119,11 +119,13 @@ impl Members {
             let is_equal = |its: &Comparison| its.differs_at.is_none() && its.compared >= disputed;
             let may_differ = |node: &NodeId| *node != own && !others.get(node).is_some_and(is_equal);
             let differs_from = replica.nodes().iter().filter(may_differ).collect();
-            effects.send(
-                *to,
-                &PeerMessage::Stored(cluster),
-                Some(&Postscript::Checksums { samples, differs_from }),
-            );
+            let postscript = if self.links.is_older(*to, CLOCKS_VERSION) {
+                let samples = samples.into_iter().map(|(index, sum)| (index, sum as u32)).collect();
+                Postscript::Checksums { samples, differs_from }
+            } else {
+                Postscript::WideChecksums { samples, differs_from }
+            };
+            effects.send(*to, &PeerMessage::Stored(cluster), Some(&postscript));
         }
     }
 
@@ -131,7 +133,7 @@ impl Members {
     pub(crate) fn compare(
         &mut self,
         from: Member,
-        samples: Vec<(Index, u32)>,
+        samples: Samples,
         differs_from: NodeSet,
         checksum: &Checksum,
         replica: &mut Replica,
@@ -144,7 +146,7 @@ impl Members {
         let known = others.get(&from.node).filter(|its| its.incarnation == from.incarnation);
         let known = known.and_then(|its| its.differs_at);
         let differs_at = known.or_else(|| checksum.first_difference(&samples));
-        let compared = checksum.last_in_common(&samples);
+        let compared = checksum.last_in_common(&samples.sums);
         others.insert(
             from.node,
             Comparison { incarnation: from.incarnation, samples, differs_at, compared, differs_from },

@@ -55,8 +55,12 @@ pub(crate) struct Links {
 impl Links {
     /// The connected replicas that speak an earlier protocol version than this one.
     pub(crate) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
-        let is_older = move |node: &NodeId| self.versions.get(node).is_some_and(|its| *its < version);
-        self.connected.keys().copied().filter(is_older)
+        self.connected.keys().copied().filter(move |node| self.is_older(*node, version))
+    }
+
+    /// Whether a replica has last connected with an earlier protocol version than this one.
+    pub(super) fn is_older(&self, node: NodeId, version: u16) -> bool {
+        self.versions.get(&node).is_some_and(|its| *its < version)
     }
 
     /// Whether a replica with the member's node number, but with another data directory, is connected.

@@ -17,7 +17,7 @@ use super::moves::Moves;
 use super::reads::Reads;
 use super::redirects::Redirects;
 use super::regions::Regions;
-use super::storage::Storage;
+use super::storage::{Samples, Storage};
 use super::writes::Writes;
 use crate::log::Durable;
 use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
@@ -126,10 +126,7 @@ impl Running {
             Event::Accepted(_) | Event::Closed(_) => {}
             Event::ClientClosed(client) => self.forget(client),
             Event::Message { from, message: PeerMessage::Stored(_), postscript } => {
-                if let Some(Postscript::Checksums { samples, differs_from }) = postscript {
-                    let checksum = &base.storage.checksum;
-                    base.members.compare(from, samples, differs_from, checksum, &mut self.replica, effects);
-                }
+                self.compare(base, from, postscript, effects)
             }
             Event::Message { from, message, postscript } => {
                 self.message(base, now, from, &message, postscript)
@@ -271,6 +268,26 @@ impl Running {
             }
             _ => {}
         }
+    }
+
+    /// Handles the postscripts by which replicas compare themselves with each other.
+    fn compare(
+        &mut self,
+        base: &mut Base,
+        from: Member,
+        postscript: Option<Postscript>,
+        effects: &mut impl Effects,
+    ) {
+        let (samples, differs_from) = match postscript {
+            Some(Postscript::Checksums { samples, differs_from }) => {
+                (Samples::narrow(&samples), differs_from)
+            }
+            Some(Postscript::WideChecksums { samples, differs_from }) => {
+                (Samples::wide(samples), differs_from)
+            }
+            _ => return,
+        };
+        base.members.compare(from, samples, differs_from, &base.storage.checksum, &mut self.replica, effects);
     }
 
     fn tick(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {

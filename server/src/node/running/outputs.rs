@@ -165,7 +165,7 @@ impl Running {
                     effects,
                 );
                 self.work.extra +=
-                    base.storage.applied(entry, &self.replica, base.members.identity(), effects);
+                    base.storage.applied(entry, &applied, &self.replica, base.members.identity(), effects);
                 if self.work.extra >= APPLIED_BYTES_MAX {
                     self.work.stopped_at = Some(entry.index);
                     base.storage.memory.applied(entry.index);

@@ -283,7 +283,7 @@ impl Storage {
         let terms = replica.terms().starts(index).to_vec();
         tracing::info!(index, keys = self.store.keys(), "writing a checkpoint");
         self.store.begin_snapshot();
-        effects.store_checksum(self.checksum.mark());
+        effects.store_wide_checksum(self.checksum.mark());
         if is_on(Mutant::LogDroppedEarly) {
             effects.log(LogCommand::DropBefore(index + 1));
         }

@@ -1,15 +1,22 @@
-//! A running checksum of the entries that a node has applied, and its values at earlier indexes.
+//! A running checksum of the entries that a node has applied and of what they did, and its earlier values.
 //!
-//! The checksum is the sum of the entries' own checksums. It begins with 0 at the start of the log, or at a
+//! The checksum is a sum with one term for each entry. It begins with 0 at the start of the log, or at a
 //! checkpoint whose entries the node has not summed, such as one from its leader. So two replicas compare by
 //! how much it has grown between two indexes, and replicas with equal entries can never seem to differ.
+//!
+//! The lower half of a term is the entry's own checksum, which is all that release 0.1.2 sums. The upper half has
+//! the entry's result, and the store's numbers of keys and bytes after it. Any change of the terms needs a new
+//! version of the protocol and of the file `checksum`.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
+use quorate_protocol::extension::WriteResult;
+use quorate_protocol::region::Outcome;
 
 use crate::directory::MARKS_MAX;
+use crate::store::{Applied, Done, Store};
 
 /// The checksum is remembered at this number of the latest indexes.
 const RECENT_MAX: usize = 1 << 14;
@@ -17,17 +24,36 @@ const RECENT_MAX: usize = 1 << 14;
 /// It is also remembered at each multiple of this index. Replicas that are far apart have these in common.
 const MARK_EVERY: Index = 1 << 12;
 
+/// A replica's checksum at a few ascending indexes.
+#[derive(Debug)]
+pub(crate) struct Samples {
+    pub(crate) sums: Vec<(Index, u64)>,
+    /// The bits of each sum that the replica has sent.
+    mask: u64,
+}
+
+impl Samples {
+    pub(crate) fn wide(sums: Vec<(Index, u64)>) -> Self {
+        Self { sums, mask: u64::MAX }
+    }
+
+    /// The samples of release 0.1.2, which cover only the entries.
+    pub(crate) fn narrow(sums: &[(Index, u32)]) -> Self {
+        Self { sums: sums.iter().map(|&(index, sum)| (index, sum.into())).collect(), mask: u32::MAX.into() }
+    }
+}
+
 /// The running checksum of a node.
 #[derive(Debug)]
 pub(crate) struct Checksum {
     /// The last applied entry, and the checksum there.
     last: Index,
-    sum: u32,
+    sum: u64,
     /// The checksum at the indexes just before `last`.
-    recent: VecDeque<u32>,
+    recent: VecDeque<u64>,
     /// The checksum at some earlier indexes, and where it begins. The oldest are forgotten after
     /// 67 million entries.
-    marks: BTreeMap<Index, u32>,
+    marks: BTreeMap<Index, u64>,
 }
 
 impl Checksum {
@@ -37,7 +63,7 @@ impl Checksum {
     }
 
     /// Continues a checksum after `index`, if its stored `marks` have that index. Otherwise begins a new one.
-    pub(crate) fn resume(index: Index, mut marks: BTreeMap<Index, u32>) -> Self {
+    pub(crate) fn resume(index: Index, mut marks: BTreeMap<Index, u64>) -> Self {
         marks.retain(|marked, _| *marked <= index);
         match marks.get(&index) {
             Some(&sum) => Self { sum, marks, ..Self::after(index) },
@@ -45,21 +71,21 @@ impl Checksum {
         }
     }
 
-    /// Adds the next entry.
+    /// Adds the entry that `store` has just applied.
     #[inline]
-    pub(crate) fn add(&mut self, entry: &Entry<'_>) {
+    pub(crate) fn add(&mut self, entry: &Entry<'_>, applied: &Applied, store: &Store) {
         if self.recent.len() == RECENT_MAX {
             self.recent.pop_front();
         }
         self.recent.push_back(self.sum);
-        (self.last, self.sum) = (entry.index, self.sum.wrapping_add(entry.checksum()));
+        (self.last, self.sum) = (entry.index, self.sum.wrapping_add(term(entry, applied, store)));
         if self.last.is_multiple_of(MARK_EVERY) {
             self.mark();
         }
     }
 
     /// Remembers the present checksum for long, as another replica may begin its own here. Returns all marks.
-    pub(crate) fn mark(&mut self) -> &BTreeMap<Index, u32> {
+    pub(crate) fn mark(&mut self) -> &BTreeMap<Index, u64> {
         self.marks.insert(self.last, self.sum);
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_first();
@@ -67,7 +93,7 @@ impl Checksum {
         &self.marks
     }
 
-    fn at(&self, index: Index) -> Option<u32> {
+    fn at(&self, index: Index) -> Option<u64> {
         let back = usize::try_from(self.last.checked_sub(index)?).ok()?;
         let recent = self.recent.iter().chain([&self.sum]).nth_back(back);
         recent.or_else(|| self.marks.get(&index)).copied()
@@ -79,9 +105,9 @@ impl Checksum {
     }
 
     /// The checksum at the indexes that a replica most likely knows, too. `theirs` is what it has sent last.
-    pub(crate) fn samples(&self, theirs: &[(Index, u32)]) -> Vec<(Index, u32)> {
+    pub(crate) fn samples(&self, theirs: &[(Index, u64)]) -> Vec<(Index, u64)> {
         let first = self.first();
-        let within = |(index, _): &(Index, u32)| (*index).clamp(first, self.last);
+        let within = |(index, _): &(Index, u64)| (*index).clamp(first, self.last);
         let (from, to) = (theirs.first().map_or(first, within), theirs.last().map_or(self.last, within));
         let indexes = [first, from, from.next_multiple_of(MARK_EVERY), to - to % MARK_EVERY, to, self.last];
         let known = indexes.into_iter().filter_map(|index| Some((index, self.at(index)?)));
@@ -89,22 +115,53 @@ impl Checksum {
     }
 
     /// The last of a replica's samples at which this node knows its own checksum; 0 if there is none.
-    pub(crate) fn last_in_common(&self, theirs: &[(Index, u32)]) -> Index {
+    pub(crate) fn last_in_common(&self, theirs: &[(Index, u64)]) -> Index {
         theirs.iter().map(|(index, _)| *index).rfind(|index| self.at(*index).is_some()).unwrap_or(0)
     }
 
-    /// The first of a replica's samples up to which it has applied other entries than this node.
-    pub(crate) fn first_difference(&self, theirs: &[(Index, u32)]) -> Option<Index> {
+    /// The first of a replica's samples up to which it differs from this node.
+    pub(crate) fn first_difference(&self, Samples { sums, mask }: &Samples) -> Option<Index> {
         let mut offsets =
-            theirs.iter().filter_map(|(index, sum)| Some((*index, sum.wrapping_sub(self.at(*index)?))));
+            sums.iter().filter_map(|(index, sum)| Some((*index, sum.wrapping_sub(self.at(*index)?) & mask)));
         let (_, first) = offsets.next()?;
         offsets.find(|(_, offset)| *offset != first).map(|(index, _)| index)
     }
 }
 
+#[inline]
+fn term(entry: &Entry<'_>, applied: &Applied, store: &Store) -> u64 {
+    let result = match applied {
+        Applied::Written(WriteResult::Applied { existed }) => *existed,
+        other => number_of(other),
+    };
+    let effect = store.bytes() as u32 ^ (store.keys() as u32).rotate_left(20) ^ result.rotate_left(10);
+    // With another odd factor for each entry, two opposite errors do not cancel.
+    u64::from(effect.wrapping_mul(entry.checksum() | 1)) << 32 | u64::from(entry.checksum())
+}
+
+/// A number that tells results apart.
+fn number_of(applied: &Applied) -> u32 {
+    let (kind, detail): (u32, u64) = match *applied {
+        Applied::Written(result) | Applied::Repeated(Done { result, .. }) => match result {
+            WriteResult::Applied { existed } => (0, existed.into()),
+            WriteResult::ConditionFailed { step, revision } => {
+                (1, u64::from(step) << 48 ^ revision.unwrap_or(0))
+            }
+            WriteResult::Counted(sum) => (2, sum as u64),
+            _ => (3, 0),
+        },
+        Applied::Refused(_) => (4, 0),
+        Applied::Region(Outcome::Merged(position)) => (5, position),
+        Applied::Region(outcome) => (6, (outcome == Outcome::Done).into()),
+        Applied::Nothing | Applied::Admitted(_) | Applied::Stepped { .. } => (7, 0),
+    };
+    kind << 29 ^ (detail >> 32 ^ detail) as u32
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_protocol::entry::{self, Payload};
+    use quorate_protocol::request::{Mutation, Write};
 
     use super::*;
 
@@ -112,19 +169,21 @@ mod tests {
     /// `odd` differs from that of other nodes.
     fn checksum(first: Index, last: Index, odd: Option<Index>) -> Checksum {
         let (mut checksum, mut bytes) = (Checksum::after(first), Vec::new());
+        let store = Store::default();
         for index in first + 1..=last {
             bytes.clear();
             let payload = if odd == Some(index) { Payload::OpenSession } else { Payload::Noop };
             entry::encode(1, index, &payload, &mut bytes);
-            checksum.add(&Entry::parse(&bytes).unwrap());
+            checksum.add(&Entry::parse(&bytes).unwrap(), &Applied::Nothing, &store);
         }
         checksum
     }
 
     /// Whether each of two nodes finds a difference, once they have heard each other.
     fn differ(one: &Checksum, other: &Checksum) -> [bool; 2] {
-        [(one, other), (other, one)]
-            .map(|(it, sender)| it.first_difference(&sender.samples(&it.samples(&[]))).is_some())
+        [(one, other), (other, one)].map(|(it, sender)| {
+            it.first_difference(&Samples::wide(sender.samples(&it.samples(&[])))).is_some()
+        })
     }
 
     #[test]
@@ -141,6 +200,23 @@ mod tests {
             assert_eq!(differ(&ours, &checksum(other.0, other.1, None)), [false; 2], "{one:?} {other:?}");
             assert_eq!(differ(&ours, &checksum(other.0, other.1, Some(odd))), [true; 2], "{one:?} {other:?}");
         }
+    }
+
+    #[test]
+    fn the_terms_are_those_that_other_releases_sum() {
+        let (mut bytes, mut store) = (Vec::new(), Store::default());
+        let write = Write::One(Mutation::Set { key: b"key", value: b"value" });
+        entry::encode(1, 1, &Payload::Write { session: None, write }, &mut bytes);
+        let entry = Entry::parse(&bytes).unwrap();
+        let results = [
+            store.apply_entry(&entry).unwrap(),
+            Applied::Written(WriteResult::ConditionFailed { step: 1, revision: Some(2) }),
+            Applied::Written(WriteResult::Counted(-3)),
+            Applied::Nothing,
+        ];
+        let terms = results.map(|applied| term(&entry, &applied, &store));
+        assert_eq!(terms.map(|term| term as u32), [entry.checksum(); 4]);
+        assert_eq!(terms.map(|term| term >> 32), [505175480, 3510628664, 537251000, 1233477176]);
     }
 
     #[test]

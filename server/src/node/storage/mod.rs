@@ -23,14 +23,14 @@ use super::transfer_worker::Installed;
 use crate::directory::Identity;
 use crate::log::{Durable, LogCommand, LogCounters, LogEvent, LogReader};
 use crate::replica::{Recovered, Replica, Time};
-use crate::store::Store;
+use crate::store::{Applied, Store};
 use disk_watch::DiskWatch;
 use memory::MemoryLimit;
 use pressure::Pressure;
 
 pub(super) use checkpoints::Checkpoints;
 pub(crate) use checkpoints::members_at;
-pub(super) use checksum::Checksum;
+pub(super) use checksum::{Checksum, Samples};
 pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint};
 pub use recovery::{Opened, RecoveryError, State, open};
 pub(super) use transfers::loading;
@@ -176,11 +176,12 @@ impl Storage {
     pub(super) fn applied(
         &mut self,
         entry: &Entry<'_>,
+        applied: &Applied,
         replica: &Replica,
         identity: &Identity,
         effects: &mut impl Effects,
     ) -> usize {
-        self.checksum.add(entry);
+        self.checksum.add(entry, applied, &self.store);
         self.checkpoints.follow_members(entry);
         effects.applied(entry);
         let extra_work = self.store.take_extra_work();

@@ -1,7 +1,8 @@
 //! Tests of replicas that have applied different entries (R31).
 
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::peer::Append;
+use quorate_protocol::peer::{Append, CLOCKS_VERSION};
+use quorate_protocol::request::Expected;
 
 use super::bounds::{retaining, write_checkpoints};
 use super::*;
@@ -246,6 +247,40 @@ fn a_replica_that_has_differed_from_a_majority_is_outvoted_also_after_a_checkpoi
     wait(&mut world, 2);
     assert_eq!(value(&world.ask(3, get(Consistency::Local, "a"))).1.unwrap().1, "value");
     world.meet_all();
+    wait(&mut world, 3);
+    assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
+}
+
+#[test]
+fn a_wrong_store_is_found_by_its_keys_its_bytes_or_a_result_although_all_entries_are_equal() {
+    for fault in [
+        Mutation::Set { key: b"", value: b"" },
+        Mutation::Set { key: b"a", value: b"longer" },
+        Mutation::Set { key: b"b", value: b"2" },
+    ] {
+        let mut world = World::formed(3, 2);
+        world.ask(1, set("a", "1"));
+        let expected = Expected::Revision(world.ask(1, set("b", "2")).receipt().index);
+        world.restart(1); // The fault takes the index of the next term's no-op.
+        super::transfers::catch_up(&mut world);
+        let index = replica(&mut world, 3).applied();
+        world.machine(3).node.base.storage.store.apply(index, &Write::One(fault));
+        world.ask(1, write(Mutation::CompareAndSet { key: b"b", expected, value: b"3" }));
+        wait(&mut world, 3);
+        assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)), "{fault:?}");
+    }
+}
+
+#[test]
+fn a_replica_of_the_last_release_is_compared_by_its_entries() {
+    let mut world = World::formed(3, 2);
+    for (id, other) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
+        world.machine(id).node.note_version(node_id(other), CLOCKS_VERSION - 1);
+    }
+    world.ask(1, set("b", "value"));
+    wait(&mut world, 3);
+    world.ids().for_each(|id| assert_eq!(verdict(&mut world, id), None));
+    mislead(&mut world, 1, &[3]);
     wait(&mut world, 3);
     assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
 }

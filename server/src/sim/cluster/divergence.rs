@@ -18,7 +18,7 @@ use crate::sim::sample;
 impl Cluster {
     /// Counts a message whose checksums cover any entries.
     pub(super) fn count_comparison(&mut self, message: &[u8]) {
-        if matches!(PeerMessage::parse(message), Ok((_, Some(Postscript::Checksums { samples, .. }))) if samples.len() > 1)
+        if matches!(PeerMessage::parse(message), Ok((_, Some(Postscript::WideChecksums { samples, .. }))) if samples.len() > 1)
         {
             self.counts.add(Happened::Comparisons);
         }

@@ -70,7 +70,16 @@ impl Cluster {
         let version = self.version(to);
         let message = match version {
             REPLICA_VERSION => return,
-            POSTSCRIPT_VERSION.. => PeerMessage::parse(message).expect("what a node sends can be read").0,
+            POSTSCRIPT_VERSION.. => {
+                let (message, postscript) =
+                    PeerMessage::parse(message).expect("what a node sends can be read");
+                assert!(
+                    postscript.is_none_or(|its| its.version() <= version),
+                    "node {} cannot read a postscript",
+                    to + 1
+                );
+                message
+            }
             _ => parse(message).expect("the first release reads no postscript"),
         };
         let PeerMessage::Append(append) = message else { return };

@@ -99,8 +99,8 @@ impl Replay {
     fn apply(&mut self, batch: &mut Vec<(Entry<'_>, Decoded<'_>)>) {
         self.store.look_ahead(batch.iter().map(|(_, decoded)| decoded));
         for (entry, decoded) in batch.drain(..) {
-            self.store.apply_decoded(&decoded);
-            self.checksum.add(&entry);
+            let applied = self.store.apply_decoded(&decoded);
+            self.checksum.add(&entry, &applied, &self.store);
             self.checkpoints.follow_members(&entry);
             let work = entry.bytes.len() + self.store.take_extra_work();
             self.checkpoints.replayed(entry.index, work, self.store.bytes());
