@@ -11,6 +11,7 @@
 //! DIR/boot               exists while a node with durability=os runs (R30)    boot.rs
 //! DIR/diverged           exists if the node differs from a majority (R31)     divergence.rs
 //! DIR/checksum           the checksum of the entries in the checkpoints (R31) divergence.rs
+//! DIR/versions           the protocol versions of the other members           versions.rs
 //! DIR/log/               the log's segments, and a file that names the newest
 //! DIR/checkpoint/        checkpoints: the data at one index of the log
 //! ```
@@ -46,6 +47,7 @@ mod members;
 pub(crate) mod small_file;
 #[cfg(test)]
 pub(crate) mod trace_disk;
+mod versions;
 mod vote;
 
 use std::io;
@@ -71,6 +73,7 @@ pub(crate) use held::{forget_held, load_held, remove_damaged, set_log_aside, sto
 pub(crate) use lock::{LockPlace, SharedLock};
 pub use members::load_configuration;
 pub(crate) use members::{load_members, store_members};
+pub(crate) use versions::{load_versions, store_versions};
 pub(crate) use vote::{Stored as StoredVote, check_copies as check_votes};
 
 pub(crate) const LOCK: &str = "LOCK";
@@ -90,6 +93,8 @@ pub(crate) const BOOT_TEMPORARY: &str = "boot.tmp";
 pub(crate) const CHECKSUM: &str = "checksum";
 pub(crate) const CHECKSUM_TEMPORARY: &str = "checksum.tmp";
 pub(crate) const DIVERGED: &str = "diverged";
+pub(crate) const VERSIONS: &str = "versions";
+pub(crate) const VERSIONS_TEMPORARY: &str = "versions.tmp";
 pub(crate) const LOG: &str = "log";
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 

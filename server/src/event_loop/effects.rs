@@ -247,6 +247,13 @@ impl Effects for IoEffects {
         self.writer.store("store an identity in", move || directory::store_extended(&*disk, &directory))?
     }
 
+    fn store_versions(&mut self, versions: &BTreeMap<NodeId, u16>) -> Result<(), DirectoryError> {
+        let DirectoryWriter { disk, directory, .. } = &self.writer;
+        let (versions, disk, directory) = (versions.clone(), disk.clone(), directory.clone());
+        let store = move || directory::store_versions(&*disk, &directory, &versions);
+        self.writer.store("record the versions of the members in", store)?
+    }
+
     fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
         let (disk, directory, marks) =
             (self.writer.disk.clone(), self.writer.directory.clone(), marks.clone());

@@ -79,7 +79,7 @@ impl Node {
 
     /// Records the protocol version that a replica speaks.
     pub fn note_version(&mut self, node: NodeId, version: u16) {
-        self.base.members.links.versions.insert(node, version);
+        self.base.members.links.versions.note(node, version);
     }
 
     /// Connects this node to a replica whose connections it has accepted without knowing the replica's
@@ -109,13 +109,8 @@ impl Node {
     /// The connected replicas that are too old for the log.
     pub(crate) fn too_old_replicas(&self) -> NodeSet {
         let (links, min) = (&self.base.members.links, self.replica_version_min());
-        let is_linked = |node| links.connected.contains_key(node) || links.accepted.contains_key(node);
-        links
-            .versions
-            .iter()
-            .filter(|(node, its)| **its < min && is_linked(*node))
-            .map(|(node, _)| *node)
-            .collect()
+        let linked = links.connected.keys().chain(links.accepted.keys()).copied();
+        linked.filter(|node| links.versions.is_older(*node, min)).collect()
     }
 
     /// Whether this node may lack log entries that have changed the address of a member. A leader lacks none,

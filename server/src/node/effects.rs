@@ -98,6 +98,11 @@ pub trait Effects {
         Ok(())
     }
 
+    /// Stores the protocol version of each other member. Returns when this is durable.
+    fn store_versions(&mut self, _: &BTreeMap<NodeId, u16>) -> Result<(), DirectoryError> {
+        Ok(())
+    }
+
     /// Stores the running checksum of the applied entries at these indexes, in the background (R31).
     fn store_checksum(&mut self, _: &BTreeMap<Index, u32>) {}
 

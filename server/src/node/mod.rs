@@ -102,10 +102,11 @@ impl Phase {
 impl Node {
     /// Creates a node from what [`open`] found. The replica starts at once if the cluster has formed before,
     /// or has only one member. Otherwise it starts when the cluster forms.
-    pub fn new(mut settings: NodeSettings, state: State, counters: Arc<LogCounters>) -> Self {
+    pub fn new(mut settings: NodeSettings, mut state: State, counters: Arc<LogCounters>) -> Self {
         settings.lease = settings.lease.filter(|lease| !lease.is_zero());
+        let versions = std::mem::take(&mut state.versions);
         let (storage, identity, recovered) = Storage::new(&settings, state, counters);
-        let members = Members::new(identity, &settings);
+        let members = Members::new(identity, versions, &settings);
         let mut node =
             Self { base: Base::new(settings, members, storage), phase: Phase::Forming(recovered.into()) };
         node.run_if_formed();

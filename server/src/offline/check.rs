@@ -20,7 +20,8 @@ use crate::directory::{
     BACKUP, BACKUP_TEMPORARY, BOOT, BOOT_TEMPORARY, BootId, CHECKPOINT, CHECKSUM, CHECKSUM_TEMPORARY,
     DAMAGED, DIVERGED, DirectoryError, FILE_SYSTEM_DIRECTORIES, HELD, HELD_TEMPORARY, IDENTITY,
     IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG, MEMBERS, MEMBERS_COPY, MEMBERS_TEMPORARY,
-    RESTORE_TEMPORARY, SharedLock, VOTE_TEMPORARY, VOTES, check_boot, check_votes, load_joined, load_members,
+    RESTORE_TEMPORARY, SharedLock, VERSIONS, VERSIONS_TEMPORARY, VOTE_TEMPORARY, VOTES, check_boot,
+    check_votes, load_joined, load_members,
 };
 use crate::disk::Disk;
 use crate::log::newest;
@@ -326,7 +327,7 @@ impl<'a> Check<'a> {
                 }
                 IDENTITY | HELD | HELD_TEMPORARY | MEMBERS | MEMBERS_COPY | JOINED | DAMAGED | BOOT
                 | BOOT_TEMPORARY | LOCK | LOG | CHECKPOINT | BACKUP | BACKUP_TEMPORARY | VOTE_TEMPORARY
-                | DOUBT | DIVERGED | CHECKSUM | CHECKSUM_TEMPORARY => {}
+                | DOUBT | DIVERGED | CHECKSUM | CHECKSUM_TEMPORARY | VERSIONS | VERSIONS_TEMPORARY => {}
                 vote if VOTES.contains(&vote) => {}
                 known if FILE_SYSTEM_DIRECTORIES.contains(&known) => {}
                 _ => self.unknown_file(&directory.join(name)),

@@ -67,6 +67,7 @@ pub(crate) enum Stored {
     Held(Option<(Term, Index)>),
     Members,
     Diverged,
+    Versions,
 }
 
 /// A read of the log for a follower.
@@ -215,6 +216,10 @@ impl Effects for Recorder {
 
     fn store_identity(&mut self, identity: &Identity) -> Result<(), DirectoryError> {
         self.store(Stored::Identity(identity.clone()), |own| identity.store(&own.disk, Path::new(DATA)))
+    }
+
+    fn store_versions(&mut self, versions: &BTreeMap<NodeId, u16>) -> Result<(), DirectoryError> {
+        self.store(Stored::Versions, |own| directory::store_versions(&own.disk, Path::new(DATA), versions))
     }
 
     fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {

@@ -119,7 +119,7 @@ impl Members {
             let is_equal = |its: &Comparison| its.differs_at.is_none() && its.compared >= disputed;
             let may_differ = |node: &NodeId| *node != own && !others.get(node).is_some_and(is_equal);
             let differs_from = replica.nodes().iter().filter(may_differ).collect();
-            let postscript = if self.links.is_older(*to, CLOCKS_VERSION) {
+            let postscript = if self.links.versions.is_older(*to, CLOCKS_VERSION) {
                 let samples = samples.into_iter().map(|(index, sum)| (index, sum as u32)).collect();
                 Postscript::Checksums { samples, differs_from }
             } else {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::{Incarnation, Member, NodeId, NodeSet};
 
+use super::versions::Versions;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
 
@@ -47,20 +48,19 @@ pub(crate) struct Links {
     /// How this node's last attempt to connect to each member has ended. Nothing during the first one.
     pub(crate) attempts: BTreeMap<NodeId, LinkState>,
     /// The protocol version with which each replica has last connected.
-    pub(crate) versions: BTreeMap<NodeId, u16>,
+    pub(crate) versions: Versions,
     /// For each member: the last time at which its link worked both ways, or neither way.
     symmetric_at: BTreeMap<NodeId, Time>,
 }
 
 impl Links {
-    /// The connected replicas that speak an earlier protocol version than this one.
-    pub(crate) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
-        self.connected.keys().copied().filter(move |node| self.is_older(*node, version))
+    pub(super) fn new(versions: BTreeMap<NodeId, u16>) -> Self {
+        Self { versions: Versions::new(versions), ..Self::default() }
     }
 
-    /// Whether a replica has last connected with an earlier protocol version than this one.
-    pub(super) fn is_older(&self, node: NodeId, version: u16) -> bool {
-        self.versions.get(&node).is_some_and(|its| *its < version)
+    /// The connected replicas that speak an earlier protocol version than this one.
+    pub(crate) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
+        self.connected.keys().copied().filter(move |node| self.versions.is_older(*node, version))
     }
 
     /// Whether a replica with the member's node number, but with another data directory, is connected.

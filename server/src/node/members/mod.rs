@@ -7,6 +7,7 @@ mod formation;
 mod introductions;
 mod links;
 mod removal;
+mod versions;
 
 use std::collections::BTreeMap;
 
@@ -39,11 +40,11 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub(super) fn new(identity: Identity, settings: &NodeSettings) -> Self {
+    pub(super) fn new(identity: Identity, versions: BTreeMap<NodeId, u16>, settings: &NodeSettings) -> Self {
         let lease_ms = settings.lease.map_or(0, |lease| lease.as_millis() as u32);
         Self {
             formation: Formation::new(identity, settings.nodes, settings.advertise.clone(), lease_ms),
-            links: Links::default(),
+            links: Links::new(versions),
             comparisons: Comparisons::default(),
             addresses: settings.replica_addresses.clone(),
             is_removed_in_log: false,

@@ -323,6 +323,7 @@ impl Running {
         base.sweep(now, self.replica.nodes(), self.replica.is_leader());
         if !base.is_failing() {
             base.members.send_checksums(now, &base.storage.checksum, &self.replica, effects);
+            base.store_versions(now, self.replica.nodes(), effects);
         }
     }
 

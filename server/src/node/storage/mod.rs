@@ -72,7 +72,7 @@ impl Storage {
         state: State,
         counters: Arc<LogCounters>,
     ) -> (Self, Identity, Recovered) {
-        let State { identity, recovered, store, checksum, checkpoints, reader } = state;
+        let State { identity, recovered, store, checksum, checkpoints, reader, .. } = state;
         let storage = Self {
             store,
             checksum,

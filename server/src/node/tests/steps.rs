@@ -56,6 +56,7 @@ fn the_first_steps_wait_for_all_members_and_then_shut_out_older_releases() {
             world.settle();
         }
     };
+    assert!(world.flip(1, &Path::new(DATA).join(crate::directory::VERSIONS), |_| Some(0)));
     meet_node_2(&mut world);
     let refusal = try_steps(&mut world).refusal();
     assert!(matches!(&refusal, Refusal::NotReady(why) if why.contains("not heard from node 3")), "{refusal}");
@@ -68,6 +69,24 @@ fn the_first_steps_wait_for_all_members_and_then_shut_out_older_releases() {
     assert_eq!(written(&world.only_answer(1)), WriteResult::Counted(1));
     meet_node_2(&mut world);
     assert_eq!(written(&try_steps(&mut world)), WriteResult::Counted(2), "a node may be down from now on");
+}
+
+#[test]
+fn the_version_of_a_member_that_is_down_is_known_after_a_restart() {
+    for version in [REPLICA_VERSION, STEPS_VERSION - 1] {
+        let mut world = World::formed(3, 2);
+        world.machine(1).node.note_version(node_id(3), version);
+        world.advance(HEARTBEAT);
+        world.ids().for_each(|id| world.restart(id));
+        world.meet(1, 2).and(world.meet(2, 1)).unwrap();
+        world.advance(HEARTBEAT);
+        world.settle();
+        let answer = world.ask_extension(1, 1, steps([add(b"n")]));
+        match version {
+            REPLICA_VERSION => assert_eq!(written(&answer), WriteResult::Counted(1)),
+            _ => assert!(matches!(answer.refusal(), Refusal::Unsupported(_))),
+        }
+    }
 }
 
 #[test]

@@ -98,14 +98,14 @@ impl ExtensionInLog {
 /// Refuses the first use of `what` unless each member has last connected with a release that knows it.
 fn check_versions(turn: &Turn<'_>, needed: u16, what: &str) -> Result<(), Refusal> {
     let (members, others) = (&turn.base.members, turn.base.members.others(turn.replica.nodes()));
-    let version = |node| members.links.versions.get(&node).copied();
-    let mut older = others.iter().filter(|node| version(*node).is_some_and(|its| its < needed));
+    let versions = &members.links.versions;
+    let mut older = others.iter().filter(|node| versions.is_older(*node, needed));
     if let Some(node) = older.next().or_else(|| members.links.older_than(needed).next()) {
         return Err(Refusal::Unsupported(format!(
             "node {node} runs an older release, which does not know {what}: upgrade it first"
         )));
     }
-    match others.iter().find(|node| version(*node).is_none()) {
+    match others.iter().find(|node| !versions.is_known(*node)) {
         Some(node) => Err(Refusal::NotReady(format!(
             "it has not heard from node {node} since it started, and all members must know {what} before their \
              first use: start that node with this release, or remove it"

@@ -17,12 +17,13 @@ mod log_opener;
 mod replay;
 mod report;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use quorate_protocol::{Durability, Incarnation, Index, Term};
+use quorate_protocol::{Durability, Incarnation, Index, NodeId, Term};
 
 use super::checkpoints::Checkpoints;
 use super::checksum::Checksum;
@@ -67,6 +68,8 @@ pub struct State {
     pub(super) checksum: Checksum,
     /// The newest two checkpoints, and how many bytes of entries follow them.
     pub(super) checkpoints: Checkpoints,
+    /// The protocol version with which each other member has last connected.
+    pub(in crate::node) versions: BTreeMap<NodeId, u16>,
 }
 
 /// Opens a node's data directory, and creates it if it does not exist. A new directory gets the incarnation
@@ -199,7 +202,8 @@ impl Start<'_> {
         let (promise, led, led_since) = (vote.promise(), vote.led(), vote.led_since());
         let recovered =
             Recovered { promise, led, led_since, terms, members, held, applied, tail, has_withdrawn };
-        let state = State { identity, reader, store, recovered, checksum, checkpoints };
+        let versions = directory::load_versions(disk, path);
+        let state = State { identity, reader, store, recovered, checksum, checkpoints, versions };
         Ok(Opened { lock, vote, log, state })
     }
 
