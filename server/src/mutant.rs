@@ -159,6 +159,12 @@ pub(crate) enum Mutant {
     IncrementNotRemembered,
     /// A leader takes the first steps although a member runs a release that does not know them.
     VersionsIgnored,
+    /// A node believes a jump of its wall clock until a majority contradicts it.
+    JumpBelieved,
+    /// A node keeps its time although the clocks of a majority differ from it.
+    MajorityOfClocksIgnored,
+    /// A node takes an answer about a clock as if it had been given on arrival.
+    DelayTakenForSkew,
     /// A follower takes its leader for gone although only their connections have ended.
     ClosedTakenForGone,
     /// A follower waits for its election timeout although the leader's process has ended.

@@ -70,6 +70,8 @@ fn health(text: &mut Exposition, health: &Health) {
         .value(u8::from(has(ProblemKind::Diverged) || has(ProblemKind::Outvoted)));
     text.gauge("quorate_outvoted", "Whether this node differs from a majority, and no longer serves.")
         .value(u8::from(has(ProblemKind::Outvoted)));
+    text.gauge("quorate_clock_differs", "Whether this node's clock differs from those of other nodes.")
+        .value(u8::from(has(ProblemKind::ClockDiffers)));
     let of_links = health.problems.iter().filter(|problem| problem.kind.is_of_link());
     let members = of_links.flat_map(|problem| problem.nodes.iter());
     let members: NodeSet = members.chain(health.reached.iter().map(|member| member.node)).collect();

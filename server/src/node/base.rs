@@ -1,6 +1,7 @@
 //! What a node has both before and after its cluster has formed, and the events that mean the same in both.
 
 use quorate_protocol::entry::Payload;
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::handshake::ReplicaIdentity;
 use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::response::{Outcome, Refusal};
@@ -197,6 +198,12 @@ impl Turn<'_> {
     #[inline]
     pub(super) fn propose(&mut self, payload: &Payload<'_>) -> Result<Index, Refusal> {
         self.replica.propose(self.now, payload).map_err(|error| self.base.refusal(self.replica, error))
+    }
+
+    /// The time for an entry of this leader (R40).
+    #[inline]
+    pub(super) fn time(&self, effects: &impl Effects) -> Result<Timestamp, Refusal> {
+        self.base.members.clocks.time_for_entry(self.now, self.replica, effects)
     }
 
     pub(super) fn not_leader(&self) -> Refusal {

@@ -36,7 +36,7 @@ pub trait Effects {
     /// Like [`respond`](Self::respond), with the result of an extension.
     fn respond_extension(&mut self, to: ClientId, response: &extension::Response<'_>);
 
-    /// The time of this machine's wall clock, by which keys expire while this node leads. It may jump.
+    /// The time of this machine's wall clock. It may be wrong or jump, so the node compares it with others (R40).
     fn wall_clock(&self) -> Timestamp;
 
     /// The counters of answers to clients; `None` if answers are not counted, as in tests.

@@ -45,7 +45,7 @@ impl Expiry {
         if self.last > (replica.term(), replica.applied()) {
             return;
         }
-        let time = effects.wall_clock();
+        let Ok(time) = base.members.clocks.time_for_entry(*now, replica, effects) else { return };
         let (store, mut last) = (&base.storage.store, None);
         let mut examined =
             store.due(self.from, time).take(ENTRIES_MAX * KEYS_MAX).inspect(|(at, _)| last = Some(*at));

@@ -1,7 +1,7 @@
 //! Judges what keeps this node from being well.
 //!
 //! `quorate status`, the health checks and the metrics all draw on this, and the refusals of requests on the
-//! same facts. A node judges only what it sees itself: its data, its membership, its disk and memory, and both
+//! same facts. A node judges only what it sees itself: its data, membership, clock, disk and memory, and both
 //! directions of its link to each other member. `quorate status` joins the reports of all nodes.
 
 use quorate_protocol::NodeSet;
@@ -56,6 +56,7 @@ pub(super) fn of_running(base: &Base, replica: &Replica) -> Health {
         let text = format!("this node serves no key, as {}", wait.why());
         problems.push(Problem::new(ProblemKind::ShardWaits, None, text));
     }
+    problems.extend(members.clocks.problem());
     judge(base, replica.nodes(), replica.is_leader(), problems)
 }
 

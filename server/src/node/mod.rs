@@ -258,6 +258,14 @@ impl Node {
         self.base.storage.has_keys()
     }
 
+    pub(crate) fn time(&self, now: Time, effects: &impl Effects) -> quorate_protocol::extension::Timestamp {
+        self.base.members.clocks.time(now, effects)
+    }
+
+    pub(crate) fn clock_problem(&self) -> Option<quorate_protocol::health::Problem> {
+        self.base.members.clocks.problem()
+    }
+
     pub(crate) fn divergence(&self) -> Option<members::Divergence> {
         self.base.members.divergence(self.replica()?)
     }

@@ -72,16 +72,12 @@ impl Regions {
         match request {
             Request::Report | Request::Check(_) => {
                 if let Request::Check(step) = request {
-                    prepare(&turn.base.storage.store, &mut step.clone(), effects.wall_clock())?;
+                    prepare(&turn.base.storage.store, &mut step.clone(), turn.time(effects)?)?;
                     writes.extension.check_members_know(turn, "regions")?;
                 }
                 let cluster = turn.base.members.identity().cluster_id().expect("the cluster has formed");
                 let state = turn.base.storage.store.region().map(Region::state);
-                tell(
-                    requester,
-                    Answer::Report(Report { cluster, now: effects.wall_clock(), state }),
-                    effects,
-                );
+                tell(requester, Answer::Report(Report { cluster, now: turn.time(effects)?, state }), effects);
             }
             Request::Read { .. } if self.readers.len() >= READERS_MAX => {
                 return Err(Refusal::Overloaded("too many exchanges wait for changes: stop some".into()));
@@ -92,7 +88,7 @@ impl Regions {
                 self.readers.push(Reader { requester, to: *to, after: *after, until });
             }
             Request::Step(step) => {
-                let index = propose(turn, writes, step.clone(), effects.wall_clock())?;
+                let index = propose(turn, writes, step.clone(), effects)?;
                 if matches!(step, Step::Join { .. } | Step::Learn(_) | Step::Close) {
                     turn.base
                         .access
@@ -162,8 +158,7 @@ impl Regions {
                 .or(own.horizon().map(|horizon| (horizon, turn.now + keep)));
         let ripe = self.ripening.filter(|(_, at)| turn.now >= *at).map(|(through, _)| through);
         let through = ripe.or(own.has_chores().then_some(0));
-        let proposed =
-            through.map(|through| propose(turn, writes, Step::Tidy(through), effects.wall_clock()));
+        let proposed = through.map(|through| propose(turn, writes, Step::Tidy(through), effects));
         // After a refusal, a later tick tries again.
         self.is_full = proposed == Some(Err(Obstacle::MemoryFull.into()));
         if let Some(Ok(index)) = proposed {
@@ -180,8 +175,9 @@ fn propose(
     turn: &mut Turn<'_>,
     writes: &mut Writes,
     mut step: Step,
-    now: Timestamp,
+    effects: &impl Effects,
 ) -> Result<Index, Refusal> {
+    let now = turn.time(effects)?;
     prepare(&turn.base.storage.store, &mut step, now)?;
     turn.base.check_disk(turn.now, turn.replica)?;
     let storage = &mut turn.base.storage;

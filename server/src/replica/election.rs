@@ -177,7 +177,7 @@ impl Replica {
         }
         let may_ask = match self.held {
             Some(_) => self.may_promise() && self.is_voting(),
-            None => self.may_campaign(),
+            None => self.may_campaign() && !self.lets_others_go_first(now, due),
         };
         if !may_ask {
             self.leader = None; // No leader was heard for the election timeout.
@@ -223,11 +223,14 @@ impl Replica {
     }
 
     pub(super) fn restart_election_timer(&mut self, now: Time) {
-        // This node may have promised its leader not to vote during a lease. So it must not vote for itself
-        // before the lease ends (R22).
-        let shortest = self.settings.election_timeout.max(self.settings.lease.unwrap_or_default());
-        let timeout = self.timeouts.next(shortest);
+        let timeout = self.timeouts.next(self.shortest_timeout());
         self.election_due = Some(now + timeout * self.patience());
+    }
+
+    /// This node may have promised its leader not to vote during a lease. So it must not vote for itself before
+    /// the lease ends (R22).
+    pub(super) fn shortest_timeout(&self) -> Time {
+        self.settings.election_timeout.max(self.settings.lease.unwrap_or_default())
     }
 
     /// Extends the election timeout by `time`, which this node spent storing its term and vote. Meanwhile it

@@ -92,7 +92,10 @@ impl Replica {
     }
 
     fn takes_turns(&self) -> bool {
-        self.may_campaign() && self.held.is_none() && !self.is_leader()
+        self.may_campaign()
+            && self.held.is_none()
+            && !self.is_leader()
+            && !self.is_last_resort(self.settings.node)
     }
 
     fn is_early_pre_vote(&self, now: Time, request: &RequestVote) -> bool {

@@ -384,12 +384,14 @@ impl Replica {
     }
 
     /// The follower that should lead next: the node `wanted`, or else the one that holds the most entries.
-    /// `None` if no such follower is reachable and takes entries.
-    fn successor(&self, now: Time, wanted: Option<NodeId>) -> Option<NodeId> {
+    /// A last resort comes after all others. `None` if no such follower is reachable and takes entries.
+    pub(super) fn successor(&self, now: Time, wanted: Option<NodeId>) -> Option<NodeId> {
         let fit = self.successors(now).filter(|(node, _)| wanted.is_none_or(|wanted| wanted == *node));
         // If several followers hold equally many entries, the one with the lowest number is chosen.
-        fit.max_by_key(|(node, progress)| (progress.durable, std::cmp::Reverse(node.get())))
-            .map(|(node, _)| node)
+        fit.max_by_key(|(node, progress)| {
+            (!self.is_last_resort(*node), progress.durable, std::cmp::Reverse(node.get()))
+        })
+        .map(|(node, _)| node)
     }
 
     /// The followers that could lead next: reachable voting members that take entries.

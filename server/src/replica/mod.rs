@@ -37,6 +37,7 @@ mod election;
 mod failover;
 mod follower;
 mod hand_over;
+mod last_resort;
 mod leader;
 mod membership;
 mod messages;
@@ -64,7 +65,7 @@ use quorate_protocol::entry::{MembershipChange, Payload};
 use quorate_protocol::extension;
 use quorate_protocol::peer::{PeerMessage, Reject, RejectReason};
 use quorate_protocol::response::{ElectionStatus, Obstacle};
-use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Term, limits};
+use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, NodeSet, Term, limits};
 use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
@@ -141,6 +142,8 @@ pub struct Replica {
     has_given_way: bool,
     /// See [`withdraw`](Self::withdraw).
     has_withdrawn: bool,
+    /// The nodes that should lead only if no other can.
+    last_resorts: NodeSet,
     tail: Tail,
     last: Index,
     durable: Index,
@@ -204,6 +207,7 @@ impl Replica {
             led_last: false,
             has_given_way: false,
             has_withdrawn: recovered.has_withdrawn,
+            last_resorts: NodeSet::default(),
             elections: ElectionStatus::default(),
             terms: recovered.terms,
             tail: recovered.tail,

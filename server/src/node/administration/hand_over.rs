@@ -34,6 +34,11 @@ impl HandOvers {
         requester: Requester,
         to: Option<NodeId>,
     ) -> Result<(), Refusal> {
+        if let Some(node) = turn.replica.worse_successor(turn.now, to) {
+            return Err(Refusal::NotReady(format!(
+                "the clock of node {node} differs from the cluster's time: set it first, or name another node"
+            )));
+        }
         turn.replica.hand_over(turn.now, to).map_err(|error| match error {
             HandOverError::NotLeader => turn.not_leader(),
             HandOverError::Unreachable | HandOverError::TooFewVoters { .. } => {

@@ -2,6 +2,7 @@
 //!
 //! The [`Formation`] names the members until the cluster has formed. From then on the log does.
 
+mod clocks;
 mod divergence;
 mod formation;
 mod introductions;
@@ -18,6 +19,7 @@ use quorate_protocol::{Index, NodeId, NodeSet};
 use super::settings::NodeSettings;
 use crate::directory::Identity;
 use crate::replica::Replica;
+use clocks::Clocks;
 use divergence::Comparisons;
 use formation::Formation;
 use links::Links;
@@ -31,6 +33,7 @@ pub(crate) use links::{LinkFault, LinkState};
 pub(super) struct Members {
     pub(super) formation: Formation,
     pub(super) links: Links,
+    pub(super) clocks: Clocks,
     comparisons: Comparisons,
     /// The `HOST:PORT` of each member, at which other members connect to it.
     pub(super) addresses: BTreeMap<NodeId, String>,
@@ -45,6 +48,7 @@ impl Members {
         Self {
             formation: Formation::new(identity, settings.nodes, settings.advertise.clone(), lease_ms),
             links: Links::new(versions),
+            clocks: Clocks::new(settings.election_seed),
             comparisons: Comparisons::default(),
             addresses: settings.replica_addresses.clone(),
             is_removed_in_log: false,

@@ -121,12 +121,15 @@ impl Running {
         match event {
             Event::Tick => self.tick(base, now, effects),
             Event::Request { client, request } => self.request(base, now, client, &request, effects),
-            Event::Connected(member) => self.step(base, now, Input::Connected(member)),
+            Event::Connected(member) => {
+                self.step(base, now, Input::Connected(member));
+                self.compare_clocks(base, now, effects);
+            }
             Event::Disconnected(node) => self.step(base, now, Input::Disconnected(node)),
             Event::Accepted(_) | Event::Closed(_) => {}
             Event::ClientClosed(client) => self.forget(client),
             Event::Message { from, message: PeerMessage::Stored(_), postscript } => {
-                self.compare(base, from, postscript, effects)
+                self.compare(base, now, from, postscript, effects)
             }
             Event::Message { from, message, postscript } => {
                 self.message(base, now, from, &message, postscript)
@@ -274,6 +277,7 @@ impl Running {
     fn compare(
         &mut self,
         base: &mut Base,
+        now: Time,
         from: Member,
         postscript: Option<Postscript>,
         effects: &mut impl Effects,
@@ -285,12 +289,26 @@ impl Running {
             Some(Postscript::WideChecksums { samples, differs_from }) => {
                 (Samples::wide(samples), differs_from)
             }
+            Some(Postscript::ClockQuestion(question)) if !base.is_failing() => {
+                return base.members.answer_clock(now, from.node, question, &self.replica, effects);
+            }
+            Some(Postscript::ClockAnswer(question, answer)) => {
+                base.members.read_clock(now, from.node, question, answer);
+                return self.compare_clocks(base, now, effects);
+            }
             _ => return,
         };
         base.members.compare(from, samples, differs_from, &base.storage.checksum, &mut self.replica, effects);
     }
 
+    fn compare_clocks(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
+        if !base.is_failing() {
+            base.members.compare_clocks(now, &mut self.replica, effects);
+        }
+    }
+
     fn tick(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
+        self.compare_clocks(base, now, effects);
         self.step(base, now, Input::Tick);
         if self.replica.leader().is_some_and(|leader| base.members.links.is_gone(leader)) {
             self.replica.lose_leader(now);

@@ -9,13 +9,19 @@ use crate::mutant::{Mutant, finds};
 
 const HOUR: Timestamp = 3_600_000;
 
-/// Moves a node's wall clock forward, without a tick.
+/// Lets time pass, without a tick.
+fn skip(world: &mut World, ms: Timestamp) {
+    world.now += Duration::from_millis(ms);
+    world.ids().for_each(|id| jump(world, id, ms));
+}
+
+/// Moves a node's wall clock forward, without a tick. Among several nodes, it is believed for up to a second (R40).
 fn jump(world: &mut World, node: u8, by: Timestamp) {
     world.machine(node).effects.wall_clock += by;
 }
 
 fn set_expiring(world: &mut World, node: u8, keys: &[impl AsRef<[u8]>]) {
-    let write = steps(keys.iter().map(|key| put(key.as_ref(), Expiry::After(1000))));
+    let write = steps(keys.iter().map(|key| put(key.as_ref(), Expiry::After(500))));
     world.ask_extension(node, 1, write).result();
 }
 
@@ -27,11 +33,13 @@ fn keys(world: &mut World) -> Vec<u64> {
 fn only_the_clock_of_the_leader_lets_a_key_expire() {
     let mut world = World::formed(3, 2);
     jump(&mut world, 2, HOUR);
-    set_expiring(&mut world, 1, &["k"]);
+    world.ask_extension(1, 1, steps([put(b"k", Expiry::After(HOUR / 2))])).result();
     catch_up(&mut world);
     assert_eq!(keys(&mut world), [1, 1, 1]);
     assert!(value(&world.ask(2, get(Consistency::Local, "k"))).1.is_some());
-    jump(&mut world, 1, 1001);
+    let deadlines = [1, 2].map(|id| world.machine(id).node.store().get(b"k").unwrap().deadline);
+    assert_eq!(deadlines[0], deadlines[1]);
+    skip(&mut world, HOUR / 2);
     catch_up(&mut world);
     assert_eq!(keys(&mut world), [0, 0, 0]);
 }
@@ -40,7 +48,7 @@ fn only_the_clock_of_the_leader_lets_a_key_expire() {
 fn a_read_that_meets_a_due_key_answers_when_its_removal_is_committed() {
     let (mut world, leader) = World::elected(3, 2);
     set_expiring(&mut world, leader, &["k"]);
-    jump(&mut world, leader, 1001);
+    jump(&mut world, leader, 501);
     let last = world.machine(leader).node.replica().unwrap().last();
     world.request(leader, 1, 1, get(Consistency::Linearizable, "k"));
     for _ in 0..3 {
@@ -55,7 +63,6 @@ fn a_read_that_meets_a_due_key_answers_when_its_removal_is_committed() {
     let (token, found) = value(&world.answers(leader)[0]);
     assert_eq!((token.index, found), (last + 1, None));
 
-    // By the clock of the next leader, the key has time left.
     world.isolate(leader);
     for _ in 0..100 {
         world.advance(HEARTBEAT);
@@ -69,14 +76,14 @@ fn a_read_that_meets_a_due_key_answers_when_its_removal_is_committed() {
 fn a_read_that_waits_spares_a_key_that_is_written_after_the_clock_has_jumped_back() {
     let mut world = World::formed(3, 2);
     set_expiring(&mut world, 1, &["k"]);
-    jump(&mut world, 1, HOUR);
+    jump(&mut world, 1, 900);
     world.request(1, 1, 1, get(Consistency::Linearizable, "k"));
     for _ in 0..3 {
         world.ids().for_each(|id| world.deliver(id)); // The removal is appended, but no log is written.
         world.finish(1);
     }
-    world.machine(1).effects.wall_clock -= HOUR;
-    world.request_extension(1, 2, steps([put(b"k", Expiry::After(1000))]));
+    world.machine(1).effects.wall_clock -= 900;
+    world.request_extension(1, 2, steps([put(b"k", Expiry::After(500))]));
     world.work_log(1);
     world.deliver(2);
     world.work_log(2);
@@ -84,7 +91,8 @@ fn a_read_that_waits_spares_a_key_that_is_written_after_the_clock_has_jumped_bac
     let inbox = &mut world.machine(1).inbox;
     inbox.drain(..inbox.len() - 1);
     world.deliver(1);
-    catch_up(&mut world);
+    world.advance(HEARTBEAT);
+    world.settle();
     assert_eq!(keys(&mut world), [1, 1, 1]);
 }
 
@@ -94,7 +102,7 @@ fn without_n_replicas_only_reads_of_due_keys_are_refused() {
     set_expiring(&mut world, 1, &["k"]);
     world.ask(1, set("plain", "v"));
     world.isolate(3);
-    jump(&mut world, 1, 1001);
+    jump(&mut world, 1, 501);
     assert_eq!(
         world.ask(1, get(Consistency::Linearizable, "k")).refusal(),
         Refusal::NoQuorum { have: 2, need: 3 }
@@ -107,7 +115,7 @@ fn reads_that_are_refused_after_their_search_count_towards_the_work_of_a_turn() 
     let mut world = World::formed(3, 3);
     set_expiring(&mut world, 1, &["k"]);
     world.isolate(3);
-    jump(&mut world, 1, 1001);
+    jump(&mut world, 1, 501);
     let (now, range) = (world.now, Range { start: b"", end: RangeEnd::Open });
     for id in 0..100 {
         let operation = Operation::Scan { consistency: Consistency::Linearizable, range, items_max: 10_000 };
@@ -128,7 +136,7 @@ fn a_scan_passes_more_due_keys_than_one_entry_removes_and_leaves_those_after_its
     let due: Vec<_> = (0..2500).map(|number| format!("a{number}")).chain(["c".into()]).collect();
     set_expiring(&mut world, 1, &due);
     world.ask(1, set("b", "v"));
-    jump(&mut world, 1, 1001);
+    jump(&mut world, 1, 501);
     let range = Range { start: b"", end: RangeEnd::Open };
     world.request(1, 1, 1, Operation::Scan { consistency: Consistency::Linearizable, range, items_max: 1 });
     while world.machine(1).answers.is_empty() {
@@ -147,9 +155,9 @@ fn a_scan_passes_more_due_keys_than_one_entry_removes_and_leaves_those_after_its
 fn several_keys_are_read_at_one_index_with_their_deadlines_and_the_time() {
     let mut world = World::formed(1, 1);
     set_expiring(&mut world, 1, &["due"]);
-    jump(&mut world, 1, 600);
+    jump(&mut world, 1, 300);
     set_expiring(&mut world, 1, &["left"]);
-    jump(&mut world, 1, 600);
+    jump(&mut world, 1, 300);
     let keys = Keys(vec![b"left", b"due", b"absent"]);
     let read = extension::Operation::GetMany { consistency: Consistency::Linearizable, keys, values: false };
     let answer = world.ask_extension(1, 1, read);
@@ -157,14 +165,14 @@ fn several_keys_are_read_at_one_index_with_their_deadlines_and_the_time() {
     let left = |record: &Option<extension::Record<'_>>| {
         record.map(|its| (its.deadline.unwrap() - now, its.value.len()))
     };
-    assert_eq!(records.iter().map(left).collect::<Vec<_>>(), [Some((400, 0)), None, None]);
+    assert_eq!(records.iter().map(left).collect::<Vec<_>>(), [Some((200, 0)), None, None]);
 }
 
 #[test]
 fn the_leader_names_each_due_key_once_and_makes_up_for_the_ticks_that_it_has_waited() {
     let mut world = World::formed(3, 2);
     set_expiring(&mut world, 1, &(0..4096_u16).map(u16::to_be_bytes).collect::<Vec<_>>());
-    jump(&mut world, 1, 1001);
+    jump(&mut world, 1, 501);
     let last = |world: &mut World| world.machine(1).node.replica().unwrap().last();
     let before = last(&mut world);
     (0..3).for_each(|_| world.event(1, Event::Tick));
@@ -181,7 +189,7 @@ fn deadlines_and_sums_come_back_from_a_checkpoint() {
     let mut world = super::disks::checkpointing(5000);
     let session =
         Some(SessionSequence { session: sessions::open_session(&mut world, 1), sequence: 1, lowest_open: 1 });
-    let action = Action::Add { amount: -7, expiry: Expiry::After(1000) };
+    let action = Action::Add { amount: -7, expiry: Expiry::After(HOUR) };
     let write = extension::Write::Steps(vec![extension::Step { key: b"n", condition: None, action }]);
     let add =
         extension::Operation::Write { options: WriteOptions { session, ..WriteOptions::default() }, write };
@@ -196,7 +204,8 @@ fn deadlines_and_sums_come_back_from_a_checkpoint() {
     }
     catch_up(&mut world);
     assert_eq!(sum(&mut world), extension::WriteResult::Counted(-7));
-    jump(&mut world, 1, 1001);
+    skip(&mut world, HOUR);
+    catch_up(&mut world);
     assert_eq!(value(&world.ask(1, get(Consistency::Linearizable, "n"))).1, None);
 }
 

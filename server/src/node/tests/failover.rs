@@ -7,7 +7,7 @@ use crate::node::redirects::HOLD_MAX;
 const TICK: Duration = Duration::from_millis(5);
 
 /// A cluster of three whose nodes have just heard their leader. Returns the leader and the followers, too.
-fn cluster() -> (World, u8, [u8; 2]) {
+pub(super) fn cluster() -> (World, u8, [u8; 2]) {
     let (mut world, leader) = World::elected(3, 2);
     world.advance(HEARTBEAT);
     world.settle();
@@ -21,21 +21,21 @@ fn fail_to_dial(world: &mut World, from: u8, to: u8, fault: LinkFault) {
 }
 
 /// Ends the leader's connections. The followers dial it in vain, and look at their clocks.
-fn lose(world: &mut World, leader: u8, fault: LinkFault) {
+pub(super) fn lose(world: &mut World, leader: u8, fault: LinkFault) {
     world.isolate(leader);
     world.ids().filter(|id| *id != leader).for_each(|id| fail_to_dial(world, id, leader, fault));
     world.advance(TICK);
 }
 
 /// Lets the cluster work for less than an election timeout.
-fn run_briefly(world: &mut World) {
+pub(super) fn run_briefly(world: &mut World) {
     for _ in 0..20 {
         world.advance(TICK);
         world.settle();
     }
 }
 
-fn leader_of(world: &mut World, id: u8) -> Option<u8> {
+pub(super) fn leader_of(world: &mut World, id: u8) -> Option<u8> {
     world.machine(id).node.replica().unwrap().leader().map(NodeId::get)
 }
 

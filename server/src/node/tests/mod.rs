@@ -5,6 +5,7 @@
 mod admission;
 mod bounds;
 mod clients;
+mod clocks;
 mod cluster;
 mod configuring;
 mod copies;
@@ -365,8 +366,9 @@ impl World {
 
     fn restart_on(&mut self, id: u8, disk: &SimDisk, fresh: Incarnation) {
         self.isolate(id);
-        drop(self.machines.remove(usize::from(id) - 1));
-        let machine = self.open(id, disk, fresh).unwrap();
+        let wall_clock = self.machines.remove(usize::from(id) - 1).effects.wall_clock;
+        let mut machine = self.open(id, disk, fresh).unwrap();
+        machine.effects.wall_clock = wall_clock;
         self.machines.insert(usize::from(id) - 1, machine);
         self.finish(id);
     }
@@ -430,6 +432,7 @@ impl World {
 
     fn advance(&mut self, by: Duration) {
         self.now += by;
+        self.machines.iter_mut().for_each(|machine| machine.effects.wall_clock += by.as_millis() as u64);
         self.ids().for_each(|id| self.event(id, Event::Tick));
     }
 

@@ -185,7 +185,7 @@ fn a_user_cannot_expire_and_is_still_changed_once_entries_have_a_time() {
 fn at_the_limit_of_memory_a_lock_is_renewed_and_released_and_keys_expire() {
     let mut world = bounds::with_memory(3, 2, 100_000);
     world
-        .ask_extension(1, 1, steps([put(b"lock", Expiry::After(1000)), put(b"k", Expiry::After(1000))]))
+        .ask_extension(1, 1, steps([put(b"lock", Expiry::After(1000)), put(b"k", Expiry::After(500))]))
         .result();
     bounds::fill(&mut world);
     for count in 0.. {
@@ -201,7 +201,7 @@ fn at_the_limit_of_memory_a_lock_is_renewed_and_released_and_keys_expire() {
         let step = Step { key: b"lock", condition: Some(Condition::Value(b"v")), action };
         assert_eq!(written(&world.ask_extension(1, 1, steps([step]))), WriteResult::Applied { existed: 1 });
     }
-    world.machine(1).effects.wall_clock += 1001;
+    world.machine(1).effects.wall_clock += 501;
     assert_eq!(value(&world.ask(1, get(Consistency::Linearizable, "k"))).1, None);
 }
 

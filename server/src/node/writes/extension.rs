@@ -63,7 +63,7 @@ impl ExtensionInLog {
                 }
             }
         }
-        let payload = extension::Payload::Write { now: effects.wall_clock(), session, write: write.clone() };
+        let payload = extension::Payload::Write { now: turn.time(effects)?, session, write: write.clone() };
         self.append(turn, &payload)
     }
 

@@ -237,6 +237,7 @@ impl Cluster {
             self.check_beliefs(place);
         }
         self.check_bounds(place);
+        self.check_time(place);
         self.shut_out_older(place);
         self.notice_whole(place);
         if steps_down {

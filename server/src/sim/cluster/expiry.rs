@@ -1,7 +1,7 @@
 //! Checks what expiry promises (R32). Agreement with the model is not enough for that: the model applies the
 //! entries that there are, whatever times they have, and does not miss one that no leader has appended.
 //!
-//! - The time in an entry or an answer is that of its node's wall clock.
+//! - The time in an entry or an answer is the one that its node goes by (`clocks`).
 //! - A linearizable read shows no key that was due when the read arrived.
 //! - A version of a key that a client has found gone never comes back.
 //! - No key expires before its deadline, and a healed cluster leaves none after it.
@@ -36,12 +36,12 @@ impl Cluster {
     /// entry for a read may be from the end of the last turn, and have the earlier time at which the read was
     /// confirmed. But it must not have a later time, from before the clock jumped back.
     pub(super) fn check_time_of_entry(&self, place: Place, entry: &Entry<'_>) {
-        let (Some(time), Some(life)) = (time_of(entry), &self.members[place].life) else { return };
-        let mut shown = life.wall_times.iter().rev().copied();
-        let last: Vec<_> = shown.clone().take(2).collect();
+        let Some(time) = time_of(entry) else { return };
+        let (times, now) = (&self.members[place].times, self.schedule.now);
+        let last: Vec<_> = times.since(times.turn_before(now)).collect();
         let is_right = match entry.any_write() {
-            Some(_) => time == last[0],
-            None => last.iter().any(|last| time <= *last) && shown.any(|shown| shown == time),
+            Some(_) => times.since(now).any(|shown| shown == time),
+            None => last.iter().any(|last| time <= *last) && times.since(0).any(|shown| shown == time),
         };
         assert!(
             is_right,
@@ -53,12 +53,8 @@ impl Cluster {
     /// Checks the time in an answer, when the answer is sent.
     pub(super) fn check_time_of_answer(&self, place: Place, answer: &Answer<'_>) {
         if let Answer::Extension(Outcome::Records { now, .. } | Outcome::Page { now, .. }) = answer {
-            assert_eq!(
-                *now,
-                self.members[place].clock.at(self.schedule.now),
-                "the time of node {}",
-                place + 1
-            );
+            let mut times = self.members[place].times.since(self.schedule.now);
+            assert!(times.any(|time| time == *now), "{now} is not the time of node {}", place + 1);
         }
     }
 
@@ -71,7 +67,7 @@ impl Cluster {
         covers: &[Vec<u8>],
         found: &[Item<'_>],
     ) {
-        let time = self.members[from].clock.lowest_since(arrived);
+        let time = self.members[from].times.since(arrived).min().expect("it has answered in a turn");
         for Item { key, record } in found {
             // The older form of an answer has no deadlines.
             let deadline = record.deadline.or_else(|| self.oracle.keys.get(key, record.revision)?.deadline);
@@ -166,12 +162,16 @@ impl Cluster {
         }
         let is_swept = |cluster: &Self| {
             let Some(leader) = cluster.leader() else { return false };
-            let time = cluster.members[leader].clock.at(cluster.schedule.now);
-            cluster.oracle.keys.items(cluster.oracle.last()).all(|its| !has_passed(its.record.deadline, time))
+            cluster.is_swept(cluster.members[leader].clock.at(cluster.schedule.now))
         };
         self.wait("a due key is not removed", is_swept);
         (0..self.plan.members()).for_each(|place| self.set_clock(place, 2));
         self.wait("a key outlasts its deadline", is_swept);
+    }
+
+    /// Whether no key is left that was due at `time`.
+    pub(super) fn is_swept(&self, time: Timestamp) -> bool {
+        self.oracle.keys.items(self.oracle.last()).all(|its| !has_passed(its.record.deadline, time))
     }
 
     /// Counts an event if a key has a deadline after the entry `index`.

@@ -32,6 +32,7 @@ impl Cluster {
         self.wait("a change of the members does not settle", |cluster| {
             cluster.oracle.configurations.is_settled()
         });
+        self.check_clocks();
         self.change_when_healed();
         self.miss_one();
         self.leave_few();
@@ -142,7 +143,10 @@ impl Cluster {
     }
 
     pub(super) fn wait(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
-        let bound = self.liveness_bound();
+        self.wait_within(self.liveness_bound(), what, done);
+    }
+
+    pub(super) fn wait_within(&mut self, bound: Moment, what: &str, done: impl Fn(&Self) -> bool) {
         let until = self.schedule.now + bound;
         while !done(self) {
             assert!(self.schedule.now < until, "{what} within {} s", bound / SECOND);

@@ -19,6 +19,7 @@ impl Cluster {
         if self.members[place].life.is_some() {
             return;
         }
+        self.set_clock_for_start(place);
         let now = self.schedule.now;
         let member = &mut self.members[place];
         let found = match member.start(&self.plan, now, &mut self.random) {

@@ -7,12 +7,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use quorate_protocol::extension::Timestamp;
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::peer::POSTSCRIPT_VERSION;
 use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, REPLICA_VERSION, Term};
 
-use super::clocks::WallClock;
+use super::clocks::{Times, WallClock};
 use super::directories::Unused;
 use super::harm::Harm;
 use super::holdings::{Holdings, Mark};
@@ -70,8 +69,8 @@ pub(super) struct Life {
     began: Moment,
     /// How much too fast the node's clock runs, in parts per million. A slow clock has a negative value.
     drift: i64,
-    /// What the wall clock has shown in each turn.
-    pub(super) wall_times: Vec<Timestamp>,
+    /// Whether the replica has had a tick, so that the node would notice a jump of its wall clock.
+    pub(super) has_read_clock: bool,
     /// The node's last turn of the event loop lasts until this time.
     pub(super) busy_until: Moment,
     pub(super) inbox: VecDeque<Arrived>,
@@ -129,6 +128,7 @@ pub(super) struct Machine {
     pub(super) disk: SimDisk,
     pub(super) holdings: Holdings,
     pub(super) clock: WallClock,
+    pub(super) times: Times,
     pub(super) lives: LifeNumber,
     pub(super) life: Option<Life>,
     /// The term and vote on the node's disk, and those that the node was storing when its process ended.
@@ -167,6 +167,7 @@ impl Machine {
             disk: SimDisk::default(),
             holdings: Holdings::default(),
             clock: WallClock::default(),
+            times: Times::default(),
             lives: 0,
             life: None,
             promise: Promise::default(),
@@ -246,7 +247,7 @@ impl Machine {
             installed: 0,
             began: now,
             drift: random.below(20_001) as i64 - 10_000,
-            wall_times: Vec::new(),
+            has_read_clock: false,
             busy_until: now,
             inbox: VecDeque::new(),
             is_turn_due: false,
@@ -309,10 +310,14 @@ impl Machine {
         let Some(life) = &mut self.life else { return (Vec::new(), Ok(())) };
         life.is_turn_due = false;
         life.process.effects.wall_clock = self.clock.at(now);
-        life.wall_times.push(life.process.effects.wall_clock);
         let time = life.time(now);
+        let mut note_time =
+            |process: &Process| self.times.note(now, process.node.time(time, &process.effects));
+        note_time(&life.process);
         for arrived in std::mem::take(&mut life.inbox) {
+            life.has_read_clock |= matches!(arrived, Arrived::Tick) && life.process.node.replica().is_some();
             life.take(time, arrived);
+            note_time(&life.process);
         }
         let done = life.process.finish_turn(time);
         let effects = life.take_effects();

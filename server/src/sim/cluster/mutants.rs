@@ -24,6 +24,7 @@
 //! - `EndOfSessionsKept`: a leader refuses some writes for a while, which breaks no rule
 //!   (`node/tests/session_ends.rs`).
 //! - `ReadsWithoutBound`: the clients here read every answer (`node/tests/waiting_reads.rs`).
+//! - `DelayTakenForSkew`: all answers of a node must be late for seconds (`node/tests/clocks.rs`).
 //! - `PartsUnheard`: messages arrive whole here (`replica/tests/slow_lines.rs`).
 //! - `ClosedTakenForGone`, `GoneLeaderAwaited`, `ReconnectionIgnored`: they only change when an election begins
 //!   (`node/tests/failover.rs`, scripts).
@@ -93,7 +94,7 @@ const MUTANTS: [Mutant; 35] = [
 ];
 
 /// The mutants that need steps. The others are looked for in runs without steps, like a third of a campaign.
-const OF_STEPS: [Mutant; 7] = [
+const OF_STEPS: [Mutant; 9] = [
     Mutant::AppliedWithOwnClock,
     Mutant::DueKeyShown,
     Mutant::DueKeyOnlyHidden,
@@ -101,6 +102,8 @@ const OF_STEPS: [Mutant; 7] = [
     Mutant::BusyKeyNeverExpires,
     Mutant::IncrementNotRemembered,
     Mutant::VersionsIgnored,
+    Mutant::JumpBelieved,
+    Mutant::MajorityOfClocksIgnored,
 ];
 
 /// The mutants to look for, each with its first seed.

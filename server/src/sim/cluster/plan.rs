@@ -96,6 +96,8 @@ pub(super) struct StepPlan {
     pub(super) skew_ms_max: u64,
     /// Average time until the next clock jumps.
     pub(super) jump_pause: Moment,
+    /// The only machine whose clock jumps; none if all do.
+    pub(super) only_jumping: Option<Place>,
 }
 
 /// A node that begins with an earlier release.
@@ -150,12 +152,16 @@ impl Plan {
         if random.below(3) == 0 {
             return plan;
         }
+        // A change may leave a single voting member, which believes its clock.
+        let place = random_of(seed ^ 0x10c5).below(2 * u64::from(plan.m)) as Place;
+        let only_jumping = (place < plan.members() && plan.m > 1 && plan.changes.is_none()).then_some(place);
         plan.steps = Some(StepPlan {
             begins: random.of(&[0, 0, 500, 2000]) * MILLISECOND,
             calls_in_100: random.of(&[30, 60, 80]),
             ttl_ms: random.of(&[10, 60, 400]),
             skew_ms_max: random.of(&[2, 50, 500]),
             jump_pause: random.of(&[100, 500, 3000]) * MILLISECOND,
+            only_jumping,
         });
         if plan.m > 1 && random.below(5) == 0 {
             let (place, until) = (random.below(plan.m.into()) as Place, random.below(5 * SECOND));

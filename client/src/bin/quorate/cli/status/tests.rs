@@ -265,6 +265,15 @@ fn data_that_differs_is_said_first_with_the_advice_of_the_node_that_is_outvoted(
 }
 
 #[test]
+fn a_cluster_with_a_wrong_clock_is_not_well() {
+    let wrong = reported(status(3), &[(ProblemKind::ClockDiffers, 1, "set it")]);
+    assert_eq!(json::node(&wrong)["problems"][0]["kind"], "clock-differs");
+    let (verdict, _, below) = judged(&[answered(status(1)), answered(status(2)), wrong]);
+    assert!(verdict.starts_with("takes writes, but has a problem (node 3: clock differs)"), "{verdict}");
+    assert_eq!(below, "node 3: set it\n");
+}
+
+#[test]
 fn a_leader_that_differs_is_not_said_to_lead() {
     let outvoted =
         reported(Status { role: Role::Follower, ..status(1) }, &[(ProblemKind::Outvoted, 2, "empty it")]);
