@@ -8,6 +8,7 @@ use quorate_protocol::{limits, reason, region};
 
 use super::range;
 use crate::mutant::{Mutant, is_on};
+use crate::node::base::Turn;
 use crate::node::effects::Effects;
 use crate::node::operation::{Paging, Query};
 use crate::node::requester::Requester;
@@ -83,17 +84,18 @@ pub(super) fn check_owned(store: &Store, query: &Query<'_>) -> Result<(), Refusa
 
 /// Answers a read from the store as it is, at the entry `token`. Returns how many bytes the answer counts as.
 pub(super) fn answer(
-    store: &Store,
+    turn: &Turn<'_>,
     token: Token,
     requester: &Requester,
     query: &Query<'_>,
     effects: &mut impl Effects,
 ) -> Result<usize, Refusal> {
+    let (store, clocks) = (&turn.base.storage.store, &turn.base.members.clocks);
     match query {
         Query::Key(key) => {
-            let found = store
-                .get(key)
-                .filter(|its| !(is_on(Mutant::DueKeyOnlyHidden) && its.is_due(effects.wall_clock())));
+            let found = store.get(key).filter(|its| {
+                !(is_on(Mutant::DueKeyOnlyHidden) && its.is_due(clocks.time(turn.now, effects)))
+            });
             requester.tell(Outcome::Value { token, value: found.map(Into::into) }, effects);
             Ok(ITEM_BYTES + found.map_or(0, |found| found.value.len()))
         }
@@ -110,7 +112,7 @@ pub(super) fn answer(
             if bytes > max {
                 return Err(reason::read_too_large(bytes, max));
             }
-            let now = effects.wall_clock();
+            let now = clocks.time(turn.now, effects);
             requester.tell_result(extension::Outcome::Records { token, now, records }, effects);
             Ok(ITEM_BYTES * keys.len() + bytes)
         }
@@ -128,7 +130,7 @@ pub(super) fn answer(
             }
             let more = found.next().is_some();
             let outcome = match slots {
-                None => extension::Outcome::Page { token, now: effects.wall_clock(), items, more },
+                None => extension::Outcome::Page { token, now: clocks.time(turn.now, effects), items, more },
                 Some(_) => extension::Outcome::SlotsPage { token, items, last: last.filter(|_| more) },
             };
             requester.tell_result(outcome, effects);

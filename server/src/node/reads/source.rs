@@ -56,10 +56,12 @@ impl Condition {
         let time = match self {
             _ if is_on(Mutant::DueKeyShown) => return Ok(None),
             _ if is_on(Mutant::DueKeyOnlyHidden) && matches!(query, Query::Key(_)) => return Ok(None),
-            Self::Confirmed(_) if store.expiring_keys() > 0 => effects.wall_clock(),
+            Self::Confirmed(_) if store.expiring_keys() > 0 => {
+                base.members.clocks.time_for_entry(*now, replica, effects)?
+            }
             // The time does not advance for a read, or a scan could meet new due keys for ever. It does follow a
             // clock that jumps back, or the read would remove keys that have got their deadline since.
-            Self::Removed(_, time) => time.min(effects.wall_clock()),
+            Self::Removed(_, time) => time.min(base.members.clocks.time(*now, effects)),
             _ => return Ok(None),
         };
         if !store.has_due(time) {

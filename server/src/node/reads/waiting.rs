@@ -149,7 +149,7 @@ impl WaitingReads {
             return self.push(WaitingRead { requester, condition, query: OwnedQuery::new(query) });
         }
         let token = Source { turn, freshness }.position(&condition)?;
-        self.answered += query::answer(&turn.base.storage.store, token, &requester, query, effects)?;
+        self.answered += query::answer(turn, token, &requester, query, effects)?;
         Ok(())
     }
 
