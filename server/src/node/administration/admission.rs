@@ -3,10 +3,13 @@
 //! The request waits like a write until its entry is applied. The answer then still waits, because the replica
 //! votes only once it knows that its admission is committed. Until then, the cluster tolerates no more failures
 //! than before. An operator who is told "admitted" too early could stop another node and lose the quorum.
+//!
+//! At n = m, the answer waits until all voting members know it, which each stores before it says so. If the only
+//! disk that knows were lost next, the admission could never be committed again, nor anything after it.
 
 use quorate_protocol::extension::WriteResult;
 use quorate_protocol::peer::POSTSCRIPT_VERSION;
-use quorate_protocol::response::{Receipt, Refusal};
+use quorate_protocol::response::{Outcome, Receipt, Refusal};
 use quorate_protocol::{Index, Member, NodeId};
 
 use super::check_room_for_change;
@@ -71,16 +74,26 @@ impl Admissions {
         self.0.extend(asked.map(|(requester, outcome)| Admission { requester, node, index, outcome }));
     }
 
-    /// Answers when the new replica has applied the entry that admits it, or at the deadline. If this node stops
-    /// or no longer leads, it answers at once, because it then learns nothing more about the replica.
+    /// Answers when the admission is applied wherever it must be known, or at the deadline. If this node stops
+    /// or no longer leads, it answers at once, because it then learns nothing more about the others.
     pub(crate) fn answer_due(&mut self, turn: &Turn<'_>, effects: &mut impl Effects) {
-        let is_due = |its: &mut Admission| {
-            let knows = turn.replica.follower(its.node).is_some_and(|progress| progress.applied >= its.index);
-            knows || !turn.goes_on_leading() || its.requester.is_overdue(turn.now)
-        };
-        self.0
-            .extract_if(.., is_due)
-            .for_each(|its| its.requester.tell_written(its.outcome.0.index, its.outcome, None, effects));
+        self.0.retain(|&Admission { requester, node, index, outcome }| {
+            let (replica, quorums) = (&*turn.replica, turn.replica.quorums());
+            let needs_all = quorums.quorum() == quorums.replicas();
+            let knows = |node| replica.follower(node).is_some_and(|its| its.applied >= index);
+            let mut voters =
+                replica.followers().filter(|(node, _)| replica.members().incarnation(*node).is_some());
+            let is_known = knows(node) && (!needs_all || voters.all(|(node, _)| knows(node)));
+            if !is_known && turn.goes_on_leading() && !requester.is_overdue(turn.now) {
+                return true;
+            }
+            match is_known || !needs_all {
+                true => requester.tell_written(outcome.0.index, outcome, None, effects),
+                false => requester
+                    .tell(Outcome::Unknown { index: outcome.0.index, copies: quorums.quorum() }, effects),
+            }
+            false
+        });
     }
 
     pub(crate) fn forget(&mut self, client: ClientId) {

@@ -120,3 +120,63 @@ fn a_new_disk_is_admitted_only_with_a_release_whose_votes_name_what_is_committed
     world.machine(1).node.note_version(node_id(3), quorate_protocol::REPLICA_VERSION);
     world.ask(1, Operation::Admit { node: node_id(3) }).receipt();
 }
+
+/// Asks the leader to admit a node until it succeeds. The follower `late` learns of each commit last.
+fn admit(world: &mut World, node: u8, late: u8) {
+    for _ in 0..10 {
+        super::transfers::catch_up(world);
+        let leader = world.wait_for_leader();
+        world.request(leader, 1, 1, Operation::Admit { node: node_id(node) });
+        for round in 0.. {
+            for id in world.ids() {
+                let is_committed =
+                    world.machine(leader).node.replica().unwrap().members().change_after(0).is_none();
+                if id != late || id == leader || !is_committed || round > 5 {
+                    world.deliver(id);
+                    world.work_log(id);
+                }
+            }
+            match world.answers(leader).pop() {
+                Some(answer) if matches!(answer.outcome(), Outcome::Written { .. }) => return,
+                Some(_) => break,
+                None => world.advance(HEARTBEAT),
+            }
+        }
+    }
+    panic!("node {node} is not admitted");
+}
+
+#[test]
+fn with_n_of_m_a_second_disk_may_be_lost_as_soon_as_an_admission_is_answered() {
+    for (first, second) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
+        let third = 6 - first - second;
+        let (mut world, leader) = World::elected(3, 3);
+        world.ask(leader, set("a", "1")).receipt();
+        world.replace(first);
+        admit(&mut world, first, third);
+        world.ids().for_each(|id| world.restart(id));
+        let newcomer = world.identity(first);
+        let knows = world.machine(third).node.replica().unwrap().members().has_committed(0, newcomer);
+        assert!(knows, "node {third} has not stored that the admission is committed");
+        world.replace(second);
+        admit(&mut world, second, third);
+        let leader = world.wait_for_leader();
+        world.ask(leader, set("b", "2")).receipt();
+        assert!(value(&world.ask(leader, get(Consistency::Linearizable, "a"))).1.is_some());
+    }
+}
+
+#[test]
+fn with_n_of_m_an_admission_whose_commit_only_the_leader_knows_is_no_success() {
+    let mut world = World::formed(3, 3);
+    world.replace(2);
+    super::transfers::catch_up(&mut world);
+    world.request(1, 1, 1, Operation::Admit { node: node_id(2) });
+    for id in [2, 3, 1] {
+        world.deliver(id);
+        world.work_log(id);
+    }
+    assert_eq!(world.machine(1).node.replica().unwrap().members().change_after(0), None);
+    world.advance(Duration::from_secs(2));
+    assert!(matches!(world.answers(1)[0].outcome(), Outcome::Unknown { .. }));
+}

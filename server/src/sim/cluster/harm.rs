@@ -285,9 +285,12 @@ impl Cluster {
         let is_alone = !others().any(|other| self.is_mute(other.place));
         let bears_mute = is_alone && others().all(|other| other.has_formed);
         // If a write needs every replica (n = m), the other nodes must know the members, even after a
-        // restart.
+        // restart. They do when an admission is answered.
         let last_change = self.oracle.configurations.last_change();
-        let is_known = || others().all(|other| other.newest_checkpoint() >= last_change);
+        let has_noted = |other: &Machine| {
+            other.has_formed && other.noted().is_some_and(|its| its.last_committed(0) >= last_change)
+        };
+        let is_known = || others().all(|other| has_noted(other) || other.newest_checkpoint() >= last_change);
         if !roster.votes(place) || is_replaced && n == m && !is_known() {
             return false;
         }
