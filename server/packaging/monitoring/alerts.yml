@@ -19,6 +19,14 @@ groups:
           summary: "{{ $labels.instance }} has applied other entries than another node"
           action: "'quorate status' says which node to repair, and how: docs/operating/monitoring.md#alerts"
 
+      - alert: QuorateClockDiffers
+        expr: quorate_clock_differs == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from those of other nodes"
+          action: "'quorate status' says by how much. Synchronise the clocks: docs/operating/monitoring.md#alerts"
+
       - alert: QuorateNodeDown
         expr: up{job=~"quorate.*"} == 0
         for: 1m
@@ -85,6 +93,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
           action: "Delete keys, or plan for more memory: docs/operating/monitoring.md#alerts"
+
+      - alert: QuorateResidentMemoryHigh
+        expr: process_resident_memory_bytes > 1.15 * quorate_memory_limit_bytes + 256 * 1024 * 1024
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} takes {{ $value | humanize1024 }}B, far more than its memory limit"
+          action: "Restart the node before its machine runs out of memory: docs/operating/monitoring.md#alerts"
 
       - alert: QuorateSlowLogSyncs
         expr: histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1

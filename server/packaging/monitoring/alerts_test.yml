@@ -87,6 +87,23 @@ tests:
           - { labels: '{alertname="QuorateSlowLogSyncs"}', value: 1 }
           - { labels: '{alertname="QuorateWritesFail"}', value: 1 }
 
+  - name: a clock and resident memory raise an alarm only if they stay beyond their bounds
+    interval: 15s
+    input_series:
+      - { series: 'quorate_clock_differs{job="quorate", instance="a"}', values: "1x40" }
+      - { series: 'quorate_clock_differs{job="quorate", instance="b"}', values: "0x37 1x2" }
+      - { series: 'quorate_memory_limit_bytes{job="quorate", instance="a"}', values: "1000000000x40" }
+      - { series: 'quorate_memory_limit_bytes{job="quorate", instance="b"}', values: "1000000000x40" }
+      - { series: 'process_resident_memory_bytes{job="quorate", instance="a"}', values: "1419000000x40" }
+      - { series: 'process_resident_memory_bytes{job="quorate", instance="b"}', values: "1418000000x40" }
+      - { series: 'process_resident_memory_bytes{job="other", instance="c"}', values: "9000000000x40" }
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuorateClockDiffers", instance="a"}', value: 1 }
+          - { labels: '{alertname="QuorateResidentMemoryHigh", instance="a"}', value: 1 }
+
   - name: a long move, a follower that is behind, a new shard and a second cluster raise no alarm
     interval: 15s
     input_series:
