@@ -297,7 +297,8 @@ fn a_release_can_have_its_files_back_as_long_as_no_member_has_changed() {
         let mut nodes = Nodes::new(release, "three", 3, &["--cluster", "kept"]);
         let mut known = formats(&nodes.data(1));
         known.insert((b"QRMMEMB\n".to_vec(), 1)); // The release writes this file when a member is admitted.
-        known.insert((b"QRMCSUM\n".to_vec(), 1)); // The release does not look at this file.
+        known.insert((b"QRMCSUM\n".to_vec(), 2)); // The release ignores this file if it cannot read it.
+        known.insert((b"QRMVERS\n".to_vec(), 1)); // The release does not look at this file.
         let client = nodes.start();
         let filler = vec![b'x'; 256 << 10];
         wait_for("a checkpoint of each node", || {
