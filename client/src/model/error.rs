@@ -132,6 +132,9 @@ pub enum Why {
     /// Fewer than W members have taken a leaderless write. Holds the reason of one of the others.
     #[error("too few members have taken the write: {0}")]
     TooFew(Arc<str>),
+    /// A change of several clusters was begun, and could not be ended.
+    #[error("it is done in part: {0}")]
+    InPart(Arc<str>),
 }
 
 /// A write that is in a leader's log but not known to be committed. A later leader may keep or drop it (rule

@@ -119,6 +119,16 @@ impl Map {
         self.locations.get(&shard)
     }
 
+    /// Whether this cluster is the shard, or was until the shard was removed.
+    pub fn names(&self, shard: ShardId, cluster: ClusterId) -> bool {
+        self.location(shard).is_some_and(|its| its.cluster == cluster)
+    }
+
+    /// Makes the map lead nowhere. The text that stands for the addresses sorts before real ones, so these win a merge.
+    pub fn hide_addresses(&mut self) {
+        self.locations.values_mut().for_each(|its| its.addresses = vec!["(restored)".into()]);
+    }
+
     /// The shard that has a slot.
     #[inline]
     pub fn owner(&self, slot: Slot) -> Owner {

@@ -28,6 +28,10 @@ pub type ShardId = u16;
 /// The highest number of a shard. With it, a marked term is still exact as a number of JSON.
 pub const SHARD_MAX: ShardId = 4095;
 
+/// The key that tells how new a shard's users are: a `u64` in big-endian order, 0 if absent. Administrators write it
+/// when they copy users between shards. A leader of release 0.1.2 refuses that, but its followers store the key.
+pub const USERS_VERSION_KEY: &[u8] = b"\0quorate\0shard\0users";
+
 /// A term has this many bits. Those above them are the mark.
 const TERM_BITS: u32 = 40;
 

@@ -374,7 +374,7 @@ impl Store {
     /// new ones.
     pub fn remove_users(&mut self) {
         let keys: Vec<Key> = self.scan(&user::USERS_RANGE).map(|item| Key::from_slice(item.key)).collect();
-        for key in keys {
+        for key in keys.into_iter().chain([Key::from_slice(quorate_protocol::shard::USERS_VERSION_KEY)]) {
             let hash = self.map.hash(&key);
             self.remove(hash, &key);
         }

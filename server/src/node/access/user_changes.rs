@@ -23,6 +23,7 @@ use std::sync::Arc;
 use quorate_protocol::entry::{self, Entry};
 use quorate_protocol::extension::Write;
 use quorate_protocol::response::Refusal;
+use quorate_protocol::shard::USERS_VERSION_KEY;
 use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
 use quorate_protocol::{CONFIGURATION_VERSION, Index, Term, parse};
 
@@ -138,6 +139,9 @@ impl Access {
     fn check_users_after(&self, client: ClientId, write: &Write<'_>) -> Result<(), String> {
         for step in write.steps() {
             let Some(key) = written_key(&step).filter(|key| user::is_reserved(key)) else { continue };
+            if key == USERS_VERSION_KEY {
+                continue;
+            }
             if user::name_of(key).is_none() {
                 return Err("keys that begin with \"\\0quorate\\0\" are reserved: use another key".into());
             }
