@@ -4,9 +4,9 @@
 //! same facts. A node judges only what it sees itself: its data, membership, clock, disk and memory, and both
 //! directions of its link to each other member. `quorate status` joins the reports of all nodes.
 
-use quorate_protocol::NodeSet;
 use quorate_protocol::health::{Health, Problem, ProblemKind};
 use quorate_protocol::response::Obstacle;
+use quorate_protocol::{ClusterId, NodeSet};
 
 use super::base::Base;
 use crate::replica::Replica;
@@ -16,13 +16,20 @@ use crate::replica::Replica;
 pub(crate) enum ShardWait {
     Add,
     Repair,
+    /// No command ends this wait.
+    Replaced,
 }
 
 impl ShardWait {
     pub(super) fn of(base: &Base) -> Option<Self> {
+        Self::of_cluster(base, || base.members.identity().cluster_id())
+    }
+
+    pub(super) fn of_cluster(base: &Base, cluster: impl FnOnce() -> Option<ClusterId>) -> Option<Self> {
         match base.storage.store.shard() {
             None => (base.shard != 1).then_some(Self::Add),
-            Some(own) => own.is_restored().then_some(Self::Repair),
+            Some(own) if own.is_restored() => Some(Self::Repair),
+            Some(own) => own.is_replaced(cluster).then_some(Self::Replaced),
         }
     }
 
@@ -30,6 +37,9 @@ impl ShardWait {
         match self {
             Self::Add => "its shard was not added yet: run 'quorate shards add'",
             Self::Repair => "its shard was restored from a backup: run 'quorate shards repair'",
+            Self::Replaced => {
+                "another cluster has replaced its shard: stop it, and use the other shards' addresses"
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ use quorate_protocol::extension::{Outcome, Payload};
 use quorate_protocol::request::Token;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{self, Answer, Report, Request, Step};
-use quorate_protocol::{Index, Term};
+use quorate_protocol::{ClusterId, Index, Term};
 
 use super::base::{Base, Turn};
 use super::effects::Effects;
@@ -35,6 +35,8 @@ pub(super) struct Moves {
     /// The last entry of a sweep that this node has appended.
     swept: (Term, Index),
     batches_across_slots: u64,
+    /// The id of this cluster, which takes too long to compute for each request.
+    cluster: Option<ClusterId>,
 }
 
 impl Moves {
@@ -130,7 +132,7 @@ impl Moves {
         }
     }
 
-    /// Refuses an operation on keys if this node's shard serves none yet. Counts the batches that a division
+    /// Refuses an operation on keys if this node's shard serves none. Counts the batches that a division
     /// would refuse.
     #[inline]
     pub(super) fn check(
@@ -139,21 +141,21 @@ impl Moves {
         replica: &Replica,
         operation: &Operation<'_>,
     ) -> Result<(), Refusal> {
-        let why = match base.storage.store.shard() {
-            None if base.shard == 1 => return Ok(()),
-            None => ShardWait::Add.why(),
-            Some(own) if own.is_restored() => ShardWait::Repair.why(),
-            Some(own) => {
-                if let Operation::Write { write, .. } = operation
-                    && !own.is_divided()
-                    && replica.is_leader()
-                {
-                    self.batches_across_slots += u64::from(is_across_slots(write));
-                }
-                return Ok(());
-            }
-        };
-        if operation.has_slots() { Err(Refusal::NotReady(why.into())) } else { Ok(()) }
+        let own = base.storage.store.shard();
+        if own.is_none() && base.shard == 1 {
+            return Ok(());
+        }
+        self.cluster = self.cluster.or_else(|| base.members.identity().cluster_id());
+        if let Some(wait) = ShardWait::of_cluster(base, || self.cluster).filter(|_| operation.has_slots()) {
+            return Err(Refusal::NotReady(wait.why().into()));
+        }
+        if let Operation::Write { write, .. } = operation
+            && own.is_some_and(|own| !own.is_divided())
+            && replica.is_leader()
+        {
+            self.batches_across_slots += u64::from(is_across_slots(write));
+        }
+        Ok(())
     }
 
     /// The shard's figures; none if the cluster is no shard, and is not to become one.

@@ -88,6 +88,13 @@ impl Shard {
         self.standing.is_restored
     }
 
+    /// Whether the shard has learned that another cluster than `own` has its place. A first location replaces none.
+    pub(crate) fn is_replaced(&self, own: impl FnOnce() -> Option<ClusterId>) -> bool {
+        self.map
+            .location(self.id())
+            .is_some_and(|its| its.version > 0 && own().is_some_and(|own| own != its.cluster))
+    }
+
     /// Whether keys of other slots are still to be removed.
     pub fn is_sweeping(&self) -> bool {
         self.standing.sweep.is_some()
@@ -105,8 +112,13 @@ impl Shard {
 
     /// What clients may know of the shard.
     pub fn state(&self) -> State {
+        let mut map = self.map.clone();
+        // The cluster of which this is a copy may still run, and clients of 0.1.2 follow any map.
+        if self.is_restored() {
+            map.hide_addresses();
+        }
         State {
-            map: self.map.clone(),
+            map,
             owned: self.owned().clone(),
             is_divided: self.is_divided(),
             is_restored: self.is_restored(),
