@@ -10,6 +10,7 @@ mod merge;
 mod mover;
 pub mod plan;
 mod router;
+pub mod whole;
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -46,7 +46,7 @@ pub fn balance(map: &Map, only_from: Option<ShardId>) -> Vec<PlannedMove> {
 }
 
 /// Which slots the shards that were restored from backups get.
-#[derive(Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Settlement {
     /// The slots of each restored shard, with the lost ones that it gets.
     pub slots: BTreeMap<ShardId, Slots>,

@@ -50,6 +50,7 @@ mod session_reads;
 mod shards;
 mod shards_interrupted;
 mod shards_late;
+mod shards_mistakes;
 mod streams;
 mod table_keys;
 mod tables;

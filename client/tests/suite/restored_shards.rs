@@ -24,13 +24,13 @@ fn keys() -> impl Iterator<Item = String> {
     (0..40).map(|at| format!("key/{at:02}"))
 }
 
-fn fill(shard: &TestCluster, value: &str) {
+pub(crate) fn fill(shard: &TestCluster, value: &str) {
     let client = connect(shard);
     keys().for_each(|key| _ = client.set(key, value).wait().unwrap());
 }
 
 /// Two shards whose keys all have the value `old`.
-fn two_shards() -> [TestCluster; 2] {
+pub(crate) fn two_shards() -> [TestCluster; 2] {
     let shards: [_; 2] = builder(1).start_shards(2).unwrap().try_into().unwrap();
     fill(&shards[0], "old");
     shards
@@ -42,13 +42,13 @@ fn move_and_write(shard: &TestCluster) {
     fill(shard, "new");
 }
 
-fn backup(shard: &TestCluster) -> TempDir {
+pub(crate) fn backup(shard: &TestCluster) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     offline::backup(&RealDisk, &shard.directory().join("node-1"), directory.path()).unwrap();
     directory
 }
 
-fn restore(backup: &TempDir, shard: u16) -> TestCluster {
+pub(crate) fn restore(backup: &TempDir, shard: u16) -> TestCluster {
     let started = builder(1).shard(shard).start_with(|its| {
         let fresh = Incarnation(fastrand::u64(1..));
         offline::restore(&its.disk, backup.path(), &its.data, &its.identity, fresh, its.segment_bytes)
@@ -59,7 +59,7 @@ fn restore(backup: &TempDir, shard: u16) -> TestCluster {
 
 /// Checks through each shard that the keys of some slots have these values, and that no other key exists. Then
 /// checks that all keys can be written, with rising revisions, and that slots can move.
-fn check(shards: [&TestCluster; 2], expected: &[(&str, &str)]) {
+pub(crate) fn check(shards: [&TestCluster; 2], expected: &[(&str, &str)]) {
     let value = |key: &str| {
         let has = |slots: &str| slots.parse::<Slots>().unwrap().contains(slot_of(key.as_bytes()).unwrap());
         expected.iter().find(|(slots, _)| has(slots)).map(|(_, value)| format!("{key}\t{value}\n"))
@@ -93,7 +93,7 @@ fn one_restored_shard_serves_after_the_repair_with_the_users_of_the_other() {
     waits("", &servers(&first), "status", 0, &["┆ serves no key"]);
     waits(
         "",
-        &servers(&first),
+        &format!("{},{}", servers(&first), servers(&second)),
         "shards",
         0,
         &["some keys cannot be written, and maybe not read: see shard 1", "it was restored"],
@@ -139,7 +139,7 @@ fn a_backup_from_before_a_move_does_not_take_slots_from_a_shard_that_has_run_on(
     move_and_write(&first);
     drop(first);
     let first = restore(&before, 1);
-    quorate(&servers(&first), &["shards", "repair"]).printed();
+    quorate(&servers(&first), &["shards", "repair", &servers(&second)]).printed();
     check([&first, &second], &[("4000-8191", "old"), ("0-16383", "new")]);
 }
 
@@ -147,7 +147,9 @@ fn a_backup_from_before_a_move_does_not_take_slots_from_a_shard_that_has_run_on(
 fn a_shard_that_still_runs_is_not_replaced() {
     let [first, second] = two_shards();
     let (copy, empty) = (restore(&backup(&second), 2), builder(1).start().unwrap());
-    assert!(refused("", &servers(&copy), &["shards", "repair"]).contains("shard 2 still runs"));
+    assert!(
+        refused("", &servers(&copy), &["shards", "repair", &servers(&first)]).contains("shard 2 still runs")
+    );
     let repair = ["shards", "repair", &servers(&empty), "--accept-empty"];
     assert!(refused("", &servers(&second), &repair).contains("shard 1 still runs"));
     check([&first, &second], &[("0-16383", "old")]);
@@ -162,7 +164,7 @@ fn an_empty_cluster_replaces_a_lost_shard() {
         let root = &add("", &servers(&empty), &["stranger", "--admin"]);
         let repair = ["shards", "repair", &servers(&empty)];
         assert!(refused("", &servers(left), &repair).contains("--accept-empty"));
-        waits("", &servers(left), "shards", 0, &["their slots have no owner"]);
+        waits("", &servers(left), "shards", 4, &["start its nodes"]);
         quorate(&servers(left), &[&repair[..], &["--accept-empty"]].concat()).printed();
         assert!(quorate_as(root, &servers(&empty), &["users"]).printed().starts_with("there are no users"));
         check([left, &empty], &[(["8192-16383", "0-8191"][lost - 1], "old")]);
@@ -248,7 +250,7 @@ fn a_shard_that_is_lost_during_an_add_is_repaired_and_the_add_goes_on() {
     drop(first);
     let first = restore(&saved, 1);
     let shards = connect(&first).shards();
-    assert_eq!(shards.repair(&[], false).wait().unwrap().resumed, [1]);
+    assert_eq!(shards.repair(&second.addresses(), false).wait().unwrap().resumed, [1]);
     assert_eq!(shards.add(second.addresses()).wait(), Ok(2));
     check([&first, &second], &[("0-16383", "old")]);
 }

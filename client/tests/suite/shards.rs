@@ -334,7 +334,7 @@ fn a_move_to_a_shard_without_room_is_given_up_and_blocks_no_other_command() {
     let (client, keys) = (connect(&first), keys(40));
     keys.iter().for_each(|key| _ = block_on(client.set(key, "x".repeat(1 << 16))).unwrap());
     block_on(client.shards().add(small.addresses())).unwrap();
-    let refused = block_on(client.shards().rebalance()).unwrap_err().to_string();
+    let refused = block_on(client.shards().force(true).rebalance()).unwrap_err().to_string();
     assert!(refused.contains("shard 2 has no memory"), "{refused}");
     block_on(client.shards().remove(2)).unwrap();
     assert_eq!(scanned(client.scan(..)), keys);

@@ -61,8 +61,8 @@ fn a_repair_does_not_remove_the_only_copy_of_released_keys_unless_it_may() {
     let empty = builder(1).shard(2).start().unwrap();
     let client = connect(&first);
     let refused = block_on(client.shards().repair(&empty.addresses(), false)).unwrap_err();
-    let source = &reports(&client)[0];
-    assert!(has_released(source) && source.keys == 1, "{source:?}");
+    let source = block_on(quorate_client::internal::own_report(&client)).unwrap();
+    assert!(has_released(&source) && source.keys == 1, "{source:?}");
     assert!(refused.to_string().contains("back up shard 1"), "{refused}");
     assert_eq!(block_on(client.shards().repair(&empty.addresses(), true)).unwrap().emptied, slot("k"));
 }

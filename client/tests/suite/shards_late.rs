@@ -17,7 +17,7 @@ use smol::block_on;
 use crate::shards::{builder, connect};
 
 /// Sends one request of a command to a shard of one node.
-fn ask(shard: &TestCluster, request: Request) -> Report {
+pub(crate) fn ask(shard: &TestCluster, request: Request) -> Report {
     let (mut stream, mut input) = (TcpStream::connect(&shard.addresses()[0]).unwrap(), Vec::new());
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let [mut hello, mut asked] = [Vec::new(), Vec::new()];

@@ -1,51 +1,141 @@
-//! Keeps the users of all shards the same. Each shard stores its own.
+//! Keeps the users of all shards the same. Each shard stores its own, with a version.
+//!
+//! Users change in the lowest shard, and are copied from there. If another shard has newer ones, the lowest gets
+//! these first. Each write of a copy holds only if the version is still the one that was read.
 
-use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_protocol::shard::ShardId;
+use quorate_protocol::reason::Reason;
+use quorate_protocol::shard::{ShardId, USERS_VERSION_KEY};
 use quorate_protocol::user::{USERS_RANGE, User};
 
-use super::Shards;
-use crate::{Client, Consistency, Error};
+use super::look::{Depth, Look};
+use super::overtaken;
+use crate::shards::join_all;
+use crate::shards::whole::{FlawKind, Seen, Users};
+use crate::{Client, Condition, Consistency, Error, Refusal, WriteCall};
 
-/// Gives a shard the users of another. Returns whether they differed.
-pub async fn copy(from: &Client, to: &Client) -> Result<bool, Error> {
-    let (wanted, present) = (read(from).await?, read(to).await?);
-    let changed = wanted.iter().filter(|(key, value)| present.get(*key) != Some(value));
+/// How often the users are copied to a shard while other commands change them.
+const COPIES_MAX: u32 = 8;
+
+/// Gives all shards the users of the lowest, in which they have just changed. Returns the shards that were missed.
+pub async fn spread_users(client: &Client, first: ShardId) -> Result<Vec<(ShardId, Error)>, Error> {
+    let mut look = Look::begin(client, Depth::Full, client.deadline).await?;
+    let survey = look.complete().await;
+    survey.check(|flaw| flaw.kind <= FlawKind::Apart)?;
+    let first = survey.member(first).ok_or_else(overtaken)?;
+    let mut missed = spread(&look, first, &Vec::from_iter(survey.members())).await?;
+    for (shard, _) in survey.shards().filter(|(shard, _)| survey.member(*shard).is_none()) {
+        missed.push((shard, survey.silence(shard).cloned().unwrap_or(Error::Deadline)));
+    }
+    Ok(missed)
+}
+
+/// Gives all these shards, which are in ascending order, the users of `newest`.
+pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(), Error> {
+    let wanted = newest.users.clone()?;
+    if all.iter().all(|its| its.users.as_ref().is_ok_and(|its| is_same(its, &wanted))) {
+        return Ok(());
+    }
+    let first = all.iter().copied().find(|its| its.state().is_some()).unwrap_or(newest);
+    if !write(&look.at(first), &first.users.clone()?, &wanted).await? {
+        return Err(overtaken());
+    }
+    spread(look, first, all).await?.pop().map_or(Ok(()), |(shard, error)| Err(error.of_shard(shard)))
+}
+
+/// Makes the users of `first` the newest, and copies them. Returns the shards that were missed.
+async fn spread(look: &Look, first: &Seen, all: &[&Seen]) -> Result<Vec<(ShardId, Error)>, Error> {
+    let source = &look.at(first);
+    let present = read(source).await?;
+    let highest =
+        all.iter().flat_map(|its| &its.users).map(|its| its.version).fold(present.version, u64::max);
+    // With the time in it, a version is also above those that only a backup still has.
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+    // If the condition fails, another command has just done the same.
+    write(source, &present, &Users { version: now_ms.max(highest.saturating_add(1)), ..present.clone() })
+        .await?;
+    let mut copies = Vec::new();
+    for its in all.iter().filter(|its| its.shard() != first.shard()) {
+        copies.push(async move {
+            let error = match &its.users {
+                Ok(_) => copy(source, &look.at(its), highest).await.err()?,
+                Err(error) => error.clone(),
+            };
+            Some((its.shard(), error))
+        });
+    }
+    Ok(join_all(copies).await.into_iter().flatten().collect())
+}
+
+/// Copies until the users are equal. A version above both the source's and `highest` is never overwritten.
+pub(super) async fn copy(from: &Client, to: &Client, highest: u64) -> Result<(), Error> {
+    for round in 0..COPIES_MAX {
+        // In this order, the source is at least as new as whatever another command has copied from it.
+        let (present, wanted) = (read(to).await?, read(from).await?);
+        if present.version > wanted.version.max(highest) {
+            break;
+        }
+        // The target may be unable to store the version.
+        if is_same(&present, &wanted) || round > 1 && present.records == wanted.records {
+            return Ok(());
+        }
+        match write(to, &present, &wanted).await {
+            Ok(_) | Err(Error::OutcomeUnknown(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Err(overtaken())
+}
+
+fn is_same(one: &Users, other: &Users) -> bool {
+    (one.version, &one.records) == (other.version, &other.records)
+}
+
+/// Returns false if another command has got there first. The version comes last, so it never promises too much.
+async fn write(to: &Client, present: &Users, wanted: &Users) -> Result<bool, Error> {
+    let changed = wanted.records.iter().filter(|(key, value)| present.records.get(*key) != Some(value));
     // The administrators come first and together, as this client has to be one after each write.
     let (first, others): (Vec<_>, Vec<_>) =
         changed.partition(|(_, value)| User::from_value(value).is_ok_and(|user| user.administers()));
     let mut first: Vec<_> = first.into_iter().map(|(key, value)| to.set(key, value)).collect();
-    first.extend(present.keys().filter(|key| !wanted.contains_key(*key)).map(|key| to.delete(key)));
-    if !first.is_empty() {
-        to.batch_of(first).await?;
-    }
-    for (key, value) in others {
-        to.set(key, value).await?;
-    }
-    Ok(wanted != present)
-}
-
-/// Fails if the shards have different users. A key must not move to where other rights guard it.
-pub(super) async fn compare(shards: &Shards, all: Vec<ShardId>) -> Result<(), Error> {
-    let mut first = None;
-    for shard in all {
-        let users = read(&shards.client_of(shard).await?).await.map_err(|error| error.of_shard(shard))?;
-        let (first, its) = first.get_or_insert_with(|| (shard, users.clone()));
-        if *its != users {
-            return Err(Error::bad_request(format!(
-                "shard {shard} has other users than shard {first}: run 'quorate shards repair' first"
-            )));
+    first.extend(
+        present.records.keys().filter(|key| !wanted.records.contains_key(*key)).map(|key| to.delete(key)),
+    );
+    let mut writes = Vec::from_iter((!first.is_empty()).then(|| to.batch_of(first)));
+    writes.extend(others.into_iter().map(|(key, value)| to.set(key, value)));
+    for write in writes {
+        if !unless_changed(write, present).await? {
+            return Ok(false);
         }
     }
-    Ok(())
+    if present.version == wanted.version {
+        return Ok(true);
+    }
+    match unless_changed(to.set(USERS_VERSION_KEY, wanted.version.to_be_bytes().to_vec()), present).await {
+        // The leader runs release 0.1.2.
+        Err(Error::Refused(refusal @ Refusal::BadRequest(_))) if refusal.reason() == Reason::Other => {
+            Ok(true)
+        }
+        written => written,
+    }
 }
 
-async fn read(client: &Client) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
-    let (mut scan, mut users) =
-        (client.scan(USERS_RANGE).consistency(Consistency::Linearizable), BTreeMap::new());
+async fn unless_changed(write: WriteCall<'_>, present: &Users) -> Result<bool, Error> {
+    let condition = present.revision.map_or(Condition::Absent, Condition::Revision);
+    Ok(write.only_if(USERS_VERSION_KEY, condition).await?.is_ok())
+}
+
+/// The version is read first, so the users are at least as new.
+pub(super) async fn read(client: &Client) -> Result<Users, Error> {
+    let (client, mut users) = (client.with_consistency(Consistency::Linearizable), Users::default());
+    if let Some(found) = client.get(USERS_VERSION_KEY).await?.value {
+        users.revision = Some(found.revision);
+        users.version = found.value[..].try_into().map_or(0, u64::from_be_bytes);
+    }
+    let mut scan = client.scan(USERS_RANGE);
     while let Some(user) = scan.next().await.transpose()? {
-        users.insert(user.key, user.value);
+        users.records.insert(user.key, user.value);
     }
     Ok(users)
 }

@@ -23,18 +23,21 @@ pub(in crate::cli) enum ShardsCommand {
     ///
     /// Start its nodes with `quorate-server --shard N`, where N is a free number from 2 on, and with the name and
     /// the certificate authority of this cluster. The shard gets the users of this cluster.
+    ///
+    /// With the address of a shard that is being removed, this calls the removal off.
     #[command(after_help = "Example:\n  quorate shards add 10.0.0.4:7401")]
     Add {
         /// The address at which clients reach a node of the new shard
         #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = server)]
         nodes: Vec<String>,
+        #[command(flatten)]
+        dry: DryRun,
     },
     /// Move slots until all shards have the same number
     #[command(after_help = "Example:\n  quorate shards rebalance --dry-run")]
     Rebalance {
-        /// Print the moves, and make none
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        dry: DryRun,
         #[command(flatten)]
         force: Force,
     },
@@ -47,6 +50,8 @@ pub(in crate::cli) enum ShardsCommand {
         #[arg(long, value_name = "N", value_parser = shard())]
         to: ShardId,
         #[command(flatten)]
+        dry: DryRun,
+        #[command(flatten)]
         force: Force,
     },
     /// Move all slots of a shard to the others, and remove it
@@ -56,20 +61,27 @@ pub(in crate::cli) enum ShardsCommand {
         #[arg(value_name = "N", value_parser = shard())]
         number: ShardId,
         #[command(flatten)]
+        dry: DryRun,
+        #[command(flatten)]
         force: Force,
     },
     /// End open moves, give all shards the same users and addresses, and let restored shards serve
     ///
-    /// The users are those of the lowest shard that was not restored. After a restore, each slot goes to the
-    /// shard that has its newest keys.
+    /// The newest users win. After a restore, each slot goes to the shard that has its newest keys. A shard that was
+    /// replaced stops serving.
+    ///
+    /// If any shard has run on, name one, here or in --servers. Restored shards alone become a cluster of their own,
+    /// and leave the original as it is.
     #[command(after_help = "Example:\n  quorate shards repair 10.0.0.4:7401")]
     Repair {
-        /// One address of each shard that was restored from a backup, or that is empty and replaces a lost one
+        /// One address of each shard that was restored from a backup, has new addresses, or is empty and replaces a lost one
         #[arg(value_name = "HOST:PORT", value_delimiter = ',', value_parser = server)]
         restored: Vec<String>,
         /// Give up the keys of slots that no shard has, and serve these slots empty
         #[arg(long)]
         accept_empty: bool,
+        #[command(flatten)]
+        dry: DryRun,
     },
     /// Print the slot of a key, and the shard that has it
     #[command(after_help = "Example:\n  quorate shards slot '{user/7}/name'")]
@@ -81,9 +93,16 @@ pub(in crate::cli) enum ShardsCommand {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(in crate::cli) struct Force {
-    /// Make the first move although applications send batches across slots, which then fail
+    /// Move although the keys seem not to fit, or although applications send batches across slots, which then fail
     #[arg(long)]
     pub(in crate::cli) force: bool,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(in crate::cli) struct DryRun {
+    /// Print the plan, and change nothing
+    #[arg(long)]
+    pub(in crate::cli) dry_run: bool,
 }
 
 pub(super) fn shard() -> RangedI64ValueParser<ShardId> {

@@ -2,7 +2,8 @@
 
 use std::os::unix::ffi::OsStrExt;
 
-use quorate_client::{Client, internal};
+use quorate_client::internal::{self, Depth};
+use quorate_client::{Client, ErrorKind};
 use quorate_protocol::shard::{ShardId, Slot, slot_of};
 
 use super::super::arguments::{Command, MembersArguments, UsersArguments};
@@ -18,6 +19,7 @@ pub(in crate::cli) async fn choose(
         command,
         Command::Members(_) | Command::Quorum { .. } | Command::HandOver { .. } | Command::Admit { .. }
     );
+    let is_change = !matches!(command, Command::Members(MembersArguments { change: None }));
     match shard {
         Some(shard) if is_about_one || matches!(command, Command::Users(UsersArguments { change: None })) => {
             return Ok(client.shards().client_of(shard).await?);
@@ -27,16 +29,47 @@ pub(in crate::cli) async fn choose(
                 "--shard has no effect on this command, which finds its shards itself: leave it out";
             return Err(Failure::new(Exit::WrongUse, message));
         }
+        None if is_about_one && is_change && internal::servers(client).len() > 1 => {
+            return only_one(client).await;
+        }
         // The command is needed most when nodes fail, so it goes on without an answer.
         None if is_about_one => {
             let own = internal::own_report(&client.with_deadline(client.deadline() / 4)).await;
             if let Some(own) = own.ok().filter(|own| own.state.is_some()) {
-                say(format_args!("this is about shard {}; --shard N chooses another", own.shard));
+                say_which(own.shard);
             }
         }
         None => {}
     }
     Ok(client.clone())
+}
+
+/// Returns a client of the one cluster that all addresses lead to. A change must not go to whichever answers first.
+async fn only_one(client: &Client) -> Result<Client, Failure> {
+    let survey = match internal::survey(client, Depth::Named).await {
+        // The nodes are too old for shards, or will refuse the command in the same words.
+        Err(error) if error.kind() == ErrorKind::Refused => return Ok(client.clone()),
+        survey => survey?,
+    };
+    let why = match (&survey.seen[..], survey.unexplained().next()) {
+        ([only], _) if only.state().is_none() && only.shard() == 1 => {
+            return Ok(internal::client_at(client, only));
+        }
+        ([only], None) => {
+            say_which(only.shard());
+            return Ok(internal::client_at(client, only));
+        }
+        ([only], Some(silent)) => {
+            format!("{} does not answer, and is no known node of shard {}", silent.addresses[0], only.shard())
+        }
+        _ => "the addresses lead to different clusters".into(),
+    };
+    let advice = "choose a shard with --shard N, or name only the nodes of one cluster in --servers";
+    Err(Failure::new(Exit::WrongUse, format!("{why}: {advice}")))
+}
+
+fn say_which(shard: ShardId) {
+    say(format_args!("this is about shard {shard}; --shard N chooses another"));
 }
 
 /// Tells all shards the addresses of the new members, if the command has changed those of a shard.
@@ -46,7 +79,8 @@ pub(in crate::cli) async fn spread_members(chosen: &Client, command: &Command) {
         && matches!(shards.map().await, Ok(Some(_)))
         && let Err(error) = shards.spread().await
     {
-        say(format_args!("not all shards know the new members: {error}; run `quorate shards repair` later"));
+        say(format_args!("not all shards know the new members: {error}"));
+        say("when all shards are up, run `quorate shards repair HOST:PORT` with an address of this one");
     }
 }
 

@@ -4,6 +4,7 @@
 //! result to standard output.
 
 pub(super) mod choice;
+mod dry_run;
 mod progress;
 
 use std::io::Write;
@@ -12,7 +13,6 @@ use std::sync::Arc;
 
 use quorate_client::{Client, Error, ErrorKind, Repaired, Shards, internal};
 use quorate_protocol::shard::{ShardId, Slots, slot_of};
-use quorate_protocol::user::{ANONYMOUS, key_of};
 use serde_json::{Value as Json, json};
 
 use self::progress::Progress;
@@ -32,7 +32,7 @@ pub(super) async fn run(
     let progress = Arc::new(Progress::new());
     let shown = progress.clone();
     let shards = client.shards().on_progress(move |step| shown.show(step));
-    let done = async { carry_out(client, shards, command, &progress).await.map_err(failure) };
+    let done = async { carry_out(shards, command, &progress).await.map_err(failure) };
     let done = unless_interrupted(done, RUN_AGAIN).await;
     progress.end();
     let printed = done.and_then(|(text, json)| {
@@ -40,7 +40,7 @@ pub(super) async fn run(
         printed(writeln!(out, "{line}"), out)
     });
     match command {
-        _ if printed.is_err() => {}
+        _ if printed.is_err() || dry_run::task(command).is_some() => {}
         ShardsCommand::Add { .. } => {
             say("next, run `quorate shards rebalance`, which moves slots and their keys");
             say("after the first move, clients before 0.1.2 and batches across slots fail");
@@ -56,14 +56,13 @@ pub(super) async fn run(
 
 /// Returns the result as text and as JSON.
 async fn carry_out(
-    client: &Client,
     shards: Shards,
     command: &ShardsCommand,
     progress: &Progress,
 ) -> Result<(String, Json), Error> {
-    if !matches!(command, ShardsCommand::Slot { .. } | ShardsCommand::Rebalance { dry_run: true, .. }) {
-        // Only administrators may read this key, so any other user is told at once which right it lacks.
-        client.get(key_of(ANONYMOUS)).await?;
+    if let Some((task, arguments, is_forced)) = dry_run::task(command) {
+        let (survey, plan) = internal::dry_run(&shards.force(is_forced), &task, arguments).await?;
+        return Ok(dry_run::describe(&task, &survey, &plan));
     }
     let result = match command {
         ShardsCommand::Slot { key } => {
@@ -72,30 +71,22 @@ async fn carry_out(
             let shard = shards.map().await?.map_or(1, |map| map.owner(slot).shard);
             return Ok((format!("slot {slot} in shard {shard}"), json!({ "slot": slot, "shard": shard })));
         }
-        ShardsCommand::Add { nodes } => {
+        ShardsCommand::Add { nodes, .. } => {
             let shard = shards.add(nodes).await?;
             return Ok((format!("shard {shard} belongs to the cluster"), json!({ "shard": shard })));
         }
-        ShardsCommand::Rebalance { dry_run: true, .. } => {
-            let plan = shards.plan().await?;
-            let lines =
-                plan.iter().map(|its| format!("would move {}", move_words(its.from, its.to, &its.slots)));
-            let text = lines.reduce(|text, line| text + "\n" + &line).unwrap_or("no slot has to move".into());
-            let moves = plan.iter().map(|its| move_json(its.from, its.to, &its.slots));
-            return Ok((text, json!({ "moves": Json::from_iter(moves) })));
-        }
-        ShardsCommand::Repair { restored, accept_empty } => {
+        ShardsCommand::Repair { restored, accept_empty, .. } => {
             return shards.repair(restored, *accept_empty).await.map(repaired);
         }
         ShardsCommand::Rebalance { force, .. } => {
             shards.force(force.force).rebalance().await?;
             "the slots are spread evenly".into()
         }
-        ShardsCommand::Move { slots, to, force } => {
+        ShardsCommand::Move { slots, to, force, .. } => {
             shards.force(force.force).move_slots(slots, *to).await?;
             format!("shard {to} has the slots")
         }
-        ShardsCommand::Remove { number, force } => {
+        ShardsCommand::Remove { number, force, .. } => {
             shards.force(force.force).remove(*number).await?;
             format!("shard {number} is removed")
         }
@@ -106,14 +97,23 @@ async fn carry_out(
     Ok((format!("{result}; {slots} moved"), json!({ "moves": Json::from_iter(moves) })))
 }
 
-fn repaired(Repaired { resumed, emptied, users_copied_to, .. }: Repaired) -> (String, Json) {
+fn repaired(Repaired { resumed, emptied, users_copied_to, stopped, .. }: Repaired) -> (String, Json) {
     let mut text = "the shards agree, and no move is open".to_owned();
-    for (what, shards) in [("the users were copied to", &users_copied_to), ("serving again:", &resumed)] {
+    for (what, shards) in [
+        ("the users were copied to", &users_copied_to),
+        ("serving again:", &resumed),
+        ("no longer serving: the replaced", &stopped),
+    ] {
         text.extend((!shards.is_empty()).then(|| format!("\n{what} {}", numbered("shard", shards))));
     }
     text.extend((!emptied.is_empty()).then(|| format!("\nthe keys of these slots are lost: {emptied}")));
     text.extend((!resumed.is_empty()).then_some("\nmake new backups of all shards"));
-    (text, json!({ "resumed": resumed, "emptied": emptied.to_string(), "users_copied_to": users_copied_to }))
+    let mut json =
+        json!({ "resumed": resumed, "emptied": emptied.to_string(), "users_copied_to": users_copied_to });
+    if !stopped.is_empty() {
+        json["stopped"] = stopped.into();
+    }
+    (text, json)
 }
 
 pub(super) fn move_words(from: ShardId, to: ShardId, slots: &Slots) -> String {

@@ -1,11 +1,12 @@
 //! [`Whole`]: the state of all shards, for `quorate shards` and `quorate status`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write;
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
-use quorate_client::internal::{self, join_all};
+use quorate_client::internal::{self, Depth, join_all};
+use quorate_client::shards::whole::{Flaw, FlawKind, Seen, Survey};
 use quorate_client::{Client, Error, ErrorKind, Role};
 use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Location, Move, Report, ShardId, Slots, Standing, State};
@@ -25,7 +26,11 @@ const SHARDS_AT_ONCE: usize = 64;
 const WELL: &str = "well";
 const HAS_PROBLEMS: &str = "has problems";
 
-pub(super) struct Whole(Vec<Shard>);
+pub(super) struct Whole {
+    survey: Survey,
+    flaws: Vec<Flaw>,
+    shards: Vec<Shard>,
+}
 
 struct Shard {
     id: ShardId,
@@ -43,15 +48,13 @@ pub(in crate::cli) async fn show_shards(
     client: &Client,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let own = supported(internal::own_report(client).await)?;
-    let number = own.as_ref().map_or(1, |own| own.shard);
-    let whole = match own.filter(|own| own.state.is_some()) {
-        Some(own) => Whole::ask(arguments, token, client, own, &arguments.servers).await?,
-        None => Whole(Vec::new()),
-    };
+    let found = supported(internal::survey(client, Depth::Full).await)?;
+    let found = found.unwrap_or_else(|| Survey::new(Vec::new(), Vec::new()));
+    let number = found.seen.first().map_or(1, Seen::shard);
+    let whole = Whole::ask(arguments, token, found).await;
     let text = match (arguments.format, number) {
         (Format::Json, _) => format!("{}\n", whole.json()),
-        _ if !whole.0.is_empty() => format!("{}{}\n{}", whole.verdict(), whole.table(), whole.notes()),
+        _ if !whole.shards.is_empty() => format!("{}{}\n{}", whole.verdict(), whole.table(), whole.notes()),
         (_, 1) => "the cluster has no shards: each node has all keys;\n`quorate shards add --help` says how to add one\n".into(),
         _ => wrapped("", &format!("these nodes wait to become shard {number}: run `quorate shards add` with their address, and with --servers of the cluster")),
     };
@@ -66,57 +69,47 @@ impl Whole {
         token: Option<&str>,
         nodes: &[QueriedServer],
     ) -> Option<Self> {
-        let home = answers(nodes).find(|its| its.health.is_some() && its.cluster.is_some())?.cluster;
+        answers(nodes).find(|its| its.health.is_some() && its.cluster.is_some())?;
         // A follower would send the question to its leader, which has just failed to answer.
         let can_tell =
             |status: quorate_client::Status<'_>| status.role == Role::Leader || status.leader.is_none();
         if arguments.format == Format::Text && !answers(nodes).any(|its| can_tell(its.status.view())) {
             return None;
         }
-        let is_home = |node: &QueriedServer| Some(node.answer.as_ref().ok()?.cluster? == home?);
-        let up = nodes.iter().filter(|node| is_home(node) == Some(true)).map(|node| &node.server);
-        let client = builder(arguments, token).servers(up).connect().ok()?;
-        let own = internal::own_report(&client).await.ok().filter(|own| own.state.is_some())?;
-        let named = nodes.iter().filter(|node| node.is_named && is_home(node) != Some(false));
-        let named: Vec<_> = named.map(|node| node.server.clone()).collect();
-        let whole = Self::ask(arguments, token, &client, own, &named).await.ok()?;
-        let is_known = |cluster| cluster == home || whole.shard_of(cluster).is_some();
-        answers(nodes).all(|its| its.cluster.is_none() || is_known(its.cluster)).then_some(whole)
+        let up = nodes.iter().filter(|node| node.answer.as_ref().is_ok_and(|its| its.cluster.is_some()));
+        let client = builder(arguments, token).servers(up.map(|node| &node.server)).connect().ok()?;
+        // A cluster without shards is spared the other questions.
+        internal::survey(&client, Depth::Named).await.ok()?.map?;
+        let whole = Self::ask(arguments, token, internal::survey(&client, Depth::Full).await.ok()?).await;
+        (whole.worst() != Some(FlawKind::Foreign)).then_some(whole)
     }
 
-    /// `own` is the report of the shard at `servers`. The map lacks these addresses if that shard was restored.
-    async fn ask(
-        arguments: &Arguments,
-        token: Option<&str>,
-        client: &Client,
-        own: Report,
-        servers: &[String],
-    ) -> Result<Self, Error> {
-        let mut reports = BTreeMap::from_iter(client.shards().reports().await?);
-        let (home, map) = (own.shard, internal::router(client).map().ok_or(Error::BadAnswer)?);
-        reports.insert(home, Ok(own));
-        let mut shards = Vec::new();
-        for (id, report) in reports {
-            let mut location = map.location(id).ok_or(Error::BadAnswer)?.clone();
-            let mut slots = map.slots_of(id);
-            if let Ok(Report { cluster, addresses, state, .. }) = &report {
-                (location.cluster, location.addresses) = (*cluster, addresses.clone());
-                slots = state.as_ref().map(|state| state.owned.clone()).unwrap_or_default();
-            }
-            shards.push(Shard { id, location, slots, report, nodes: Vec::new() });
-        }
+    /// Asks the nodes of each shard.
+    async fn ask(arguments: &Arguments, token: Option<&str>, found: Survey) -> Self {
+        let named = found.seen.iter().filter(|its| !its.named.is_empty()).map(Seen::shard);
+        let ids =
+            found.shards().map(|(id, _)| id).chain(named.filter(|id| found.standing_for(*id).is_some()));
+        let mut shards: Vec<_> =
+            BTreeSet::from_iter(ids).into_iter().filter_map(|id| Shard::new(&found, id)).collect();
         for some in shards.chunks_mut(SHARDS_AT_ONCE) {
             let ask = async |shard: &mut Shard| {
-                let servers = if shard.id == home { servers } else { &shard.location.addresses };
-                shard.nodes = survey(arguments, token, servers, Format::Text).await.0;
+                let named = found.standing_for(shard.id).map(|its| &its.named).filter(|its| !its.is_empty());
+                shard.nodes =
+                    survey(arguments, token, named.unwrap_or(&shard.location.addresses), Format::Text)
+                        .await
+                        .0;
             };
             join_all(some.iter_mut().map(ask).collect()).await;
         }
-        Ok(Self(shards))
+        Self { flaws: found.flaws(), survey: found, shards }
     }
 
     pub(super) fn shard_of(&self, cluster: Option<ClusterId>) -> Option<ShardId> {
-        self.0.iter().find(|shard| Some(shard.location.cluster) == cluster).map(|shard| shard.id)
+        self.survey.seen.iter().find(|its| Some(its.report.cluster) == cluster).map(Seen::shard)
+    }
+
+    fn worst(&self) -> Option<FlawKind> {
+        self.flaws.first().map(|flaw| flaw.kind)
     }
 
     /// The text of `quorate status`.
@@ -125,11 +118,14 @@ impl Whole {
             let details = if verbose { details::text(nodes) } else { String::new() };
             format!("\nshard {id}, {}\n{}{details}", count(slots.len() as u64, "slot"), summary::text(nodes))
         };
-        self.verdict() + &self.notes() + &self.0.iter().map(shard).collect::<String>()
+        self.verdict() + &self.notes() + &self.shards.iter().map(shard).collect::<String>()
     }
 
-    /// Fails if no node of some shard has answered, as `status` does for one cluster.
+    /// Fails if no node of some shard has answered, or if clusters are mixed up, as `status` does for one cluster.
     pub(super) fn reached(&self) -> Result<(), Failure> {
+        if let Some(flaw) = self.flaws.iter().find(|flaw| flaw.kind <= FlawKind::Apart) {
+            return Err(Failure::new(Exit::WrongUse, &flaw.text));
+        }
         match &self.those(|shard| shard.nodes_up() == 0)[..] {
             [] => Ok(()),
             silent => Err(Failure::new(
@@ -154,20 +150,34 @@ impl Whole {
                 "sweeping": shard.state().map(|state| state.is_sweeping),
             })
         };
-        let moves = self.moves().map(|its| move_json(its.id.from, its.to, &its.slots));
-        json!({
-            "shards": Json::from_iter(self.0.iter().map(shard)),
+        let moves = self.survey.moves().map(|its| move_json(its.id.from, its.to, &its.slots));
+        let problem = |Flaw { kind, shard, servers, text, command, .. }: &Flaw| json!({ "kind": kind.name(), "shard": shard, "servers": servers, "text": text, "command": command });
+        let mut json = json!({
+            "shards": Json::from_iter(self.shards.iter().map(shard)),
             "moves": Json::from_iter(moves),
-            "unowned": self.unowned().to_string(),
-        })
+            "unowned": self.survey.unowned().to_string(),
+        });
+        if !self.shards.is_empty() {
+            json["well"] = self.verdict().starts_with(WELL).into();
+            json["verdict"] = self.verdict().trim_end().replace('\n', " ").into();
+            json["problems"] = self.flaws.iter().map(problem).collect();
+        }
+        json
     }
 
     fn verdict(&self) -> String {
-        let ill = self.those(|shard| shard.health().0 != WELL);
+        let mut ill = BTreeSet::from_iter(self.those(|shard| shard.health().0 != WELL));
+        ill.extend(self.flaws.iter().filter_map(|flaw| flaw.shard));
         let stops =
             |shard: &Shard| !shard.slots.is_empty() && ![WELL, HAS_PROBLEMS].contains(&shard.health().0);
         let verdict = match self.those(stops) {
-            _ if !self.unowned().is_empty() => "some keys cannot be used: their slots have no owner".into(),
+            _ if self.worst() == Some(FlawKind::Foreign) => "the addresses lead to different clusters".into(),
+            _ if self.worst().is_some_and(|worst| worst <= FlawKind::Replaced) => {
+                "some slots have two owners: clients can read different values, and hold the same lock".into()
+            }
+            _ if !self.survey.unowned().is_empty() => {
+                "some keys cannot be used: their slots have no owner".into()
+            }
             stopped if !stopped.is_empty() => {
                 format!("some keys cannot be written, and maybe not read: see {}", numbered("shard", stopped))
             }
@@ -186,7 +196,7 @@ impl Whole {
             .load_style(UTF8_FULL_CONDENSED)
             .set_header(["shard", "slots", "keys", "memory", "nodes up", "servers"]);
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
-        for shard @ Shard { id, location, slots, report, .. } in &self.0 {
+        for shard @ Shard { id, location, slots, report, .. } in &self.shards {
             let health = Some(shard.health().0).filter(|its| *its != WELL).map(|its| format!("\n{its}"));
             table.add_row([
                 id.to_string(),
@@ -202,25 +212,22 @@ impl Whole {
 
     /// What is wrong or under way, and what to do about it.
     fn notes(&self) -> String {
-        let mut notes = Vec::new();
+        let mut notes: Vec<_> = self.flaws.iter().map(|flaw| flaw.text.clone()).collect();
         notes.extend(
-            self.0.iter().filter_map(|shard| Some(format!("shard {}: {}", shard.id, shard.health().1?))),
+            self.shards.iter().filter_map(|shard| Some(format!("shard {}: {}", shard.id, shard.health().1?))),
         );
-        let unowned = Some(self.unowned()).filter(|slots| !slots.is_empty());
-        notes.extend(
-            unowned.map(|slots| format!("no shard owns the slots {slots}: run `quorate shards repair`")),
-        );
-        for Move { id, to, slots, .. } in self.moves() {
+        for Move { id, to, slots, .. } in self.survey.moves() {
             let what = move_words(id.from, *to, slots);
             notes.push(format!(
                 "a move of {what} is open: if its command has ended, run it again, or `quorate shards repair`"
             ));
         }
-        for shard @ Shard { id, .. } in &self.0 {
+        for shard @ Shard { id, .. } in &self.shards {
             let note = match (shard.location.standing, shard.state()) {
                 (Standing::Removed, _) => "is removed: put the nodes of another shard into --servers".into(),
                 (Standing::Leaving, _) => format!(
-                    "is being removed: if that command has ended, run `quorate shards remove {id}` again"
+                    "is being removed: if that command has ended, run `quorate shards remove {id}` again{}",
+                    self.survey.way_back(|its, _| its == *id)
                 ),
                 (_, Some(state)) if state.is_restored || state.moving.is_some() => continue,
                 (_, Some(state)) if state.is_sweeping => {
@@ -237,24 +244,28 @@ impl Whole {
     }
 
     fn those(&self, condition: impl Fn(&Shard) -> bool) -> Vec<ShardId> {
-        self.0.iter().filter(|shard| condition(shard)).map(|shard| shard.id).collect()
-    }
-
-    /// Each open move once, although two shards report it.
-    fn moves(&self) -> impl Iterator<Item = &Move> {
-        let moves = self.0.iter().filter_map(|shard| shard.state()?.moving.as_ref());
-        BTreeMap::from_iter(moves.map(|its| ((its.id.from, its.id.number), its))).into_values()
-    }
-
-    /// Slots that are on their way do not count: the first client that needs them ends their move.
-    fn unowned(&self) -> Slots {
-        let all = if self.0.is_empty() { Slots::default() } else { Slots::all() };
-        let owned = self.0.iter().map(|shard| &shard.slots).chain(self.moves().map(|its| &its.slots));
-        owned.fold(all, |left, slots| left.without(slots))
+        self.shards.iter().filter(|shard| condition(shard)).map(|shard| shard.id).collect()
     }
 }
 
 impl Shard {
+    fn new(found: &Survey, id: ShardId) -> Option<Self> {
+        let mut location = found.map.as_ref()?.location(id)?.clone();
+        let report = match (found.standing_for(id), found.silence(id)) {
+            (Some(Seen { report, .. }), _) => {
+                (location.cluster, location.addresses) = (report.cluster, report.addresses.clone());
+                Ok(report.clone())
+            }
+            (None, Some(error)) => Err(error.clone()),
+            // Only a backup names this shard.
+            (None, None) => {
+                location.addresses.clear();
+                Err(Error::Deadline)
+            }
+        };
+        Some(Self { id, location, slots: found.slots_of(id), report, nodes: Vec::new() })
+    }
+
     fn state(&self) -> Option<&State> {
         self.report.as_ref().ok()?.state.as_ref()
     }
@@ -269,35 +280,22 @@ impl Shard {
         answers(&self.nodes).map(|its| its.status.view().memory_bytes).max()
     }
 
-    /// A few words for the table, and a sentence if something is wrong.
+    /// A few words for the table, and a sentence if something is wrong with its nodes. The flaws explain the rest.
     fn health(&self) -> (&'static str, Option<String>) {
-        const REPAIR: &str = "run `quorate shards repair` with an address of each restored shard";
         let is_replaced =
             answers(&self.nodes).any(|its| its.cluster.is_some_and(|its| its != self.location.cluster));
-        let (health, note) = match (&self.report, self.state()) {
-            (_, Some(state)) if state.is_restored => {
-                ("restored", format!("it was restored, and serves nothing: {REPAIR}"))
-            }
-            (Ok(_), None) => {
-                ("not added", "it was added only in part: run `quorate shards add` again".into())
-            }
-            (Err(_), _) if is_replaced => {
-                ("replaced", format!("another cluster answers there: after a restore, {REPAIR}"))
-            }
-            (Err(error), _) if error.kind() == ErrorKind::Refused => {
-                ("refuses", format!("{error}; if its users differ, run `quorate shards repair`"))
-            }
-            _ if self.nodes_up() == 0 => (
-                "not reached",
-                format!("no node answers: start its nodes; if they are lost, restore a backup, and {REPAIR}"),
-            ),
-            (Ok(_), _) => match summary::verdict(&self.nodes) {
-                (Verdict::Well, _) => return (WELL, None),
-                (Verdict::HasProblems, words) => (HAS_PROBLEMS, words),
-                (Verdict::Unusable, words) => ("takes no writes", words),
+        let health = match (&self.report, self.state()) {
+            (_, Some(state)) if state.is_restored => "restored",
+            (Ok(_), None) => "not added",
+            (Err(_), _) if is_replaced => "replaced",
+            (Err(error), _) if error.kind() == ErrorKind::Refused => "refuses",
+            (Ok(_), _) if self.nodes_up() > 0 => match summary::verdict(&self.nodes) {
+                (Verdict::Well, _) => WELL,
+                (Verdict::HasProblems, words) => return (HAS_PROBLEMS, Some(words)),
+                (Verdict::Unusable, words) => return ("takes no writes", Some(words)),
             },
-            (Err(error), _) => ("not reached", error.to_string()),
+            _ => "not reached",
         };
-        (health, Some(note))
+        (health, None)
     }
 }

@@ -1,55 +1,80 @@
 //! Each shard stores the users. A change is made in the lowest shard, and then copied to the others.
 
-use quorate_client::internal::{self, join_all};
-use quorate_client::{Client, Error};
+use quorate_client::internal::{self, Depth};
+use quorate_client::shards::whole::{FlawKind, Survey};
+use quorate_client::{Client, Error, Refusal};
 use quorate_protocol::shard::ShardId;
+use quorate_protocol::user::key_of;
 
-use super::super::exit::{Exit, Failure};
+use super::super::exit::{Exit, Failure, say};
 use super::super::safety::numbered;
 
-/// How often the users are copied to a shard while other commands change them.
-const COPIES_MAX: u32 = 5;
-
-/// Returns a client of the lowest shard; none in a cluster without shards.
-pub(super) async fn first(client: &Client) -> Result<Option<Client>, Error> {
-    match all(client).await?.first() {
-        Some(first) => client.shards().client_of(*first).await.map(Some),
-        None => Ok(None),
-    }
+/// The shards whose users a command is about.
+pub(super) struct Shards<'a> {
+    client: &'a Client,
+    survey: Survey,
 }
 
-/// Gives all shards the users of the first. The message of a failure begins with `what`, and names the shards.
-pub(super) async fn copy(first: &Client, exit: Exit, what: &str) -> Result<(), Failure> {
-    let failure = |shards: String, error: &Error| {
-        let advice = "run `quorate shards repair` when all shards are up, and keep your token until then";
-        Failure::new(exit, format!("{what} {shards}: {error}; {advice}"))
-    };
-    let shards = all(first).await.map_err(|error| failure("the other shards".into(), &error))?;
-    let copied = join_all(shards.iter().map(|shard| copy_to(first, *shard)).collect()).await;
-    let missed: Vec<_> =
-        shards.iter().zip(copied).filter_map(|(shard, its)| Some((shard, its.err()?))).collect();
-    match missed.first() {
-        Some((_, error)) => Err(failure(numbered("shard", missed.iter().map(|its| its.0)), error)),
-        None => Ok(()),
-    }
-}
-
-async fn copy_to(first: &Client, shard: ShardId) -> Result<(), Error> {
-    let other = first.shards().client_of(shard).await?;
-    let copied = async {
-        // A copy may overwrite the newer one of another command, so only equal users end this.
-        for _ in 0..COPIES_MAX {
-            if !internal::copy_users(first, &other).await? {
-                return Ok(());
-            }
+impl<'a> Shards<'a> {
+    /// Returns none in a cluster without shards.
+    pub(super) async fn find(client: &'a Client) -> Result<Option<Self>, Error> {
+        let survey = match internal::survey(client, Depth::Full).await {
+            Err(Error::Refused(Refusal::Unsupported(_))) => return Ok(None),
+            survey => survey?,
+        };
+        survey.check(|flaw| flaw.kind <= FlawKind::Apart)?;
+        match &survey.seen[..] {
+            _ if survey.map.is_some() => Ok(Some(Self { client, survey })),
+            [only] => only.doubt().map_or(Ok(None), |error| Err(error.clone())),
+            _ => Err(internal::bad_request(
+                "some addresses lead to a shard that is not added yet: leave them out, or run 'quorate shards add'",
+            )),
         }
-        Err(internal::bad_request("other commands change the users at the same time"))
-    };
-    let copied = copied.await;
-    other.close().await;
-    copied
-}
+    }
 
-async fn all(client: &Client) -> Result<Vec<ShardId>, Error> {
-    Ok(client.shards().map().await?.iter().flat_map(|map| map.shards()).map(|(shard, _)| shard).collect())
+    /// Returns a client of the shard with the newest users, and says which shards have others.
+    pub(super) fn newest(&self) -> Client {
+        self.survey
+            .flaws()
+            .iter()
+            .filter(|flaw| flaw.kind == FlawKind::Users)
+            .for_each(|flaw| say(&flaw.text));
+        internal::client_at(
+            self.client,
+            self.survey.newest_users().map_or(&self.survey.seen[0], |(its, _)| its),
+        )
+    }
+
+    /// Returns the lowest shard, if a change may begin there.
+    pub(super) fn first(&self) -> Result<(ShardId, Client), Error> {
+        let first = self.survey.first();
+        self.survey.check(|flaw| match flaw.kind {
+            FlawKind::Replaced | FlawKind::Copy | FlawKind::Restored => true,
+            FlawKind::NotReached | FlawKind::Users => flaw.shard == first,
+            _ => false,
+        })?;
+        let first = first.and_then(|first| self.survey.member(first)).ok_or(Error::BadAnswer)?;
+        Ok((first.shard(), internal::client_at(self.client, first)))
+    }
+
+    /// Whether a user was removed, but not from all shards.
+    pub(super) fn is_left_over(&self, name: &str) -> bool {
+        let key = key_of(name);
+        self.survey.newest_users().is_some_and(|(_, newest)| !newest.records.contains_key(&key))
+            && self.survey.members().flat_map(|its| &its.users).any(|its| its.records.contains_key(&key))
+    }
+
+    /// Gives all shards the users of the first. The message of a failure begins with `what`, and names the shards.
+    pub(super) async fn copy(&self, first: ShardId, exit: Exit, what: &str) -> Result<(), Failure> {
+        let failure = |shards: String, error: &Error| {
+            let advice = "run `quorate shards repair` when all shards are up, and keep your token until then";
+            Failure::new(exit, format!("{what} {shards}: {error}; {advice}"))
+        };
+        let missed = internal::spread_users(self.client, first).await;
+        let missed = missed.map_err(|error| failure("the other shards".into(), &error))?;
+        match missed.first() {
+            Some((_, error)) => Err(failure(numbered("shard", missed.iter().map(|its| its.0)), error)),
+            None => Ok(()),
+        }
+    }
 }

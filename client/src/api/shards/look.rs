@@ -1,0 +1,335 @@
+//! Gathers a [`Survey`]. Nothing here writes, and nothing goes through the client's router, which trusts one map.
+
+use std::collections::{BTreeSet, HashSet};
+use std::io;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use async_io::Timer;
+use async_net::TcpStream;
+use futures_lite::future;
+use quorate_protocol::ClusterId;
+use quorate_protocol::extension::Operation;
+use quorate_protocol::reason::Reason;
+use quorate_protocol::shard::{Answer, Map, Report, Request};
+use quorate_protocol::user::RESERVED;
+
+use super::users;
+use crate::api::write::explained;
+use crate::cluster::call::{Call, Policy, Target};
+use crate::cluster::deadline::Deadline;
+use crate::model::lock;
+use crate::model::reply::Reply;
+use crate::model::settings::Settings;
+use crate::shards::join_all;
+use crate::shards::whole::{FlawKind, Memory, Seen, Silent, Survey};
+use crate::{Client, Consistency, Error, Refusal};
+
+/// The longest wait for an address that a command can do without.
+const GRACE_MAX: Duration = Duration::from_secs(3);
+
+/// How often a silent address is checked for a reason not to wait for it.
+const SILENCE_POLL: Duration = Duration::from_millis(100);
+
+/// How often the shards are asked while their answers contradict each other in ever new ways.
+const LOOKS_MAX: usize = 8;
+
+/// About what a store needs for a key, beyond the key and its value.
+const KEY_OVERHEAD_BYTES: u64 = 48;
+
+/// How much a survey finds out.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Depth {
+    /// What the named clusters are.
+    Named,
+    /// Where all shards are. This needs no leader, so reports may be old.
+    Places,
+    /// Also their users and their memory.
+    Full,
+}
+
+/// Asks all of the client's addresses, and the shards to which they lead. Each has the client's deadline.
+pub async fn survey(client: &Client, depth: Depth) -> Result<Survey, Error> {
+    Ok(Look::begin(client, depth, client.deadline).await?.complete().await)
+}
+
+/// A survey that is being gathered.
+pub(super) struct Look {
+    /// Its deadline is the time that a shard has.
+    client: Client,
+    grace: Duration,
+    depth: Depth,
+    pub(super) seen: Vec<Seen>,
+    silent: Vec<Silent>,
+    /// The locations that were followed.
+    tried: Vec<(ClusterId, Vec<String>)>,
+    examined: HashSet<ClusterId>,
+}
+
+impl Look {
+    /// Asks the client's own addresses. Fails if none answers.
+    pub(super) async fn begin(client: &Client, depth: Depth, patience: Duration) -> Result<Self, Error> {
+        let (shared, grace) = (&client.handle.shared, client.deadline.min(GRACE_MAX));
+        drop(shared.calls.enter(client.deadline)?);
+        let (seen, silent, tried, examined) = Default::default();
+        let mut look =
+            Self { client: client.with_deadline(patience), grace, depth, seen, silent, tried, examined };
+        let mut deadline = Deadline::after(patience);
+        look.call_roll(&shared.settings.servers, shared.settings.cluster_id, false).await;
+        // The members may have changed, so that a node at those addresses no longer knows them.
+        if let (Some(cluster), nodes) = client.known_nodes()
+            && nodes
+                .iter()
+                .any(|(_, address)| look.seen.iter().all(|its| !its.report.addresses.contains(address)))
+        {
+            let addresses: Vec<_> = nodes.into_iter().map(|(_, address)| address).collect();
+            if let Ok(report) =
+                identify(&client.with_deadline(grace), &addresses, Some(cluster), || false).await
+            {
+                look.note(report, Vec::new(), false);
+            }
+        }
+        // A client that has run for long may know better addresses than it was given.
+        if let Some(map) = client.handle.routing.router.map().filter(|_| look.seen.is_empty()) {
+            look.follow(&[&map]).await;
+        }
+        if look.seen.is_empty() {
+            let left = deadline.refresh().max(patience / 4);
+            look.note(ask(&client.with_deadline(left), Request::Report).await?, Vec::new(), false);
+            // The other nodes may have started by now, too.
+            look.silent.clear();
+            look.tried.clear();
+            look.call_roll(&shared.settings.servers, shared.settings.cluster_id, false).await;
+        }
+        look.examine().await;
+        Ok(look)
+    }
+
+    /// Asks the addresses that a command is about. Each must answer, or belong to a cluster that has.
+    pub(super) async fn meet(&mut self, addresses: &[String]) -> Result<(), Error> {
+        self.call_roll(addresses, None, true).await;
+        for address in addresses {
+            if self.seen.iter().any(|its| its.is_argument && its.addresses().contains(address)) {
+                continue;
+            }
+            match ask(&connect(&self.client, vec![address.clone()], None), Request::Report).await {
+                Ok(report) => self.note(report, vec![address.clone()], true),
+                Err(Error::Unreachable(why)) => {
+                    return Err(Error::bad_request(format!(
+                        "{why}; check the address, and that the shard's nodes run"
+                    )));
+                }
+                Err(error) => return Err(refused_at(address, error)),
+            }
+        }
+        self.examine().await;
+        Ok(())
+    }
+
+    /// Follows the maps of running shards until they name nothing new.
+    pub(super) async fn complete(&mut self) -> Survey {
+        let mut suspected = Vec::new();
+        for _ in 0..LOOKS_MAX {
+            while self.depth > Depth::Named {
+                let survey = self.survey();
+                let maps: Vec<_> =
+                    survey.seen.iter().filter_map(Seen::running).map(|state| &state.map).collect();
+                if !self.follow(&maps).await {
+                    break;
+                }
+                self.examine().await;
+            }
+            // The reports are of different moments, between which slots may have moved.
+            let mut flaws = self.survey().flaws();
+            flaws.retain(|its| matches!(its.kind, FlawKind::TwoOwners | FlawKind::Unowned));
+            if flaws.is_empty() || flaws == suspected {
+                break;
+            }
+            suspected = flaws;
+            self.examine_again().await;
+        }
+        self.survey()
+    }
+
+    /// Asks the same clusters again, after a command has written.
+    pub(super) async fn again(&mut self) -> Survey {
+        self.examine_again().await;
+        self.complete().await
+    }
+
+    /// A client that talks to this cluster, and to no other.
+    pub(super) fn at(&self, cluster: &Seen) -> Client {
+        connect(&self.client, cluster.addresses(), Some(cluster.report.cluster))
+    }
+
+    fn survey(&self) -> Survey {
+        Survey::new(self.seen.clone(), self.silent.clone())
+    }
+
+    async fn call_roll(&mut self, addresses: &[String], cluster: Option<ClusterId>, is_argument: bool) {
+        let (client, claimed) = (&self.client.with_deadline(self.grace), &Mutex::new(Vec::new()));
+        let call = |address: &String| {
+            let addresses = vec![address.clone()];
+            async move {
+                let asked =
+                    identify(client, &addresses, cluster, || lock(claimed).contains(&addresses[0])).await;
+                lock(claimed).extend(asked.iter().flat_map(|its| its.addresses.clone()));
+                (addresses, asked)
+            }
+        };
+        let calls: Vec<_> = BTreeSet::from_iter(addresses).into_iter().map(call).collect();
+        for (addresses, asked) in join_all(calls).await {
+            match asked {
+                Ok(report) => self.note(report, addresses, is_argument),
+                Err(error) => self.silent.push(Silent { addresses, cluster: None, error }),
+            }
+        }
+    }
+
+    /// Asks the shards of these maps that have not answered yet. Returns whether there was any.
+    async fn follow(&mut self, maps: &[&Map]) -> bool {
+        let (survey, mut calls) = (self.survey(), Vec::new());
+        for (shard, location) in maps.iter().flat_map(|map| map.shards()) {
+            let lead = (location.cluster, location.addresses.clone());
+            // A node that was removed from its shard answers, too, but may not know the present members.
+            let is_met = |its: &Seen| {
+                its.report.cluster == lead.0 && (its.doubt().is_none() || its.report.addresses == lead.1)
+            };
+            if self.tried.contains(&lead) || self.seen.iter().any(is_met) {
+                continue;
+            }
+            let is_needed = survey.shards().any(|(_, its)| its == location)
+                && self.seen.iter().all(|its| its.shard() != shard);
+            let client = if is_needed { self.client.clone() } else { self.client.with_deadline(self.grace) };
+            self.tried.push(lead.clone());
+            calls.push(async move { (identify(&client, &lead.1, Some(lead.0), || false).await, lead) });
+        }
+        let has_asked = !calls.is_empty();
+        for (asked, (cluster, addresses)) in join_all(calls).await {
+            match asked {
+                Ok(report) => self.note(report, Vec::new(), false),
+                Err(error) => self.silent.push(Silent { addresses, cluster: Some(cluster), error }),
+            }
+        }
+        has_asked
+    }
+
+    fn note(&mut self, report: Report, named: Vec<String>, is_argument: bool) {
+        let Some(known) = self.seen.iter_mut().find(|its| its.report.cluster == report.cluster) else {
+            return self.seen.push(Seen {
+                report,
+                named,
+                is_argument,
+                users: Err(Error::Deadline),
+                memory: None,
+            });
+        };
+        known.named = BTreeSet::from_iter(known.named.drain(..).chain(named)).into_iter().collect();
+        known.is_argument |= is_argument;
+        if report.token.index > known.report.token.index {
+            self.examined.remove(&report.cluster);
+            known.report = report;
+        }
+    }
+
+    /// Reads users and memory of the clusters that lack them, and then their reports again, which are thus not old.
+    async fn examine(&mut self) {
+        let mut calls = Vec::new();
+        for its in self
+            .seen
+            .iter_mut()
+            .filter(|its| self.depth == Depth::Full && self.examined.insert(its.report.cluster))
+        {
+            let client = connect(&self.client, its.addresses(), Some(its.report.cluster));
+            calls.push(async move {
+                // Every user may read this key, so a shard without a leader shows also to those who see no users.
+                its.users = match client.get(RESERVED).consistency(Consistency::Linearizable).await {
+                    Ok(_) => users::read(&client).await,
+                    Err(error) => Err(error),
+                };
+                if its.doubt().is_none() {
+                    match future::zip(ask(&client, Request::Report), memory(&client)).await {
+                        (Ok(report), memory) => (its.report, its.memory) = (report, memory),
+                        (Err(error), _) => its.users = Err(error),
+                    }
+                }
+            });
+        }
+        join_all(calls).await;
+    }
+
+    /// Does not wait a second time for clusters without a leader.
+    async fn examine_again(&mut self) {
+        self.examined =
+            self.seen.iter().filter(|its| its.doubt().is_some()).map(|its| its.report.cluster).collect();
+        self.examine().await;
+    }
+}
+
+/// Sends a request to the cluster at the client's own addresses.
+pub(super) async fn ask(client: &Client, request: Request) -> Result<Report, Error> {
+    let mut call =
+        Call::new(&client.handle.shared, Deadline::after(client.deadline), Policy::Harmless(Target::Leader));
+    let Reply::Shard(answer) = call.run(&Operation::Shard(request)).await.map_err(explained)? else {
+        return Err(Error::BadAnswer);
+    };
+    if let Answer::Report(report) = *answer { Ok(*report) } else { Err(Error::BadAnswer) }
+}
+
+/// Says which address has refused the client, and what helps if a backup has older users.
+pub(super) fn refused_at(address: &str, error: Error) -> Error {
+    match error.reason() {
+        Reason::Unauthenticated | Reason::NotAllowed => advised(
+            error,
+            &format!(
+                "; that is the answer of {address}. If it was restored with older users, restore it again with \
+                 `quorate-server restore --without-users`: the repair gives it those of the other shards"
+            ),
+        ),
+        _ => error,
+    }
+}
+
+/// Adds to the text of a refusal, which keeps its reason.
+pub(super) fn advised(error: Error, advice: &str) -> Error {
+    Refusal::BadRequest(format!("{error}{advice}")).into()
+}
+
+fn connect(client: &Client, servers: Vec<String>, cluster_id: Option<ClusterId>) -> Client {
+    client.changed(|its| Settings { servers, cluster_id, exactly_once: false, ..its })
+}
+
+/// Asks for a report. A client alone would try until its deadline, also if no node listens.
+async fn identify(
+    client: &Client,
+    addresses: &[String],
+    cluster: Option<ClusterId>,
+    is_needless: impl Fn() -> bool,
+) -> Result<Report, Error> {
+    let needless = async {
+        while !is_needless() {
+            Timer::after(SILENCE_POLL).await;
+        }
+        Err(Error::Deadline)
+    };
+    let closed = async {
+        Timer::after(SILENCE_POLL).await;
+        for address in addresses {
+            let refusal = TcpStream::connect(address.as_str()).await.err().map(|error| error.kind());
+            if refusal != Some(io::ErrorKind::ConnectionRefused) {
+                future::pending::<()>().await;
+            }
+        }
+        Err(Error::Unreachable(format!("no node listens at {}", addresses.join(",")).into()))
+    };
+    let client = connect(client, addresses.to_vec(), cluster);
+    future::or(ask(&client, Request::Report), future::or(needless, closed)).await
+}
+
+async fn memory(client: &Client) -> Option<Memory> {
+    let status = client.status(false).await.ok()?;
+    let status = status.view();
+    // A store also counts the room that deleted keys have left, which neither moves nor keeps new keys out.
+    let bytes = status.memory_bytes.min(status.store_bytes + KEY_OVERHEAD_BYTES * status.keys);
+    Some(Memory { bytes, bytes_max: status.memory_bytes_max })
+}

@@ -1,0 +1,209 @@
+//! [`decide`]: refuses a command, or says what it will do.
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::shard::{Location, Map, ShardId, Slots, Standing};
+
+use super::{FlawKind, Seen, Survey, repair};
+use crate::model::error::Error;
+use crate::shards::plan::{PlannedMove, Settlement, balance};
+use crate::shards::unknown;
+
+/// What the operator asks for. The clusters that a task is about are [arguments](Seen::is_argument) of the survey.
+#[derive(Clone, Debug)]
+pub enum Task {
+    /// Add a shard, or keep one that is being removed.
+    Add,
+    /// Give all shards the same number of slots.
+    Rebalance,
+    /// Move slots to a shard.
+    Move(Slots, ShardId),
+    /// Empty a shard, and remove it.
+    Remove(ShardId),
+    /// Mend all flaws.
+    Repair {
+        /// Whether keys that no shard has may be given up.
+        accept_empty: bool,
+    },
+}
+
+/// What a command will do.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Plan {
+    /// Where the shards are, with those that are added or restored.
+    pub map: Map,
+    /// The shard that is added, or stays.
+    pub added: Option<ShardId>,
+    /// The slots that move.
+    pub moves: Vec<PlannedMove>,
+    /// The restored shards that serve again.
+    pub settlement: Settlement,
+    /// The shard with the newest users, if they are copied.
+    pub users_from: Option<ShardId>,
+    /// The shards that lack them.
+    pub users_to: Vec<ShardId>,
+    /// Why a repair can only tell addresses.
+    pub hindrance: Option<Error>,
+}
+
+impl Plan {
+    pub(super) fn new(map: Map) -> Self {
+        let (moves, settlement, users_to) = Default::default();
+        Self { map, added: None, moves, settlement, users_from: None, users_to, hindrance: None }
+    }
+}
+
+/// Makes the plan for a task. `is_forced` lets slots move although that may harm applications, or may not fit.
+pub fn decide(survey: &Survey, task: &Task, is_forced: bool) -> Result<Plan, Error> {
+    let moves = match task {
+        Task::Add => return add(survey),
+        Task::Repair { accept_empty } => return repair::decide(survey, *accept_empty),
+        Task::Rebalance => balance(sound(survey, None)?, None),
+        Task::Move(slots, to) => gather(survey, slots, *to)?,
+        Task::Remove(shard) => drain(sound(survey, Some(*shard))?, *shard)?,
+    };
+    if !is_forced {
+        check_batches(survey)?;
+        check_memory(survey, &moves)?;
+    }
+    Ok(Plan { moves, ..Plan::new(survey.sharded()?.clone()) })
+}
+
+impl Survey {
+    /// The map. Fails if the cluster has no shards.
+    pub fn sharded(&self) -> Result<&Map, Error> {
+        let why = "the cluster has one shard only: add another with 'quorate shards add'";
+        self.map.as_ref().ok_or_else(|| Error::bad_request(why))
+    }
+
+    /// How to call off the removal of each shard that is leaving, as the end of a message.
+    pub fn way_back(&self, is_leaving: impl Fn(ShardId, Standing) -> bool) -> String {
+        let leaving = self.shards().filter(|(shard, its)| is_leaving(*shard, its.standing));
+        let advice = |(shard, its): (_, &Location)| {
+            format!("; `quorate shards add {}` keeps shard {shard}", its.addresses[0])
+        };
+        leaving.map(advice).collect()
+    }
+}
+
+/// The map, if slots may move. They must not move to where other rights guard their keys.
+fn sound(survey: &Survey, leaving: Option<ShardId>) -> Result<&Map, Error> {
+    survey.check(|flaw| {
+        flaw.kind <= FlawKind::Users && (flaw.kind, flaw.shard) != (FlawKind::NotAdded, leaving)
+    })?;
+    survey.sharded()
+}
+
+fn gather(survey: &Survey, slots: &Slots, to: ShardId) -> Result<Vec<PlannedMove>, Error> {
+    let map = sound(survey, None)?;
+    let parts = map.split(slots).into_iter().filter(|(from, _)| *from != to);
+    let moves: Vec<_> = parts.map(|(from, slots)| PlannedMove { from, to, slots }).collect();
+    match map.location(to).map(|its| its.standing) {
+        None | Some(Standing::Removed) => Err(unknown(to)),
+        Some(Standing::Leaving) if !moves.is_empty() => Err(Error::bad_request(format!(
+            "shard {to} is being removed: move the slots to another{}",
+            survey.way_back(|shard, _| shard == to)
+        ))),
+        Some(_) => Ok(moves),
+    }
+}
+
+/// The moves after which a shard has no slots.
+pub(crate) fn drain(map: &Map, shard: ShardId) -> Result<Vec<PlannedMove>, Error> {
+    let (known, mut map) = (map.location(shard).ok_or_else(|| unknown(shard))?, map.clone());
+    map.locate(shard, &Location { standing: Standing::Leaving, ..known.clone() });
+    if map.shards().all(|(_, its)| its.standing != Standing::Member) {
+        return Err(Error::bad_request(format!(
+            "no other shard could take the slots of shard {shard}: add or keep one with 'quorate shards add'"
+        )));
+    }
+    Ok(balance(&map, Some(shard)))
+}
+
+fn check_batches(survey: &Survey) -> Result<(), Error> {
+    let undivided = survey.members().filter(|its| its.state().is_some_and(|state| !state.is_divided));
+    match undivided.map(|its| its.report.batches_across_slots).sum::<u64>() {
+        0 => Ok(()),
+        batches => Err(Error::bad_request(format!(
+            "applications have sent batches across slots since the first shard was added ({batches} so far), and \
+             these fail after the first move: give their keys a common {{tag}}, then use --force"
+        ))),
+    }
+}
+
+/// Assumes that all slots of a shard are equally large.
+fn check_memory(survey: &Survey, moves: &[PlannedMove]) -> Result<(), Error> {
+    let memory = |shard| survey.member(shard)?.memory;
+    let mut gains = BTreeMap::<ShardId, u64>::new();
+    for PlannedMove { from, to, slots } in moves {
+        // The target may have the keys of an open move already.
+        let slots = survey.moves().fold(slots.clone(), |left, open| left.without(&open.slots));
+        let (bytes, owned) = (memory(*from).map_or(0, |its| its.bytes), survey.slots_of(*from).len().max(1));
+        *gains.entry(*to).or_default() += bytes * slots.len() as u64 / owned as u64;
+    }
+    for (to, gain) in gains {
+        let free = memory(to).map_or(u64::MAX, |its| its.bytes_max.saturating_sub(its.bytes));
+        if gain > free {
+            let [gain, free] = [gain, free].map(|bytes| bytes as f64 / f64::from(1 << 20));
+            return Err(Error::bad_request(format!(
+                "shard {to} has no memory for more keys: it would get about {gain:.1} MiB, and has {free:.1} MiB free. \
+                 Restart its nodes with a larger --memory-mib, add a shard, or try it with --force{}",
+                survey.way_back(|_, standing| standing == Standing::Leaving)
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn add(survey: &Survey) -> Result<Plan, Error> {
+    let refuse = |why: String| Err(Error::bad_request(why));
+    let [new] = survey.seen.iter().filter(|its| its.is_argument).collect::<Vec<_>>()[..] else {
+        return refuse("these nodes belong to different clusters: add one shard at a time".into());
+    };
+    let (shard, report) = (new.shard(), &new.report);
+    survey.check(|flaw| flaw.kind < FlawKind::NotAdded)?;
+    if new.state().is_none() && shard == 1 && !survey.is_member(new) {
+        return refuse("these nodes are no new shard: start them with --shard and a free number".into());
+    }
+    let plain = || survey.seen.iter().find(|its| its.shard() == 1);
+    let Some(first) = survey.first().and_then(|first| survey.member(first)).or_else(plain) else {
+        return refuse(format!(
+            "shard {} is not added yet: connect to the first shard",
+            survey.seen[0].shard()
+        ));
+    };
+    if new.state().is_none() && report.keys > 0 {
+        return refuse(format!("shard {shard} has keys: add an empty one"));
+    }
+    check_name(new, first)?;
+    let location = |its: &Seen| Location::new(its.report.cluster, its.report.addresses.clone());
+    let mut map = survey.map.clone().unwrap_or_else(|| Map::new(vec![location(first)]));
+    let version = match map.location(shard) {
+        _ if survey.is_replaced(new) => {
+            return refuse(format!("another cluster has replaced this shard {shard}: add an empty one"));
+        }
+        Some(known) if known.cluster != report.cluster && known.standing != Standing::Removed => {
+            return Err(taken(shard));
+        }
+        // This also outbids the last step of a removal that is under way.
+        Some(known) if known.standing != Standing::Member => known.version + 2,
+        known => known.map_or(0, |its| its.version),
+    };
+    if !map.locate(shard, &Location { version, ..location(new) }) {
+        return refuse("the map has no room for more addresses: remove a shard first".into());
+    }
+    let users_from = Some(survey.newest_users().map_or(first, |(its, _)| its).shard());
+    Ok(Plan { added: Some(shard), users_from, ..Plan::new(map) })
+}
+
+pub(crate) fn taken(shard: ShardId) -> Error {
+    Error::bad_request(format!("there is a shard {shard} already: start the new one with another --shard"))
+}
+
+fn check_name(new: &Seen, known: &Seen) -> Result<(), Error> {
+    let (shard, its, own) = (new.shard(), &new.report.name, &known.report.name);
+    if its == own {
+        return Ok(());
+    }
+    Err(Error::bad_request(format!("shard {shard} has the name {its:?}: start it with --cluster {own:?}")))
+}

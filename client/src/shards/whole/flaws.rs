@@ -1,0 +1,283 @@
+//! The judgement of the whole: what is wrong, and what mends it. `quorate status` and all commands share it.
+
+use quorate_protocol::shard::{Map, ShardId};
+
+use super::{Seen, Survey};
+use crate::model::error::{Error, ErrorKind};
+
+/// What can be wrong, the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum FlawKind {
+    /// An address leads to a cluster with other data.
+    Foreign,
+    /// Shards of the same data serve without knowing each other, as a copy and its original do.
+    Apart,
+    /// Two shards of the map own a slot.
+    TwoOwners,
+    /// A cluster serves, although another has its place.
+    Replaced,
+    /// A shard was restored, although it runs.
+    Copy,
+    /// A shard does not answer, or has no leader.
+    NotReached,
+    /// A restored shard waits for its repair.
+    Restored,
+    /// No shard owns a slot.
+    Unowned,
+    /// A shard is in the map, and has not joined.
+    NotAdded,
+    /// A shard lacks the newest users.
+    Users,
+    /// A shard does not know where another is.
+    Addresses,
+    /// A replaced cluster runs, and serves nothing.
+    Retired,
+}
+
+impl FlawKind {
+    /// The name for programs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Foreign => "foreign",
+            Self::Apart => "apart",
+            Self::TwoOwners => "two-owners",
+            Self::Replaced => "replaced",
+            Self::Copy => "copy",
+            Self::Restored => "restored",
+            Self::NotReached => "not-reached",
+            Self::Unowned => "unowned",
+            Self::NotAdded => "not-added",
+            Self::Users => "users",
+            Self::Addresses => "addresses",
+            Self::Retired => "retired",
+        }
+    }
+}
+
+/// One thing that is wrong.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Flaw {
+    /// What is wrong, for programs.
+    pub kind: FlawKind,
+    /// The shard that it is about.
+    pub shard: Option<ShardId>,
+    /// The addresses of the cluster that it is about.
+    pub servers: Vec<String>,
+    /// What is wrong and what to do, for people.
+    pub text: String,
+    /// The command that mends it, if one is enough.
+    pub command: Option<String>,
+    /// Whether it may end by itself.
+    may_pass: bool,
+}
+
+impl Flaw {
+    fn new(kind: FlawKind, about: Option<&Seen>, text: String) -> Self {
+        let (shard, servers) = (about.map(Seen::shard), about.map(Seen::addresses).unwrap_or_default());
+        Self { kind, shard, servers, text, command: None, may_pass: false }
+    }
+
+    fn mended_by(self, command: String) -> Self {
+        Self { text: format!("{}: run `{command}`", self.text), command: Some(command), ..self }
+    }
+}
+
+impl From<Flaw> for Error {
+    fn from(flaw: Flaw) -> Self {
+        if flaw.may_pass { Self::Unreachable(flaw.text.into()) } else { Self::bad_request(flaw.text) }
+    }
+}
+
+impl Survey {
+    /// All that is wrong, the worst first.
+    pub fn flaws(&self) -> Vec<Flaw> {
+        // The map of two worlds means nothing, and neither would advice that follows from it.
+        if let Some(flaw) = self.other_origin().or_else(|| self.apart()) {
+            return vec![flaw];
+        }
+        let Some(map) = &self.map else { return Vec::new() };
+        let mut flaws: Vec<_> = self.seen.iter().filter_map(|its| self.flaw_of(its, map)).collect();
+        flaws.extend(self.shards().filter_map(|(shard, _)| self.not_reached(shard)));
+        flaws.extend(self.overlaps());
+        let unowned = self.unowned();
+        if !unowned.is_empty() {
+            let text = format!(
+                "no shard owns the slots {unowned}: restore a backup of the shard that had them, and run `quorate \
+                 shards repair` with its address"
+            );
+            flaws.push(Flaw::new(FlawKind::Unowned, None, text));
+        }
+        flaws.sort_by_key(|flaw| flaw.kind);
+        flaws
+    }
+
+    /// Fails with the worst flaw that `matters`.
+    pub fn check(&self, matters: impl Fn(&Flaw) -> bool) -> Result<(), Error> {
+        self.flaws().into_iter().find(matters).map_or(Ok(()), |flaw| Err(flaw.into()))
+    }
+
+    fn other_origin(&self) -> Option<Flaw> {
+        let origin = |its: &Seen| match its.state() {
+            Some(state) => Some(state.map.origin()),
+            None => {
+                (self.map.is_none() && its.shard() == 1 && !its.is_argument).then_some(its.report.cluster)
+            }
+        };
+        let mut known = self.seen.iter().filter(|its| origin(its).is_some());
+        let one = known.next()?;
+        let other = known.find(|its| origin(its) != origin(one))?;
+        let text = format!(
+            "{} and {} belong to different clusters: check the addresses",
+            one.address(),
+            other.address()
+        );
+        Some(Flaw::new(FlawKind::Foreign, None, text))
+    }
+
+    /// Finds two serving clusters that no chain of maps connects, or of which only a stranger calls one replaced.
+    fn apart(&self) -> Option<Flaw> {
+        let (mut joined, mut others) =
+            (Vec::new(), Vec::from_iter(self.seen.iter().filter(|its| its.serves())));
+        let is_linked = |one: &Seen, other: &Seen| one.names(other) || other.names(one);
+        while let Some(at) = others
+            .iter()
+            .position(|its| joined.is_empty() || joined.iter().any(|by: &&Seen| is_linked(by, its)))
+        {
+            joined.push(others.remove(at));
+        }
+        let has_witness =
+            |its: &Seen| self.seen.iter().any(|by| its.names(by) && by.serves() && !by.names(its));
+        let other = others.first().copied().or_else(|| self.usurpers().find(|its| !has_witness(its)))?;
+        let one = joined.iter().find(|its| !other.names(its)).or(joined.first())?;
+        let text = format!(
+            "shard {} at {} and shard {} at {} serve the same data as different clusters. If one belongs to a copy, \
+             leave its addresses out. If it was replaced, stop it. If a repair has missed it, stop the shards of that \
+             repair, restore their backups again, and run `quorate shards repair` with an address of each shard",
+            one.shard(),
+            one.address(),
+            other.shard(),
+            other.address()
+        );
+        Some(Flaw::new(FlawKind::Apart, None, text))
+    }
+
+    /// The worst that is wrong with one cluster.
+    fn flaw_of(&self, its: &Seen, map: &Map) -> Option<Flaw> {
+        let (shard, address, is_member) = (its.shard(), its.address(), self.is_member(its));
+        let flaw = |kind, text| Flaw::new(kind, Some(its), text);
+        let mended = |kind, text| flaw(kind, text).mended_by(self.command("repair"));
+        let newest = self.newest_users();
+        let newer =
+            newest.filter(|(_, newest)| its.users.as_ref().is_ok_and(|its| its.records != newest.records));
+        Some(match its.state() {
+            _ if is_member && its.doubt().is_some() => return None,
+            None if is_member => flaw(FlawKind::NotAdded, format!("shard {shard} was added only in part"))
+                .mended_by(self.command(&format!("add {address}"))),
+            None if shard == 1 && !its.is_argument => flaw(
+                FlawKind::Foreign,
+                format!("{address} and the shards belong to different clusters: check the addresses"),
+            ),
+            None => return None,
+            Some(state) if state.is_restored => match self.member(shard).filter(|_| !is_member) {
+                Some(original) => flaw(FlawKind::Copy, still_runs(original, its)),
+                None => {
+                    mended(FlawKind::Restored, format!("shard {shard}: it was restored, and serves nothing"))
+                }
+            },
+            Some(_) if self.is_replaced(its) && its.serves() => mended(
+                FlawKind::Replaced,
+                format!("shard {shard} was replaced, but still serves at {address}"),
+            ),
+            Some(_) if self.is_replaced(its) => flaw(
+                FlawKind::Retired,
+                format!("another cluster has replaced shard {shard} at {address}: stop it, and leave it out"),
+            ),
+            Some(_) if !is_member => return None,
+            Some(state) => match newer {
+                Some((newer, _)) => mended(
+                    FlawKind::Users,
+                    format!("shard {shard} has other users than shard {}", newer.shard()),
+                ),
+                None if places(&state.map).eq(places(map)) => return None,
+                None => mended(
+                    FlawKind::Addresses,
+                    format!("shard {shard} has an old list of the shards' addresses"),
+                ),
+            },
+        })
+    }
+
+    fn not_reached(&self, shard: ShardId) -> Option<Flaw> {
+        let (seen, repair) = (self.standing_for(shard), self.command("repair HOST:PORT"));
+        let error = match seen {
+            Some(its) => Some(its.doubt()?),
+            None => self.silence(shard),
+        };
+        let text = match error {
+            Some(error) if seen.is_some() => format!("shard {shard}: {error}; start its nodes that are down"),
+            Some(error @ Error::Refused(_)) if error.kind() == ErrorKind::Refused => format!(
+                "shard {shard}: {error}; if its users differ, run `{}` with a token that all shards know",
+                self.command("repair")
+            ),
+            Some(error) => format!(
+                "shard {shard}: {error}; start its nodes. If they have moved, run `{repair}` with a new address. If \
+                 they are lost, do so with that of a restored backup"
+            ),
+            None => format!(
+                "shard {shard} is not among these addresses, and a restored shard leads to no other: run `{repair}` \
+                 with an address of shard {shard}. For a copy of the cluster, restore that shard, too"
+            ),
+        };
+        let servers =
+            self.map.as_ref()?.location(shard).filter(|_| error.is_some()).map(|its| its.addresses.clone());
+        Some(Flaw {
+            shard: Some(shard),
+            servers: servers.unwrap_or_default(),
+            may_pass: error.is_some_and(|error| error.kind() != ErrorKind::Refused),
+            ..Flaw::new(FlawKind::NotReached, None, text)
+        })
+    }
+
+    fn overlaps(&self) -> Vec<Flaw> {
+        let sure = self.members().filter(|its| its.doubt().is_none());
+        let owners: Vec<_> = sure.filter_map(|its| Some((its, &its.running()?.owned))).collect();
+        let pairs = owners
+            .iter()
+            .enumerate()
+            .flat_map(|(at, other)| owners[..at].iter().map(move |one| (one, other)));
+        pairs
+            .filter_map(|((one, slots), (other, others))| {
+                let both = Some(slots.common(others)).filter(|both| !both.is_empty())?;
+                let text = format!(
+                    "shards {} and {} both own the slots {both}: back up both, stop them, restore them, and run \
+                     `quorate shards repair` with their new addresses. The later owner keeps these slots",
+                    one.shard(),
+                    other.shard()
+                );
+                Some(Flaw::new(FlawKind::TwoOwners, Some(other), text))
+            })
+            .collect()
+    }
+
+    /// A command of `quorate shards` that sees the same shards as this survey.
+    pub fn command(&self, words: &str) -> String {
+        let is_copy =
+            |its: &Seen| its.is_restored() && !self.is_member(its) && self.member(its.shard()).is_some();
+        let belongs = |its: &&Seen| self.is_member(its) || its.state().is_some() && !is_copy(its);
+        let servers: Vec<_> = self.seen.iter().filter(belongs).map(Seen::address).collect();
+        format!("quorate --servers {} shards {words}", servers.join(","))
+    }
+}
+
+fn places(map: &Map) -> impl Iterator<Item = impl PartialEq> {
+    map.shards().map(|(shard, its)| (shard, its.cluster, &its.addresses))
+}
+
+pub(super) fn still_runs(original: &Seen, other: &Seen) -> String {
+    format!(
+        "shard {} still runs at {}: stop its nodes before the cluster at {} replaces it, or leave that address out",
+        original.shard(),
+        original.report.addresses.join(","),
+        other.address()
+    )
+}

@@ -1,0 +1,23 @@
+//! The shards as a whole, as administrative commands see them. All of it is pure.
+//!
+//! A command gathers a [`Survey`] of all clusters that it was pointed at, and of those that they name. The survey's
+//! [`Flaw`]s say what is wrong. [`decide`] then refuses the command, or makes a [`Plan`]. Only that is written.
+//!
+//! # Invariants
+//!
+//! - No result depends on the order of addresses or of answers.
+//! - A backup says nothing about where running shards are. So a copy never leads to its original.
+//! - A cluster counts as replaced only on the word of a shard that it names itself. So a copy never stops its
+//!   original.
+
+mod decision;
+mod flaws;
+mod repair;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+pub use decision::{Plan, Task, decide};
+pub(crate) use decision::{drain, taken};
+pub use flaws::{Flaw, FlawKind};
+pub use survey::{Memory, Seen, Silent, Survey, Users};

@@ -1,0 +1,166 @@
+//! Plans a repair: which clusters take the places of lost shards, and which slots and users they get.
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::shard::{Location, Map, Move, ShardId, Slots, Standing, State};
+
+use super::flaws::still_runs;
+use super::survey::newest_users;
+use super::{Flaw, FlawKind, Plan, Seen, Survey};
+use crate::model::error::Error;
+use crate::shards::plan::{Settlement, settle_restored};
+use crate::shards::unknown;
+
+/// How far the version of a location jumps when another cluster takes it. The old cluster may still run, and must not
+/// win its place back by changing its addresses.
+const VERSION_JUMP: u64 = 1 << 20;
+
+/// The restored and empty clusters that are to serve.
+type Heirs<'a> = BTreeMap<ShardId, &'a Seen>;
+
+pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error> {
+    // A cluster without shards is foreign, unless it is empty and stands for shard 1.
+    survey.check(|flaw| {
+        flaw.kind <= FlawKind::TwoOwners && (flaw.kind, flaw.shard) != (FlawKind::Foreign, Some(1))
+    })?;
+    let (known, heirs) = (survey.sharded()?, heirs(survey)?);
+    let is_missing = |flaw: &Flaw| {
+        flaw.kind == FlawKind::NotReached && flaw.shard.is_some_and(|shard| !heirs.contains_key(&shard))
+    };
+    if let Err(error) = survey.check(is_missing) {
+        let has_news =
+            survey.check(|flaw| matches!(flaw.kind, FlawKind::Replaced | FlawKind::Addresses)).is_err();
+        return match has_news && heirs.is_empty() {
+            true => Ok(Plan { hindrance: Some(error), ..Plan::new(known.clone()) }),
+            false => Err(error),
+        };
+    }
+    if let Some(silent) = survey.unexplained().next().filter(|_| !survey.seen.iter().any(Seen::serves)) {
+        return Err(Error::bad_request(format!(
+            "{} does not answer, and may be a shard that the backups do not know: start it, or leave it out",
+            silent.addresses.join(",")
+        )));
+    }
+    let map = with_heirs(known, &heirs)?;
+    let all = || survey.seen.iter().filter(|its| its.is_in(&map));
+    let settlement = match heirs.is_empty() {
+        true => survey.check(|flaw| flaw.kind == FlawKind::Unowned).map(|()| Settlement::default())?,
+        false => settle(survey, &map, &heirs, accept_empty)?,
+    };
+    let newest = newest_users(all());
+    let differs =
+        |its: &&Seen| its.users.as_ref().ok().map(|its| &its.records) != newest.map(|its| &its.1.records);
+    let users_to = all().filter(differs).map(Seen::shard).collect();
+    Ok(Plan { settlement, users_from: newest.map(|(its, _)| its.shard()), users_to, ..Plan::new(map) })
+}
+
+fn heirs(survey: &Survey) -> Result<Heirs<'_>, Error> {
+    let (mut heirs, map) = (Heirs::new(), survey.sharded()?);
+    for its in &survey.seen {
+        let (shard, is_member) = (its.shard(), survey.is_member(its));
+        let is_wanted =
+            survey.shards().any(|(known, _)| known == shard) && survey.standing_for(shard).is_none();
+        let is_blank = its.state().is_none() && !is_member && (its.is_argument || shard == 1 || is_wanted);
+        if !its.is_restored() && !is_blank {
+            continue;
+        }
+        map.location(shard).ok_or_else(|| unknown(shard))?;
+        let why = if let Some(original) = survey.member(shard).filter(|_| !is_member) {
+            still_runs(original, its)
+        } else if let Some(error @ Error::Refused(_)) = survey.silence(shard).filter(|_| !is_member) {
+            format!(
+                "shard {shard} still runs, and says: {error}; stop its nodes before another cluster replaces it"
+            )
+        } else if is_blank && its.report.keys > 0 {
+            format!("the cluster that calls itself shard {shard} is neither empty nor restored from a backup")
+        } else if let Some(other) = heirs.insert(shard, its) {
+            format!(
+                "both {} and {} would become shard {shard}: leave one out",
+                other.address(),
+                its.address()
+            )
+        } else {
+            continue;
+        };
+        return Err(Error::bad_request(why));
+    }
+    Ok(heirs)
+}
+
+/// A restored shard merges its own map with this one, which must therefore outbid it.
+fn with_heirs(known: &Map, heirs: &Heirs<'_>) -> Result<Map, Error> {
+    let mut map = known.clone();
+    heirs.values().filter_map(|its| its.state()).for_each(|state| map.merge(&state.map));
+    for shard in
+        Vec::from_iter(known.shards().chain(map.shards()).map(|its| its.0).chain(heirs.keys().copied()))
+    {
+        let (Some(known), Some(highest)) = (known.location(shard), map.location(shard)) else {
+            return Err(Error::bad_request(format!(
+                "a backup knows a shard {shard}, and the running shards do not: name an address of that shard, too, \
+                 or restore an earlier backup"
+            )));
+        };
+        let location = match heirs.get(&shard).map(|its| &its.report) {
+            Some(heir) if heir.cluster != known.cluster => Location {
+                // The backup may be older than the removal of its shard.
+                standing: known.standing.min(Standing::Leaving),
+                ..Location::new(heir.cluster, heir.addresses.clone())
+            },
+            _ => known.clone(),
+        };
+        if (Location { version: highest.version, ..location.clone() }) != *highest {
+            map.locate(shard, &Location { version: highest.version + VERSION_JUMP, ..location });
+        }
+    }
+    Ok(map)
+}
+
+/// Gives out the slots as they will be once the open moves have ended.
+fn settle(survey: &Survey, map: &Map, heirs: &Heirs<'_>, accept_empty: bool) -> Result<Settlement, Error> {
+    let running = || survey.members().filter_map(|its| Some((its.shard(), its.running()?)));
+    let mut states: BTreeMap<_, _> = running().map(|(shard, state)| (shard, state.clone())).collect();
+    states.extend(
+        heirs.iter().map(|(shard, its)| (*shard, its.state().cloned().unwrap_or_else(|| blank(map)))),
+    );
+    for (shard, state) in running() {
+        // Clients would believe the backup, whose moves have higher numbers.
+        if state.owned.iter().any(|slot| map.owner(slot).number > state.map.owner(slot).number) {
+            return Err(Error::bad_request(format!(
+                "a backup knows later moves of the slots of shard {shard} than that shard, so it is from a copy of the \
+                 cluster: restore another backup, or back up shard {shard} now and restore it, too"
+            )));
+        }
+        let Some(released @ Move { ticket: Some(_), to, slots, .. }) = &state.moving else { continue };
+        if heirs.contains_key(to) && !accept_empty && has_only_copy(released, &states) {
+            return Err(Error::bad_request(format!(
+                "only shard {shard} has the latest keys of the slots {slots}, which it has released: back up shard \
+                 {shard} now and restore it, too, or give them up with --accept-empty"
+            )));
+        }
+        let expects = |its: &&mut State| its.moving.as_ref().is_some_and(|its| its.id == released.id);
+        if let Some(target) = states.get_mut(to).filter(expects) {
+            target.owned = target.owned.with(slots);
+        }
+    }
+    let settlement = settle_restored(map, &states);
+    if !settlement.lost.is_empty() && !accept_empty {
+        return Err(Error::bad_request(format!(
+            "no shard has the keys of the slots {}: restore a backup of the shard that had them at its time, or give \
+             them up with --accept-empty",
+            settlement.lost
+        )));
+    }
+    Ok(settlement)
+}
+
+/// The state of an empty cluster that stands for a lost shard.
+fn blank(map: &Map) -> State {
+    let (map, owned) = (map.clone(), Slots::default());
+    State { map, owned, is_divided: true, is_restored: true, is_sweeping: false, last_move: 0, moving: None }
+}
+
+/// Whether no shard has owned some of the released slots since.
+fn has_only_copy(Move { id, slots, .. }: &Move, states: &BTreeMap<ShardId, State>) -> bool {
+    let later = states.values().filter(|state| state.map.last_move(slots) >= id.number);
+    !later.fold(slots.clone(), |left, state| left.without(&state.owned)).is_empty()
+}

@@ -1,0 +1,261 @@
+//! [`Survey`]: what all clusters have said, and the map that follows from it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use quorate_protocol::shard::{Location, Map, Move, Report, ShardId, Slots, Standing, State};
+use quorate_protocol::{ClusterId, Index};
+
+use crate::model::error::{Error, ErrorKind};
+
+/// What all clusters have said.
+#[derive(Clone, Debug)]
+pub struct Survey {
+    /// Each cluster once, in the order of the shards.
+    pub seen: Vec<Seen>,
+    /// What has not answered.
+    pub silent: Vec<Silent>,
+    /// What they know together, with the present addresses; none if no cluster is a shard.
+    pub map: Option<Map>,
+}
+
+/// A cluster that has answered.
+#[derive(Clone, Debug)]
+pub struct Seen {
+    /// Its report.
+    pub report: Report,
+    /// Those of the operator's addresses that lead to it.
+    pub named: Vec<String>,
+    /// Whether one of them is an argument of the command, and not only a way into the cluster.
+    pub is_argument: bool,
+    /// Its users. They are read before the report, and linearizably.
+    pub users: Result<Users, Error>,
+    /// None if it has not told.
+    pub memory: Option<Memory>,
+}
+
+/// Addresses that have not answered.
+#[derive(Clone, Debug)]
+pub struct Silent {
+    /// The addresses.
+    pub addresses: Vec<String>,
+    /// The cluster that a map expects there; none if the operator has named the address.
+    pub cluster: Option<ClusterId>,
+    /// What has happened instead.
+    pub error: Error,
+}
+
+/// The users of one shard.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Users {
+    /// This rises with each change, and a copy carries it.
+    pub version: u64,
+    /// The revision of the key that holds the version, if it exists.
+    pub revision: Option<Index>,
+    /// The keys of the users, with their values.
+    pub records: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+/// The memory of a shard's leader.
+#[derive(Clone, Copy, Debug)]
+pub struct Memory {
+    /// What its keys take.
+    pub bytes: u64,
+    /// Its limit.
+    pub bytes_max: u64,
+}
+
+impl Seen {
+    /// The number of the shard that it is, or is to become.
+    pub fn shard(&self) -> ShardId {
+        self.report.shard
+    }
+
+    /// None until the cluster has joined.
+    pub fn state(&self) -> Option<&State> {
+        self.report.state.as_ref()
+    }
+
+    /// Whether it waits for a repair.
+    pub fn is_restored(&self) -> bool {
+        self.state().is_some_and(|state| state.is_restored)
+    }
+
+    /// Its state, unless that is from a backup.
+    pub fn running(&self) -> Option<&State> {
+        self.state().filter(|state| !state.is_restored)
+    }
+
+    /// Whether it takes itself for a shard that is neither removed nor replaced.
+    pub fn serves(&self) -> bool {
+        self.names(self)
+    }
+
+    /// The error if it has no working leader, so that its report may be old.
+    pub fn doubt(&self) -> Option<&Error> {
+        self.users.as_ref().err().filter(|error| error.kind() != ErrorKind::Refused)
+    }
+
+    /// An address for messages.
+    pub fn address(&self) -> &str {
+        self.named.iter().chain(&self.report.addresses).next().map_or("?", String::as_str)
+    }
+
+    /// All addresses that may lead to it.
+    pub fn addresses(&self) -> Vec<String> {
+        let further = self.named.iter().filter(|its| !self.report.addresses.contains(its));
+        self.report.addresses.iter().chain(further).cloned().collect()
+    }
+
+    /// Whether it takes the other for a shard of its cluster.
+    pub(super) fn names(&self, other: &Self) -> bool {
+        self.running().is_some_and(|state| other.is_in(&state.map))
+    }
+
+    pub(crate) fn is_in(&self, map: &Map) -> bool {
+        let location = map.location(self.shard());
+        location.is_some_and(|its| its.cluster == self.report.cluster && its.standing != Standing::Removed)
+    }
+}
+
+impl Survey {
+    /// Puts the answers together.
+    pub fn new(mut seen: Vec<Seen>, mut silent: Vec<Silent>) -> Self {
+        seen.sort_by_key(|its| (its.shard(), its.report.cluster.0));
+        silent.sort_by(|one, other| one.addresses.cmp(&other.addresses));
+        let is_any_serving = seen.iter().any(Seen::serves);
+        let counts = |its: &&Seen| {
+            !is_any_serving || its.running().is_some() && seen.iter().any(|by| by.serves() && by.names(its))
+        };
+        let maps = seen.iter().filter(counts).filter_map(|its| Some(its.state()?.map.clone()));
+        let mut map = maps.reduce(|mut map, other| {
+            map.merge(&other);
+            map
+        });
+        for its in seen.iter().filter(|its| its.doubt().is_none()) {
+            if let Some(map) = map.as_mut().filter(|map| its.is_in(map))
+                && let Some(known) = map.location(its.shard()).cloned()
+                && known.addresses != its.report.addresses
+            {
+                let addresses = its.report.addresses.clone();
+                map.locate(its.shard(), &Location { version: known.version + 1, addresses, ..known });
+            }
+        }
+        Self { seen, silent, map }
+    }
+
+    /// The shards of the map that are not removed.
+    pub fn shards(&self) -> impl Iterator<Item = (ShardId, &Location)> {
+        self.map.iter().flat_map(Map::shards)
+    }
+
+    /// The clusters that are these shards, as far as they have answered.
+    pub fn members(&self) -> impl Iterator<Item = &Seen> {
+        self.seen.iter().filter(|its| self.is_member(its))
+    }
+
+    /// The cluster that is this shard, if it has answered.
+    pub fn member(&self, shard: ShardId) -> Option<&Seen> {
+        self.members().find(|its| its.shard() == shard)
+    }
+
+    /// That cluster, or else another with its number, such as a restored or a removed one.
+    pub fn standing_for(&self, shard: ShardId) -> Option<&Seen> {
+        let fits = |its: &&Seen| its.shard() == shard && its.state().is_some() && !self.is_replaced(its);
+        self.member(shard).or_else(|| self.seen.iter().find(fits))
+    }
+
+    /// Why the cluster of a shard has not answered; none if it was not asked.
+    pub fn silence(&self, shard: ShardId) -> Option<&Error> {
+        let cluster = self.map.as_ref()?.location(shard)?.cluster;
+        self.silent.iter().find(|its| its.cluster == Some(cluster)).map(|its| &its.error)
+    }
+
+    /// The operator's addresses that have not answered, and that no cluster which has answered calls its own.
+    pub fn unexplained(&self) -> impl Iterator<Item = &Silent> {
+        let is_known = |address| {
+            let placed = self.seen.iter().filter_map(|its| its.running()?.map.location(its.shard()));
+            let reported = self.seen.iter().map(|its| &its.report.addresses);
+            reported.chain(placed.map(|its| &its.addresses)).any(|all| all.contains(address))
+        };
+        self.silent.iter().filter(move |its| its.cluster.is_none() && !its.addresses.iter().any(is_known))
+    }
+
+    /// The lowest shard that has joined. Changes of users and new shards go through its log first.
+    pub fn first(&self) -> Option<ShardId> {
+        let has_not_joined = |its: &Seen| its.state().is_none() && its.doubt().is_none();
+        self.shards().map(|(shard, _)| shard).find(|shard| !self.member(*shard).is_some_and(has_not_joined))
+    }
+
+    /// The shard that has the newest users.
+    pub fn newest_users(&self) -> Option<(&Seen, &Users)> {
+        newest_users(self.members())
+    }
+
+    /// Each open move once, although two shards report it.
+    pub fn moves(&self) -> impl Iterator<Item = &Move> {
+        let moves = self.members().filter_map(|its| its.report.moving());
+        BTreeMap::from_iter(moves.map(|its| ((its.id.from, its.id.number), its))).into_values()
+    }
+
+    /// The slots that a shard owns. If it cannot tell, they are those that the map gives it.
+    pub fn slots_of(&self, shard: ShardId) -> Slots {
+        match self.standing_for(shard).filter(|its| its.doubt().is_none()) {
+            Some(its) => its.state().map(|state| state.owned.clone()).unwrap_or_default(),
+            None => self.map.as_ref().map(|map| map.slots_of(shard)).unwrap_or_default(),
+        }
+    }
+
+    /// Slots that are on their way do not count: the first client that needs them ends their move.
+    pub fn unowned(&self) -> Slots {
+        let all = self.map.as_ref().map(|_| Slots::all()).unwrap_or_default();
+        let owned = self.shards().map(|(shard, _)| self.slots_of(shard));
+        owned.chain(self.moves().map(|its| its.slots.clone())).fold(all, |left, slots| left.without(&slots))
+    }
+
+    /// The clusters that still serve, although others have their places.
+    pub fn usurpers(&self) -> impl Iterator<Item = &Seen> {
+        self.seen.iter().filter(|its| its.serves() && self.is_replaced(its))
+    }
+
+    /// The running clusters that lack some of the map, each with what it is to learn.
+    pub fn news(&self) -> Vec<(&Seen, Map)> {
+        let news = |its: &Seen| {
+            let (mut own, map) = (its.running()?.map.clone(), self.map.as_ref()?);
+            if self.is_member(its) {
+                return (own != *map).then(|| map.clone());
+            }
+            // A shard that has slots ignores a map that calls it removed, as its heir may be by now.
+            let place = map.location(its.shard()).filter(|_| its.serves())?;
+            let limit = if self.is_replaced(its) { Standing::Leaving } else { Standing::Removed };
+            own.locate(its.shard(), &Location { standing: place.standing.min(limit), ..place.clone() });
+            Some(own)
+        };
+        self.seen
+            .iter()
+            .filter(|its| its.doubt().is_none())
+            .filter_map(|its| Some((its, news(its)?)))
+            .collect()
+    }
+
+    pub(super) fn is_member(&self, its: &Seen) -> bool {
+        self.map.as_ref().is_some_and(|map| its.is_in(map))
+    }
+
+    pub(super) fn is_replaced(&self, its: &Seen) -> bool {
+        its.running().is_some()
+            && self.map.as_ref().is_some_and(|map| !map.names(its.shard(), its.report.cluster))
+    }
+}
+
+/// Equal versions are from release 0.1.2, or from a command that was interrupted. Both change the lowest shard first.
+pub(super) fn newest_users<'a>(of: impl Iterator<Item = &'a Seen>) -> Option<(&'a Seen, &'a Users)> {
+    let known = of.filter_map(|its| Some((its, its.users.as_ref().ok()?, its.state()?)));
+    let newest = known.max_by_key(|(its, users, state)| {
+        // A restore may have left the users out, and must not open the cluster.
+        let counts = !state.is_restored || !users.records.is_empty();
+        let is_blank = state.is_restored && state.owned.is_empty();
+        (counts, users.version, !state.is_restored, !is_blank, Reverse(its.shard()))
+    });
+    newest.map(|(its, users, _)| (its, users))
+}
