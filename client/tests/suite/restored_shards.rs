@@ -93,7 +93,7 @@ fn one_restored_shard_serves_after_the_repair_with_the_users_of_the_other() {
     waits("", &servers(&first), "status", 0, &["┆ serves no key"]);
     waits(
         "",
-        &format!("{},{}", servers(&first), servers(&second)),
+        &servers(&first),
         "shards",
         0,
         &["some keys cannot be written, and maybe not read: see shard 1", "it was restored"],

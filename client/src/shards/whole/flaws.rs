@@ -188,7 +188,7 @@ impl Survey {
                 FlawKind::Replaced,
                 format!("shard {shard} was replaced, but still serves at {address}"),
             ),
-            Some(_) if self.is_replaced(its) => flaw(
+            Some(_) if self.is_replaced(its) && !its.named.is_empty() => flaw(
                 FlawKind::Retired,
                 format!("another cluster has replaced shard {shard} at {address}: stop it, and leave it out"),
             ),
@@ -221,7 +221,7 @@ impl Survey {
             ),
             Some(error) => format!(
                 "shard {shard}: {error}; start its nodes. If they have moved, run `{repair}` with a new address. If \
-                 they are lost, do so with that of a restored backup"
+                 they are lost, do so with that of a restored backup, or of an empty cluster with --shard {shard}"
             ),
             None => format!(
                 "shard {shard} is not among these addresses, and a restored shard leads to no other: run `{repair}` \

@@ -24,6 +24,8 @@ use super::{COLUMNS, QueriedServer, details, supported, survey, wrapped};
 const SHARDS_AT_ONCE: usize = 64;
 
 const WELL: &str = "well";
+/// Only a restored shard names this one, and a copy must not lead to its original.
+const NOT_ASKED: &str = "not asked";
 const HAS_PROBLEMS: &str = "has problems";
 
 pub(super) struct Whole {
@@ -118,7 +120,8 @@ impl Whole {
             let details = if verbose { details::text(nodes) } else { String::new() };
             format!("\nshard {id}, {}\n{}{details}", count(slots.len() as u64, "slot"), summary::text(nodes))
         };
-        self.verdict() + &self.notes() + &self.shards.iter().map(shard).collect::<String>()
+        let asked = self.shards.iter().filter(|shard| shard.health().0 != NOT_ASKED);
+        self.verdict() + &self.notes() + &asked.map(shard).collect::<String>()
     }
 
     /// Fails if no node of some shard has answered, or if clusters are mixed up, as `status` does for one cluster.
@@ -126,7 +129,7 @@ impl Whole {
         if let Some(flaw) = self.flaws.iter().find(|flaw| flaw.kind <= FlawKind::Apart) {
             return Err(Failure::new(Exit::WrongUse, &flaw.text));
         }
-        match &self.those(|shard| shard.nodes_up() == 0)[..] {
+        match &self.those(|shard| shard.nodes_up() == 0 && shard.health().0 != NOT_ASKED)[..] {
             [] => Ok(()),
             silent => Err(Failure::new(
                 Exit::Later,
@@ -168,8 +171,9 @@ impl Whole {
     fn verdict(&self) -> String {
         let mut ill = BTreeSet::from_iter(self.those(|shard| shard.health().0 != WELL));
         ill.extend(self.flaws.iter().filter_map(|flaw| flaw.shard));
-        let stops =
-            |shard: &Shard| !shard.slots.is_empty() && ![WELL, HAS_PROBLEMS].contains(&shard.health().0);
+        let stops = |shard: &Shard| {
+            !shard.slots.is_empty() && ![WELL, HAS_PROBLEMS, NOT_ASKED].contains(&shard.health().0)
+        };
         let verdict = match self.those(stops) {
             _ if self.worst() == Some(FlawKind::Foreign) => "the addresses lead to different clusters".into(),
             _ if self.worst().is_some_and(|worst| worst <= FlawKind::Replaced) => {
@@ -257,7 +261,6 @@ impl Shard {
                 Ok(report.clone())
             }
             (None, Some(error)) => Err(error.clone()),
-            // Only a backup names this shard.
             (None, None) => {
                 location.addresses.clear();
                 Err(Error::Deadline)
@@ -287,6 +290,7 @@ impl Shard {
         let health = match (&self.report, self.state()) {
             (_, Some(state)) if state.is_restored => "restored",
             (Ok(_), None) => "not added",
+            (Err(_), _) if self.location.addresses.is_empty() => NOT_ASKED,
             (Err(_), _) if is_replaced => "replaced",
             (Err(error), _) if error.kind() == ErrorKind::Refused => "refuses",
             (Ok(_), _) if self.nodes_up() > 0 => match summary::verdict(&self.nodes) {
