@@ -18,6 +18,16 @@ use crate::{Client, Condition, Consistency, Error, Refusal, WriteCall};
 /// How often the users are copied to a shard while other commands change them.
 const COPIES_MAX: u32 = 8;
 
+/// How a write of users has ended.
+#[derive(PartialEq)]
+enum Stored {
+    All,
+    /// The leader runs release 0.1.2, and keeps the version that it had.
+    WithoutVersion,
+    /// Another command has got there first.
+    Overtaken,
+}
+
 /// Gives all shards the users of the lowest, in which they have just changed. Returns the shards that were missed.
 pub async fn spread_users(client: &Client, first: ShardId) -> Result<Vec<(ShardId, Error)>, Error> {
     let mut look = Look::begin(client, Depth::Full, client.deadline).await?;
@@ -38,7 +48,7 @@ pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(
         return Ok(());
     }
     let first = all.iter().copied().find(|its| its.state().is_some()).unwrap_or(newest);
-    if !write(&look.at(first), &first.users.clone()?, &wanted).await? {
+    if write(&look.at(first), &first.users.clone()?, &wanted).await? == Stored::Overtaken {
         return Err(overtaken());
     }
     spread(look, first, all).await?.pop().map_or(Ok(()), |(shard, error)| Err(error.of_shard(shard)))
@@ -46,41 +56,52 @@ pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(
 
 /// Makes the users of `first` the newest, and copies them. Returns the shards that were missed.
 async fn spread(look: &Look, first: &Seen, all: &[&Seen]) -> Result<Vec<(ShardId, Error)>, Error> {
-    let source = &look.at(first);
-    let present = read(source).await?;
-    let highest =
-        all.iter().flat_map(|its| &its.users).map(|its| its.version).fold(present.version, u64::max);
+    let highest = all.iter().flat_map(|its| &its.users).map(|its| its.version).max().unwrap_or(0);
     // With the time in it, a version is also above those that only a backup still has.
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-    // If the condition fails, another command has just done the same.
-    write(source, &present, &Users { version: now_ms.max(highest.saturating_add(1)), ..present.clone() })
-        .await?;
-    let mut copies = Vec::new();
-    for its in all.iter().filter(|its| its.shard() != first.shard()) {
-        copies.push(async move {
-            let error = match &its.users {
-                Ok(_) => copy(source, &look.at(its), highest).await.err()?,
-                Err(error) => error.clone(),
-            };
-            Some((its.shard(), error))
-        });
+    let (source, next) = (&look.at(first), now_ms.max(highest.saturating_add(1)));
+    let copy_to_all = || {
+        let mut copies = Vec::new();
+        for its in all {
+            copies.push(async move {
+                its.users.as_ref().map_err(Error::clone)?;
+                if its.shard() == first.shard() { Ok(None) } else { copy(source, &look.at(its), next).await }
+            });
+        }
+        join_all(copies)
+    };
+    change_version(source, |own| next.max(own.saturating_add(1))).await?;
+    let mut copied = copy_to_all().await;
+    // If a shard cannot raise its version, none may. Their backups would later seem newer than that shard.
+    if let Some(kept) = copied.iter().flatten().flatten().copied().min() {
+        change_version(source, |_| kept).await?;
+        copied = copy_to_all().await;
     }
-    Ok(join_all(copies).await.into_iter().flatten().collect())
+    Ok(all.iter().zip(copied).filter_map(|(its, copied)| Some((its.shard(), copied.err()?))).collect())
 }
 
-/// Copies until the users are equal. A version above both the source's and `highest` is never overwritten.
-pub(super) async fn copy(from: &Client, to: &Client, highest: u64) -> Result<(), Error> {
-    for round in 0..COPIES_MAX {
+/// Does nothing if another command has just changed it.
+async fn change_version(client: &Client, new: impl FnOnce(u64) -> u64) -> Result<(), Error> {
+    let present = read(client).await?;
+    write(client, &present, &Users { version: new(present.version), ..present.clone() }).await.map(drop)
+}
+
+/// Copies until the users are equal. A version above both the source's and `highest` is never overwritten. Returns
+/// the target's version if that cannot change.
+pub(super) async fn copy(from: &Client, to: &Client, highest: u64) -> Result<Option<u64>, Error> {
+    for _ in 0..COPIES_MAX {
         // In this order, the source is at least as new as whatever another command has copied from it.
         let (present, wanted) = (read(to).await?, read(from).await?);
         if present.version > wanted.version.max(highest) {
             break;
         }
-        // The target may be unable to store the version.
-        if is_same(&present, &wanted) || round > 1 && present.records == wanted.records {
-            return Ok(());
+        if is_same(&present, &wanted) {
+            return Ok(None);
         }
         match write(to, &present, &wanted).await {
+            Ok(Stored::WithoutVersion) if present.records == wanted.records => {
+                return Ok(Some(present.version));
+            }
             Ok(_) | Err(Error::OutcomeUnknown(_)) => {}
             Err(error) => return Err(error),
         }
@@ -92,8 +113,8 @@ fn is_same(one: &Users, other: &Users) -> bool {
     (one.version, &one.records) == (other.version, &other.records)
 }
 
-/// Returns false if another command has got there first. The version comes last, so it never promises too much.
-async fn write(to: &Client, present: &Users, wanted: &Users) -> Result<bool, Error> {
+/// The version comes last, so it never promises too much.
+async fn write(to: &Client, present: &Users, wanted: &Users) -> Result<Stored, Error> {
     let changed = wanted.records.iter().filter(|(key, value)| present.records.get(*key) != Some(value));
     // The administrators come first and together, as this client has to be one after each write.
     let (first, others): (Vec<_>, Vec<_>) =
@@ -106,18 +127,17 @@ async fn write(to: &Client, present: &Users, wanted: &Users) -> Result<bool, Err
     writes.extend(others.into_iter().map(|(key, value)| to.set(key, value)));
     for write in writes {
         if !unless_changed(write, present).await? {
-            return Ok(false);
+            return Ok(Stored::Overtaken);
         }
     }
     if present.version == wanted.version {
-        return Ok(true);
+        return Ok(Stored::All);
     }
     match unless_changed(to.set(USERS_VERSION_KEY, wanted.version.to_be_bytes().to_vec()), present).await {
-        // The leader runs release 0.1.2.
         Err(Error::Refused(refusal @ Refusal::BadRequest(_))) if refusal.reason() == Reason::Other => {
-            Ok(true)
+            Ok(Stored::WithoutVersion)
         }
-        written => written,
+        written => Ok(if written? { Stored::All } else { Stored::Overtaken }),
     }
 }
 
