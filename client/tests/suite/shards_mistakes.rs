@@ -124,7 +124,11 @@ fn a_replaced_shard_that_starts_again_is_reported_and_stops_serving() {
     follow_advice(&[&second, &first], "restored");
     old.restart(node(1)).unwrap();
     assert!(run(&[&old], "shards").starts_with("some slots have two owners"));
+    let client = connect(&old);
+    let mut watch = client.watch_key(b"a");
+    watch.begin().wait().unwrap();
     assert!(follow_advice(&[&old], "replaced").contains("no longer serving"));
+    assert_eq!(client.status(false).wait().unwrap().view().watches, 0);
     waits("", &servers(&old), "set a 1", 4, &["has replaced its shard"]);
     changes_nothing(&[&first, &old], &[&first], &format!("shards add {}", servers(&old)), 1, "has replaced");
     check([&first, &second], &[("0-16383", "old")]);

@@ -10,6 +10,7 @@ use crate::mutant::{Mutant, is_on};
 use crate::node::base::{Base, Turn};
 use crate::node::effects::Effects;
 use crate::node::events::NodeError;
+use crate::node::health::ShardWait;
 use crate::node::regions::Regions;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{APPLIED_BYTES_MAX, Input, Output, PieceCommand, Time};
@@ -148,7 +149,7 @@ impl Running {
                 if let Applied::Stepped { divides } = applied {
                     self.moves.progress.notice(base, now, false);
                     self.answer_stepped(base, entry.index, effects);
-                    if divides {
+                    if divides || ShardWait::of(base) == Some(ShardWait::Replaced) {
                         self.end_forbidden_watches(base, now, effects);
                     }
                 }

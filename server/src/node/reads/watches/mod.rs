@@ -49,6 +49,7 @@ use super::freshness::Freshness;
 use super::range;
 use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
+use crate::node::health::ShardWait;
 use crate::node::operation::Operation;
 use crate::node::requester::Requester;
 use crate::store::Store;
@@ -96,12 +97,17 @@ impl Watches {
     }
 
     /// Ends the watches of ranges that their users may not read any more, and those that cannot follow a division.
+    /// In a replaced shard it ends all, as they would never see another change.
     pub(crate) fn end_forbidden(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+        let replaced = ShardWait::of(turn.base).filter(|wait| *wait == ShardWait::Replaced);
+        let serves = || replaced.map_or(Ok(()), |wait| Err(Refusal::NotReady(wait.why().into())));
         for id in self.table.ids(..) {
             let watch = self.table.get(id);
             let operation = Operation::Watch { range: watch.range.borrowed(), after: None, owned: None };
-            if let Err(refusal) =
-                turn.check_rights(id.0, &operation).and(watch.check_complete(&turn.base.storage.store))
+            if let Err(refusal) = turn
+                .check_rights(id.0, &operation)
+                .and(watch.check_complete(&turn.base.storage.store))
+                .and(serves())
             {
                 self.table.end(id, refusal, effects);
             }
