@@ -17,6 +17,8 @@ use crate::{Condition, Error};
 pub(super) enum Steps<'a> {
     One(Step<'a>),
     Batch(Vec<Step<'a>>),
+    /// A batch whose keys may be in any slots of one shard.
+    OfShard(Vec<Step<'a>>),
     /// The write could not be put together. It ends with this error, and so does a batch that contains it.
     Failed(Error),
 }
@@ -55,7 +57,7 @@ impl<'a> Steps<'a> {
         for write in writes {
             match write {
                 Self::One(step) => batch.push(step),
-                Self::Batch(steps) => batch.extend(steps),
+                Self::Batch(steps) | Self::OfShard(steps) => batch.extend(steps),
                 Self::Failed(_) => return write,
             }
         }
@@ -65,7 +67,7 @@ impl<'a> Steps<'a> {
     pub(super) fn all(&self) -> &[Step<'a>] {
         match self {
             Self::One(step) => slice::from_ref(step),
-            Self::Batch(steps) => steps,
+            Self::Batch(steps) | Self::OfShard(steps) => steps,
             Self::Failed(_) => &[],
         }
     }
@@ -73,7 +75,7 @@ impl<'a> Steps<'a> {
     fn all_mut(&mut self) -> &mut [Step<'a>] {
         match self {
             Self::One(step) => slice::from_mut(step),
-            Self::Batch(steps) => steps,
+            Self::Batch(steps) | Self::OfShard(steps) => steps,
             Self::Failed(_) => &mut [],
         }
     }
@@ -155,6 +157,7 @@ impl<'a> Steps<'a> {
     fn as_mutations(&self) -> Option<Write<'_>> {
         match self {
             Self::One(step) => step.mutation().map(Write::One),
+            Self::OfShard(_) => None,
             _ => self.all().iter().map(Step::mutation).collect::<Option<_>>().map(Write::Batch),
         }
     }
@@ -216,7 +219,11 @@ impl Outgoing for WriteTry<'_> {
             Some(write) => Operation::Write { options, write }.encode(id, deadline_ms, out),
             None => {
                 let write = self.steps.as_steps();
-                encode_extension(extension::Operation::Write { options, write }, id, deadline_ms, out);
+                let operation = match self.steps {
+                    Steps::OfShard(_) => extension::Operation::WriteSlots { options, write },
+                    _ => extension::Operation::Write { options, write },
+                };
+                encode_extension(operation, id, deadline_ms, out);
             }
         }
     }

@@ -10,7 +10,7 @@ use quorate_protocol::{limits, user};
 
 use super::Data;
 use crate::shards::join_all;
-use crate::{Client, Condition, Consistency, Error, KeyRange, Value, WriteCall, Written};
+use crate::{Client, Condition, Consistency, Error, KeyRange, Refusal, Value, WriteCall, Written};
 
 /// How long an update gives way to others, or half of its deadline if that is less.
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
@@ -153,7 +153,7 @@ impl Client {
     }
 }
 
-/// Makes a write of each item: in one batch, or in a sharded cluster in one for each slot.
+/// Makes a write of each item: in one batch, or in a sharded cluster in one for each shard.
 pub async fn write_batches<'a, T>(
     client: &'a Client,
     items: &'a [T],
@@ -166,7 +166,33 @@ pub async fn write_batches<'a, T>(
             written => return Ok(vec![written?]),
         }
     }
-    let mut slots = BTreeMap::<_, Vec<_>>::new();
-    items.iter().for_each(|item| slots.entry(slot_of(key(item))).or_default().push(write(item)));
-    join_all(slots.into_values().map(|writes| client.batch_of(writes)).collect()).await.into_iter().collect()
+    let (key, write) = (&key, &write);
+    let batch = move |items: &[&'a T]| client.batch_of(items.iter().map(|item| write(item)));
+    let map = client.handle.routing.router.map();
+    let shards = grouped(items, |item| Some(map.as_ref()?.owner(slot_of(key(item))?).shard));
+    let in_shard = |(shard, items): (_, Vec<_>)| async move {
+        if let Some(shard) = shard {
+            match batch(&items).into_parameters().run_in_shard(shard).await {
+                // The map is out of date, or the shard runs an older release.
+                Err(error)
+                    if error.is_moved() || matches!(error, Error::Refused(Refusal::Unsupported(_))) => {}
+                written => return vec![written],
+            }
+        }
+        let slots = grouped(items, |item| slot_of(key(item)));
+        let batches = slots.values().map(|items| batch(items)).collect();
+        join_all(batches).await
+    };
+    let writes = shards.into_iter().map(in_shard).collect();
+    join_all(writes).await.into_iter().flatten().collect()
+}
+
+/// The items of each group keep their order.
+fn grouped<'a, T, G: Ord>(
+    items: impl IntoIterator<Item = &'a T>,
+    group: impl Fn(&T) -> G,
+) -> BTreeMap<G, Vec<&'a T>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    items.into_iter().for_each(|item| groups.entry(group(item)).or_default().push(item));
+    groups
 }

@@ -9,7 +9,7 @@ use futures_lite::{Stream, StreamExt, future, stream};
 use quorate_protocol::extension::{Expiry, ValueKind};
 use quorate_protocol::request::{Acks, SessionSequence, Token, WriteOptions};
 use quorate_protocol::response::{Receipt, WriteResult};
-use quorate_protocol::shard::{Slot, slot_of};
+use quorate_protocol::shard::{ShardId, Slot, slot_of};
 use smol::channel::Sender;
 
 use super::client::{Core, of_older_server};
@@ -203,6 +203,22 @@ impl WriteParameters<'_> {
         }
         let attempt = |shard| async move { self.run_at(&routing.at(shard), deadline.refreshed()).await };
         routing.router.write(self.slot(), deadline.at, attempt).await.inspect_err(|error| routing.note(error))
+    }
+
+    /// Carries out a batch at a shard that probably has all its slots. It is not sent on.
+    pub(super) async fn run_in_shard(mut self, shard: ShardId) -> Result<Written, Error> {
+        let (routing, open_call) = (&self.core.routing, self.core.shared.calls.enter(self.deadline)?);
+        self.steps.check()?;
+        if let Steps::Batch(steps) = self.steps {
+            self.steps = Steps::OfShard(steps);
+        }
+        let reply = self.run_at(&routing.at(shard), open_call.deadline).await;
+        // Slots may have left the shard and come back meanwhile.
+        routing.router.doubt();
+        reply
+            .inspect_err(|error| routing.note(error))?
+            .into_written()
+            .ok_or_else(|| Error::bad_answer_to_write(None))
     }
 
     /// Carries out the write in one cluster.

@@ -8,7 +8,7 @@ use futures_lite::future;
 use quorate_client::shard::{SLOTS, ShardId, Slots, slot_of};
 use quorate_client::{
     Acks, Client, Condition, Consistency, Durability, ErrorKind, Event, MoveStage, Table, WatchPosition,
-    starting_with,
+    internal, starting_with,
 };
 use quorate_server::testing::{TestCluster, TestClusterBuilder};
 use smol::block_on;
@@ -350,4 +350,21 @@ fn a_client_can_still_be_used_inside_catch_unwind() {
         crate::programs::text_of(borrowed, "key")
     });
     assert_eq!(read.unwrap().as_deref(), Some("value"));
+}
+
+#[test]
+fn many_keys_take_one_write_for_each_shard_and_follow_slots_that_have_moved() {
+    let (shards, keys) = (builder(1).start_shards(2).unwrap(), keys(100));
+    let client = connect(&shards[0]);
+    block_on(client.shards().map()).unwrap();
+    let set_all = || {
+        let writes = internal::write_batches(&client, &keys, |key| key.as_bytes(), |key| client.set(key, ""));
+        block_on(writes).unwrap().len()
+    };
+    assert_eq!(set_all(), 2);
+    move_away(&shards, &keys[50]);
+    assert_eq!(block_on(connect(&shards[0]).delete_prefix("key/")), Ok(100));
+    set_all();
+    assert_eq!(scanned(client.scan(..)), keys);
+    assert_eq!((key_counts(&client).iter().sum::<u64>(), set_all()), (100, 2));
 }

@@ -117,6 +117,15 @@ pub enum Operation<'a> {
     },
     /// Asks about the region, or reads or merges versions of its shared keys.
     Region(Box<region::Request>),
+    /// Like [`Write`](Self::Write), with keys in any slots of one shard. If the shard lacks one of them, it refuses the
+    /// whole write as [moved](shard::moved). So this is only for keys that the client could also write one by one.
+    WriteSlots {
+        /// How the write is acknowledged.
+        options: WriteOptions,
+        /// The change.
+        #[serde(borrow)]
+        write: Write<'a>,
+    },
 }
 
 /// Up to [`limits::BATCH_MUTATIONS_MAX`] keys.

@@ -78,6 +78,10 @@ pub(crate) fn goldens() -> Vec<Golden> {
             Operation::ScanSlots { consistency, range, items_max, reverse, values, slots: slots() },
         ),
         ("WatchShard", Operation::WatchShard { range, after: Some(TOKEN), owned: slots() }),
+        (
+            "WriteSlots",
+            Operation::WriteSlots { options: Default::default(), write: extension::Write::Steps(Vec::new()) },
+        ),
     ];
     let items = vec![Item { key: b"key", record: RECORD }];
     let outcomes = [

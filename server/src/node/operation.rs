@@ -93,6 +93,8 @@ pub struct Request<'a> {
     pub(super) deadline_ms: u32,
     /// Whether the request came as an [`extension`], so that its result has to be one, too.
     pub(super) is_extension: bool,
+    /// Whether a shard takes this write although its keys are in several slots.
+    pub(super) may_span_slots: bool,
     pub(crate) operation: Operation<'a>,
 }
 
@@ -134,7 +136,7 @@ impl<'a> From<request::Request<'a>> for Request<'a> {
             Sent::HandOver { to } => Operation::HandOver { to },
             Sent::Configure(change) => Operation::Configure(change),
         };
-        Self { id, deadline_ms, is_extension: false, operation }
+        Self { id, deadline_ms, is_extension: false, may_span_slots: false, operation }
     }
 }
 
@@ -142,10 +144,13 @@ impl<'a> From<extension::Request<'a>> for Request<'a> {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn from(extension::Request { id, deadline_ms, operation, .. }: extension::Request<'a>) -> Self {
         use extension::Operation as Sent;
-        let of = |operation| Self { id, deadline_ms, is_extension: true, operation };
+        let may_span_slots = matches!(operation, Sent::WriteSlots { .. });
+        let of = |operation| Self { id, deadline_ms, is_extension: true, may_span_slots, operation };
         let operation = match operation {
             Sent::Health => Operation::Health,
-            Sent::Write { options, write } => Operation::Write { options, write },
+            Sent::Write { options, write } | Sent::WriteSlots { options, write } => {
+                Operation::Write { options, write }
+            }
             Sent::GetMany { consistency, keys: Keys(keys), values } => {
                 Operation::Read { consistency, query: Query::Keys { keys, values } }
             }

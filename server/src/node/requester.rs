@@ -21,13 +21,14 @@ pub(super) struct Requester {
     /// session, for a request that opens a session, and for the steps of a shard or a region.
     pub(super) is_repeatable: bool,
     is_extension: bool,
+    pub(super) may_span_slots: bool,
     pub(super) call: Call,
 }
 
 impl Requester {
     /// The client that has sent `request`, which arrives now.
     pub(super) fn new(now: Time, client: ClientId, request: &Request<'_>) -> Self {
-        let Request { id, deadline_ms, is_extension, operation } = request;
+        let Request { id, deadline_ms, is_extension, may_span_slots, operation } = request;
         Self {
             client,
             request: *id,
@@ -39,6 +40,7 @@ impl Requester {
                 }
             },
             is_extension: *is_extension,
+            may_span_slots: *may_span_slots,
             call: Call::new(operation, now),
         }
     }

@@ -275,7 +275,13 @@ mod tests {
     /// A waiting read with a key of this length. The zeros of the key take no real memory, because nothing
     /// reads them.
     fn waiting(client: ClientId, key_bytes: usize) -> WaitingRead {
-        let request = Request { id: 1, deadline_ms: 0, is_extension: false, operation: Operation::Ping };
+        let request = Request {
+            id: 1,
+            deadline_ms: 0,
+            is_extension: false,
+            may_span_slots: false,
+            operation: Operation::Ping,
+        };
         let requester = Requester::new(Time::ZERO, client, &request);
         let condition = Condition::Applied(Token { term: 1, index: 1 });
         WaitingRead { requester, condition, query: OwnedQuery::Key(vec![0; key_bytes]) }

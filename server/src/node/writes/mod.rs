@@ -104,7 +104,7 @@ impl Writes {
         if changes_users && turn.replica.leads_quorum(turn.now) {
             turn.base.access.check_change(requester.client, write, turn.replica, &turn.base.members)?;
         }
-        let (index, ack_level) = self.append(turn, options, write, effects)?;
+        let (index, ack_level) = self.append(turn, &requester, options, write, effects)?;
         if changes_users {
             turn.base.access.change_appended(requester.client, turn.replica.term(), index);
         }
@@ -122,6 +122,7 @@ impl Writes {
     fn append(
         &mut self,
         turn: &mut Turn<'_>,
+        requester: &Requester,
         options: &WriteOptions,
         write: &Write<'_>,
         effects: &impl Effects,
@@ -139,7 +140,7 @@ impl Writes {
         turn.base.check_disk(turn.now, turn.replica)?;
         let is_in_session = options.session.is_some();
         self.begin_to_lead(turn.replica); // The node may have been elected in this turn.
-        let intake = self.placement.check(turn, write, ack_level)?;
+        let intake = self.placement.check(turn, requester, write, ack_level)?;
         let storage = &mut turn.base.storage;
         check_renewals(&storage.store, write)?;
         let growth = storage.memory.admit_write(turn.now, &storage.store, write, is_in_session)?;

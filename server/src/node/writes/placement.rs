@@ -12,6 +12,7 @@ use super::ack_level::AckLevel;
 use super::{Writes, check_renewals};
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
+use crate::node::requester::Requester;
 use crate::store::mutation::is_blind;
 use crate::store::{Region, Shard, Store};
 
@@ -38,6 +39,7 @@ impl Placement {
     pub(super) fn check(
         &self,
         turn: &Turn<'_>,
+        requester: &Requester,
         write: &Write<'_>,
         ack_level: AckLevel,
     ) -> Result<Intake, Refusal> {
@@ -46,7 +48,7 @@ impl Placement {
         {
             return Ok(Intake::AsAsked);
         }
-        self.check_keys(store, applied, write, ack_level)
+        self.check_keys(store, applied, write, requester.may_span_slots, ack_level)
     }
 
     /// This stands apart, so that the code of a write stays small in a plain cluster.
@@ -56,6 +58,7 @@ impl Placement {
         store: &Store,
         applied: Index,
         write: &Write<'_>,
+        may_span_slots: bool,
         ack_level: AckLevel,
     ) -> Result<Intake, Refusal> {
         if self.new_stage > applied {
@@ -64,7 +67,7 @@ impl Placement {
         if let Some(own) = store.region() {
             check_shared(store, own, write)?;
         }
-        if store.shard().is_some_and(Shard::is_divided) && is_across_slots(write) {
+        if store.shard().is_some_and(Shard::is_divided) && !may_span_slots && is_across_slots(write) {
             // A write that is also too large gets the same refusal as in a cluster without shards.
             return check_renewals(store, write).and(Err(shard::across_slots()));
         }

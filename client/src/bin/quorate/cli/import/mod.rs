@@ -5,7 +5,7 @@
 //! a file is written as fast as the cluster accepts it, and a line typed by a user is written at once. All
 //! batches use one client session. If the outcome of a batch is unknown, the client sends the batch again,
 //! and the session ensures that it is applied only once. In a sharded cluster, a batch becomes one write for each
-//! of its slots, and counts as written when all of them are.
+//! shard, and counts as written when all of them are.
 //!
 //! # Invariants
 //!
@@ -49,8 +49,9 @@ const BATCH_BYTES_MAX: usize = 128 << 10;
 /// The most batches in flight at the same time.
 const FLIGHTS_MAX: usize = 64;
 
-/// The same in a sharded cluster. There each line may be a write, and all must end within the time limit.
-const SHARDED_FLIGHTS_MAX: usize = 8;
+/// The most writes in flight, as all must end within the time limit. Each line is a write while the client does not
+/// know its shard, or if that runs an older release.
+const WRITES_MAX: usize = 8 * BATCH_LINES_MAX;
 
 /// While the batches in flight contain this many bytes of keys and values, no further batch is sent.
 const FLIGHT_BYTES: usize = 8 << 20;
@@ -160,7 +161,7 @@ struct Batch {
 /// A batch that was sent, but has no result yet. Its task also returns the batch's lines, so that their keys
 /// can be removed from [`Import::keys`].
 struct Flight {
-    task: Task<(Vec<Pair>, Result<(), Unwritten>)>,
+    task: Task<(Vec<Pair>, Result<usize, Unwritten>)>,
     /// The line number of each pair in the input.
     numbers: Vec<u64>,
     bytes: usize,
@@ -178,6 +179,8 @@ struct Import<'a> {
     batch: Batch,
     flights: VecDeque<Flight>,
     flight_bytes: usize,
+    /// The number of writes that the last batch has taken.
+    writes_per_batch: usize,
     /// The keys of all batches in flight. Two batches in flight never have a key in common.
     keys: HashSet<Vec<u8>>,
     /// The number of the last line that was put into a batch or skipped.
@@ -201,6 +204,7 @@ impl<'a> Import<'a> {
             batch: Batch::default(),
             flights: VecDeque::new(),
             flight_bytes: 0,
+            writes_per_batch: BATCH_LINES_MAX,
             keys: HashSet::new(),
             taken: 0,
             written: 0,
@@ -320,9 +324,8 @@ impl<'a> Import<'a> {
     }
 
     fn has_room(&self) -> bool {
-        // Only the first answer shows whether the cluster is sharded.
-        let is_plain = self.written > 0 && !self.client.is_sharded();
-        self.flights.len() < if is_plain { FLIGHTS_MAX } else { SHARDED_FLIGHTS_MAX }
+        self.flights.len() < FLIGHTS_MAX
+            && self.flights.len() * self.writes_per_batch < WRITES_MAX
             && self.flight_bytes < FLIGHT_BYTES
             && !self.batch.pairs.iter().any(|pair| self.keys.contains(&pair.key))
     }
@@ -339,7 +342,10 @@ impl<'a> Import<'a> {
             self.keys.remove(&pair.key);
         }
         match written {
-            Ok(()) => self.written += pairs.len() as u64,
+            Ok(writes) => {
+                self.written += pairs.len() as u64;
+                self.writes_per_batch = writes;
+            }
             Err(Unwritten { written, error }) => {
                 self.written += written as u64;
                 self.failed.get_or_insert((numbers[written], pairs[written].key.clone(), error));
@@ -368,21 +374,21 @@ impl<'a> Import<'a> {
 }
 
 /// Writes a batch. A refusal does not say which line is its cause. So a refused batch is written in ever
-/// smaller parts, in the order of its lines, until a single line is refused.
-async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<(), Unwritten>) {
-    let (mut written, mut lines_max) = (0, pairs.len());
+/// smaller parts, in the order of its lines, until a single line is refused. Returns the number of writes.
+async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<usize, Unwritten>) {
+    let (mut written, mut writes, mut lines_max) = (0, 0, pairs.len());
     while written < pairs.len() {
         let lines = lines_max.min(pairs.len() - written);
         let part = &pairs[written..written + lines];
         let result =
             internal::write_batches(&client, part, |pair| &pair.key, |pair| set(&client, pair)).await;
         match result {
-            Ok(_) => written += lines,
+            Ok(done) => (written, writes) = (written + lines, writes + done.len()),
             Err(error) if lines > 1 && may_concern_one_line(&error) => lines_max = lines.div_ceil(2),
             Err(error) => return (pairs, Err(Unwritten { written, error })),
         }
     }
-    (pairs, Ok(()))
+    (pairs, Ok(writes))
 }
 
 fn set<'a>(client: &'a Client, Pair { key, value, attributes }: &'a Pair) -> WriteCall<'a> {
