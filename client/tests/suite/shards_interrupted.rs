@@ -232,7 +232,7 @@ fn a_move_is_given_up_if_each_hold_ends_while_its_progress_is_reported() {
     let writer = connect(&first);
     let write = move || {
         for key in ["{k}1", "{k}2"] {
-            block_on(writer.set(key, vec![7; 128 << 10])).unwrap();
+            block_on(writer.set(key, vec![7; 512 << 10])).unwrap();
         }
     };
     write();

@@ -3,6 +3,10 @@
 //! The writes wait here and are not refused, so that their clients need not poll. A hold exists only in the
 //! leader's memory. So it ends with its leader, and by itself if the mover dies.
 //!
+//! A hold is short. If keys are left after a few pages, the writes go on, and another hold follows. That slows the
+//! writers down until the copy catches up. If it still does not, the copy is given up, and the mover tries fewer slots.
+//! Only the smallest move gets a hold that lasts to its end.
+//!
 //! # Invariant
 //!
 //! A release is appended only if the pages that the target has stored give the state of the slots after all
@@ -25,19 +29,28 @@ use crate::store::Store;
 /// A hold ends this long after the mover has last asked for a page.
 const HOLD_MAX: Time = Time::from_millis(500);
 
+/// A hold ends if the mover asks for a further page after this many, or after this time.
+const HELD_PAGES_MAX: u64 = 4;
+const HELD_READING_MAX: Time = Time::from_millis(25);
+
+/// The slots of the smallest move that the movers of all releases try.
+const SLOTS_FEW: usize = 2;
+
 /// The most bytes of writes that wait. Further ones are refused as overloaded.
 const WRITES_BYTES_MAX: usize = 32 << 20;
 
-/// A hold begins once at most this many keys are left to read, or if this many pages in a row have not lowered
-/// their number. So a move ends even if keys change faster than they are copied.
+/// Holds begin once at most this many keys are left to read, or if this many pages in a row have not lowered
+/// their number.
 const NOTED_FEW: usize = if cfg!(test) { 4 } else { 256 };
 const PAGES_IN_VAIN: u32 = 4;
+
+/// Short holds do not help if this many tries in a row have not lowered that number.
+const HOLDS_IN_VAIN: u32 = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     active: Option<Active>,
-    /// The fewest keys that were left to read in this move, and the number of pages since.
-    fewest: Option<(MoveId, usize, u32)>,
+    backlog: Option<Backlog>,
     writes: VecDeque<HeldWrite>,
     writes_bytes: usize,
     /// The movers that wait for a page, each with its number.
@@ -51,6 +64,26 @@ struct Active {
     /// No entry after this one changes the slots.
     last: Index,
     until: Time,
+    began: Time,
+    first_page: u64,
+    is_short: bool,
+}
+
+impl Active {
+    fn is_over_before(&self, page: u64, now: Time) -> bool {
+        let pages = page - self.first_page;
+        self.is_short && (pages >= HELD_PAGES_MAX || pages > 0 && now >= self.began + HELD_READING_MAX)
+    }
+}
+
+/// How the keys that are left to read have developed in a move.
+#[derive(Clone, Copy, Debug)]
+struct Backlog {
+    id: MoveId,
+    fewest: usize,
+    /// The pages outside holds, and the holds, since there were that few.
+    in_vain: u32,
+    needs_holds: bool,
 }
 
 /// A write that waits for the end of the hold.
@@ -132,7 +165,7 @@ impl Hold {
         }
     }
 
-    /// Takes a mover's request for a page, and begins the hold if it is time for it.
+    /// Takes a mover's request for a page, and begins or ends a hold if it is time for it.
     pub(super) fn read(
         &mut self,
         turn: &mut Turn<'_>,
@@ -143,14 +176,10 @@ impl Hold {
     ) -> Result<(), Refusal> {
         let copy = turn.base.storage.store.copy_progress();
         if let Some(copy) = copy.filter(|copy| copy.id == id && copy.pages == number && copy.has_walked) {
-            let until = turn.now + HOLD_MAX;
-            let last = match self.current(turn) {
-                Some(hold) => Some(hold.last),
-                None => self.is_due(id, copy.noted).then(|| turn.replica.last()),
-            };
-            if let Some(last) = last {
-                self.active = Some(Active { id, term: turn.replica.term(), last, until });
-                turn.base.storage.store.set_held(true);
+            match self.current(turn) {
+                Some(hold) if hold.is_over_before(number, turn.now) => self.end(&mut turn.base.storage.store),
+                Some(hold) => self.active = Some(Active { until: turn.now + HOLD_MAX, ..hold }),
+                None => self.maybe_begin(turn, id, number, copy.noted),
             }
         }
         self.readers.push((requester, id, number));
@@ -196,12 +225,22 @@ impl Hold {
             .filter(|hold| turn.replica.is_leader() && (hold.term, hold.id) == (turn.replica.term(), id))
     }
 
-    fn is_due(&mut self, id: MoveId, noted: usize) -> bool {
-        let (fewest, in_vain) = match self.fewest {
-            Some((its, fewest, in_vain)) if its == id && fewest <= noted => (fewest, in_vain + 1),
-            _ => (noted, 0),
-        };
-        self.fewest = Some((id, fewest, in_vain));
-        noted <= NOTED_FEW || in_vain >= PAGES_IN_VAIN
+    fn maybe_begin(&mut self, turn: &mut Turn<'_>, id: MoveId, pages: u64, noted: usize) {
+        self.backlog.take_if(|its| its.id != id);
+        let backlog =
+            self.backlog.get_or_insert(Backlog { id, fewest: usize::MAX, in_vain: 0, needs_holds: false });
+        backlog.in_vain = if noted < backlog.fewest { 0 } else { backlog.in_vain + 1 };
+        backlog.fewest = backlog.fewest.min(noted);
+        backlog.needs_holds |= noted <= NOTED_FEW || backlog.in_vain >= PAGES_IN_VAIN;
+        let (store, is_short) = (&mut turn.base.storage.store, backlog.in_vain < HOLDS_IN_VAIN);
+        let moving = store.shard().and_then(|own| own.moving());
+        if !is_short && moving.is_some_and(|its| its.slots.len() > SLOTS_FEW) {
+            store.end_copy();
+        } else if backlog.needs_holds {
+            let (term, last, began) = (turn.replica.term(), turn.replica.last(), turn.now);
+            self.active =
+                Some(Active { id, term, last, until: began + HOLD_MAX, began, first_page: pages, is_short });
+            store.set_held(true);
+        }
     }
 }

@@ -76,6 +76,50 @@ fn a_hold_ends_by_itself_and_its_writes_keep_their_order() {
     assert_eq!(found, Some((answers[2].receipt().index, "3".into())));
 }
 
+/// Copies 20 keys that fill a page each. After each page outside a hold, `changes` of them are written. Returns
+/// whether the copy became complete, and the most pages of one hold.
+fn copy_busy_keys(slots: Slots, changes: usize, ticks_per_page: usize) -> (bool, u64) {
+    let (mut world, mut keys) = (World::formed(1, 1), (0..20).cycle().map(|at| format!("{{key}}{at:02}")));
+    let mut write = |world: &mut World, count| {
+        keys.by_ref().take(count).for_each(|key| _ = world.ask(1, set(&key, &"v".repeat(256))).receipt());
+    };
+    step(&mut world, join(true));
+    let id = step(&mut world, Step::Begin { slots, to: 2, secret: [7; 16], after: 0 }).moving.unwrap().id;
+    write(&mut world, 20);
+    let (mut held, mut held_max) = (0, 0);
+    for pages in 0..1000 {
+        let read = extension::Operation::Shard(shard::Request::Read { id, pages });
+        let answer = world.ask_extension(1, MOVER, read);
+        let extension::Outcome::Shard(shard::Answer::Page { stage, .. }) = answer.result() else {
+            return (false, held_max);
+        };
+        held = if world.machine(1).node.store().copy_progress().unwrap().is_held { held + 1 } else { 0 };
+        held_max = held_max.max(held);
+        if stage == Stage::Complete {
+            return (true, held_max);
+        }
+        write(&mut world, if held == 0 { changes } else { 0 });
+        pass(&mut world, ticks_per_page);
+    }
+    panic!("the copy does not end")
+}
+
+#[test]
+fn short_holds_let_a_copy_catch_up_with_faster_writes() {
+    assert_eq!(copy_busy_keys(Slots::all(), 3, 0), (true, 4));
+}
+
+#[test]
+fn a_hold_has_only_one_page_if_pages_are_slow() {
+    assert_eq!(copy_busy_keys(Slots::all(), 1, 1), (true, 1));
+}
+
+#[test]
+fn a_copy_that_cannot_catch_up_is_given_up_unless_no_move_is_smaller() {
+    assert_eq!(copy_busy_keys(Slots::all(), 20, 0), (false, 4));
+    assert_eq!(copy_busy_keys(slots("key"), 20, 0), (true, 20));
+}
+
 #[test]
 fn a_write_that_waits_for_a_release_is_sent_on_and_its_session_remembers_that() {
     let mut world = World::formed(3, 2);

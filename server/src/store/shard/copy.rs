@@ -16,6 +16,7 @@
 use std::collections::BTreeSet;
 
 use quorate_protocol::extension::Write;
+use quorate_protocol::limits::{KEY_BYTES_MAX, REQUEST_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::shard::{Copied, MoveId, Page, Slots};
 
 use crate::mutant::{Mutant, is_on};
@@ -24,7 +25,12 @@ use crate::store::{Key, Store};
 /// A page ends with the key that brings it to this size. Small pages keep the target's turns short.
 const PAGE_BYTES: usize = if cfg!(test) { 256 } else { 128 << 10 };
 
-/// The most keys that the cursor passes for one page.
+/// The same for a page of noted keys. These pages have to keep up with the writes.
+const NOTED_PAGE_BYTES: usize = if cfg!(test) { 256 } else { 512 << 10 };
+
+const _: () = assert!(NOTED_PAGE_BYTES + VALUE_BYTES_MAX + KEY_BYTES_MAX + 1024 < REQUEST_BYTES_MAX);
+
+/// The most keys that are examined for one page.
 const PAGE_EXAMINES: usize = 4096;
 
 /// From this much memory of notes on, they get every second page. Before, the walk comes first, so that busy keys
@@ -68,7 +74,9 @@ impl SlotCopy {
     }
 
     fn read_noted(&mut self, store: &Store) {
-        while self.last.bytes.len() < PAGE_BYTES
+        let left_min = self.noted.len().saturating_sub(PAGE_EXAMINES);
+        while self.last.bytes.len() < NOTED_PAGE_BYTES
+            && self.noted.len() > left_min
             && let Some(key) = self.noted.pop_first()
         {
             self.noted_bytes -= note_bytes(&key);
