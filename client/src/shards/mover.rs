@@ -105,13 +105,20 @@ impl Mover<'_> {
             if source.map.location(to) != map.location(to) {
                 self.step(from, Step::Learn((*map).clone())).await?;
             }
-            let slots = left.common(&source.owned).iter().take(slots_max).collect();
-            if self.begin(from, to, slots, source.last_move).await? {
-                failures = 0;
+            let slots: Slots = left.common(&source.owned).iter().take(slots_max).collect();
+            let tried = slots.len();
+            // Another mover may have ended this move, or made one in its place.
+            if self.begin(from, to, slots, source.last_move).await?
+                || !self.settle(to).await?.owned.common(&left).is_empty()
+            {
+                (failures, slots_max) = (0, SLOTS_MAX.min(2 * slots_max));
                 self.settle(from).await?;
             } else {
+                failures += 1;
                 // A smaller move ends sooner, and fewer of its keys change meanwhile.
-                (failures, slots_max) = (failures + 1, slots_max.div_ceil(2));
+                if tried > 0 {
+                    slots_max = tried.div_ceil(2);
+                }
                 self.router.pause(SWEEP_POLL * failures).await;
             }
         }
@@ -157,11 +164,6 @@ impl Mover<'_> {
         let source = self.step(from, Step::Begin { slots: slots.clone(), to, secret, after }).await?;
         let is_wanted = |its: &Move| (its.id.from, its.to, &its.slots) == (from, to, &slots);
         let Some(moving) = source.moving.filter(is_wanted) else { return Ok(false) };
-        // Another mover may have begun the same move. The target needs the secret that the source has.
-        let Answer::Secret(secret) = self.ask(from, Request::Secret(moving.id)).await? else {
-            return Ok(false);
-        };
-        self.step(to, Step::Expect { id: moving.id, slots, secret }).await?;
         self.conclude(&moving).await
     }
 
@@ -202,6 +204,13 @@ impl Mover<'_> {
         let pages_of =
             |target: &Report| target.moving().filter(|moving| moving.id == id).map(|moving| moving.pages);
         let mut target = self.report(to, Request::Report).await?;
+        // Another mover may have begun the move. The source tells its secret only until it has released the slots.
+        if pages_of(&target).is_none()
+            && let Answer::Secret(secret) = self.ask(from, Request::Secret(id)).await?
+        {
+            let expect = Step::Expect { id, slots: progress.slots.clone(), secret };
+            target = self.report(to, Request::Step(expect)).await?;
+        }
         let (mut holds, mut last_revision) = (0, 0);
         while let Some(pages) = pages_of(&target).filter(|_| holds < FAILURES_MAX) {
             let (began, before) = (self.router.now(), target.token.index);

@@ -2,13 +2,13 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate_client::shard::{Answer, Location, Report, Request, ShardId, Slots, Standing, State, Step};
 use quorate_client::shards::{Boxed, Mover, Network, Router};
-use quorate_client::{Error, ErrorKind, Refusal};
+use quorate_client::{Error, ErrorKind, MoveStage, Refusal};
 use quorate_protocol::handshake::{Hello, Role};
 use quorate_protocol::{extension, frame, limits, parse};
 use quorate_server::testing::TestCluster;
@@ -43,6 +43,34 @@ pub(crate) fn ask(shard: &TestCluster, request: Request) -> Report {
 
 fn step(shard: &TestCluster, step: Step) -> State {
     ask(shard, Request::Step(step)).state.unwrap()
+}
+
+#[test]
+fn a_move_that_another_mover_has_just_begun_is_completed() {
+    let shards = builder(1).start_shards(2).unwrap();
+    step(&shards[0], Step::Begin { slots: Slots::from(0..100), to: 2, secret: [7; 16], after: 0 });
+    block_on(connect(&shards[0]).shards().move_slots(&Slots::from(100..101), 2)).unwrap();
+    assert!(ask(&shards[1], Request::Report).state.unwrap().owned.covers(&Slots::from(0..101)));
+}
+
+#[test]
+fn moves_grow_again_after_some_were_given_up() {
+    let [source, target]: [_; 2] = builder(1).start_shards(2).unwrap().try_into().unwrap();
+    let (source, sizes) = (Mutex::new(source), Arc::new(Mutex::new(Vec::new())));
+    let ended = sizes.clone();
+    let client = connect(&target);
+    let shards = client.shards().on_progress(move |progress| {
+        let (source, mut ended) = (source.lock().unwrap(), ended.lock().unwrap());
+        match progress.stage {
+            MoveStage::Copying if ended.len() < 2 => {
+                _ = step(&source, Step::Abort(ask(&source, Request::Report).moving().unwrap().id));
+            }
+            MoveStage::Moved | MoveStage::Aborted => ended.push(progress.slots.len()),
+            _ => {}
+        }
+    });
+    block_on(shards.move_slots(&Slots::from(0..8192), 2)).unwrap();
+    assert_eq!(*sizes.lock().unwrap(), [4096, 2048, 1024, 2048, 4096, 1024]);
 }
 
 #[test]
