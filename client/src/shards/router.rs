@@ -1,7 +1,10 @@
 //! [`Router`]: sends each call to the shard that owns its keys.
 //!
-//! A client has no map until a shard refuses a call as moved. It then asks that shard what it knows, and tries
+//! A client begins without a map. If a shard refuses a call as moved, it asks that shard what it knows, and tries
 //! again. If the slots are on their way, it ends the move itself: so no slot waits for a mover that has died.
+//!
+//! A client learns a map only from a shard that serves and that this map names. Once it has a map, that must name the
+//! shard, too. So a restored copy never leads it to the original, nor the original to a copy.
 //!
 //! # Session reads
 //!
@@ -90,6 +93,14 @@ impl Router {
     /// Merges a map into the client's own.
     pub fn learn(&self, other: &Map) {
         self.change_map(Some(other), |map| map.merge(other));
+    }
+
+    /// The map in a report, if this client may use it.
+    pub(crate) fn map_in<'a>(&self, report: &'a Report) -> Option<&'a Map> {
+        let names_it =
+            |map: &Map| map.location(report.shard).is_some_and(|its| its.cluster == report.cluster);
+        let state = report.state.as_ref().filter(|state| !state.is_restored && names_it(&state.map))?;
+        self.map().is_none_or(|own| names_it(&own)).then_some(&state.map)
     }
 
     /// Notes that a watch was told of a move. Returns whether that is news.
@@ -218,6 +229,9 @@ impl Router {
     pub async fn follow(&self, shard: ShardId, within: Duration) -> Result<Report, Error> {
         let until = self.now() + within;
         let report = self.report(shard, Request::Report, within).await?;
+        if self.map_in(&report).is_none() {
+            return Ok(report);
+        }
         // The rest only helps. The call may well be for a third shard, so it keeps most of its time.
         let within = until.saturating_duration_since(self.now()) / 4;
         let source = match report.moving().map(|moving| moving.id.from).filter(|from| *from != report.shard) {
@@ -230,13 +244,13 @@ impl Router {
         Ok(report)
     }
 
-    /// Sends a request that is answered with a report, and learns the map in it.
+    /// Sends a request that is answered with a report, and learns the map in it if it may be used.
     pub async fn report(&self, shard: ShardId, request: Request, within: Duration) -> Result<Report, Error> {
         let Answer::Report(report) = self.ask(shard, request, within).await? else {
             return Err(Error::BadAnswer);
         };
-        if let Some(state) = &report.state {
-            self.learn(&state.map);
+        if let Some(map) = self.map_in(&report) {
+            self.learn(map);
         }
         Ok(*report)
     }
@@ -313,7 +327,7 @@ pub(crate) fn unknown(shard: ShardId) -> Error {
 #[cfg(test)]
 mod tests {
     use quorate_protocol::ClusterId;
-    use quorate_protocol::shard::Location;
+    use quorate_protocol::shard::{Location, State};
 
     use super::*;
     use crate::shards::Boxed;
@@ -337,6 +351,45 @@ mod tests {
         fn now(&self) -> Instant {
             Instant::now()
         }
+    }
+
+    #[test]
+    fn no_map_is_taken_from_a_restored_shard_a_replaced_one_or_a_copy() {
+        let map = |ids: [u8; 2]| {
+            Map::new(ids.map(|id| Location::new(ClusterId([id; 16]), vec!["a:1".into()])).into())
+        };
+        let router = Router::new(Arc::new(Unused));
+        let is_taken = |cluster, map, is_restored| {
+            let owned = Slots::default();
+            let state = State {
+                map,
+                owned,
+                is_divided: true,
+                is_restored,
+                is_sweeping: false,
+                last_move: 0,
+                moving: None,
+            };
+            let (name, addresses, token, keys, batches_across_slots) = Default::default();
+            let (cluster, state) = (ClusterId([cluster; 16]), Some(state));
+            router
+                .map_in(&Report {
+                    cluster,
+                    name,
+                    addresses,
+                    shard: 2,
+                    token,
+                    keys,
+                    batches_across_slots,
+                    state,
+                })
+                .is_some()
+        };
+        assert!(!is_taken(2, map([1, 2]), true) && !is_taken(2, map([1, 4]), false));
+        assert!(is_taken(4, map([1, 4]), false));
+        router.learn(&map([1, 2]));
+        assert!(!is_taken(4, map([1, 4]), false));
+        assert!(is_taken(2, map([1, 2]), false));
     }
 
     #[test]
