@@ -86,8 +86,8 @@ impl Client {
         self.deadline
     }
 
-    /// Whether this client has learned that its cluster has shards. It learns that from the first call that needs
-    /// another shard. To ask the cluster, use [`Shards::map`](crate::Shards::map).
+    /// Whether this client has learned that its cluster has shards. It learns that soon after its first read
+    /// or write. To ask the cluster, use [`Shards::map`](crate::Shards::map).
     #[inline]
     pub fn is_sharded(&self) -> bool {
         !self.handle.routing.router.is_plain()

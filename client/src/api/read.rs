@@ -160,7 +160,10 @@ impl GetParameters<'_> {
         if self.core.routing.router.is_plain() {
             match self.run_at(&self.core.shared, self.consistency, open_call.deadline).await {
                 Err(error) if error.is_moved() => {}
-                done => return done.inspect(|_| self.core.routing.router.after_plain_call()),
+                done => {
+                    self.core.routing.after_plain_call(done.as_ref().map(|its| its.token.0.term));
+                    return done;
+                }
             }
         }
         // Boxed, so that the future stays small in a cluster without shards.

@@ -185,7 +185,8 @@ impl WriteParameters<'_> {
             match self.run_at(&self.core.shared, open_call.deadline).await {
                 Err(error) if error.is_moved() => refused = true,
                 reply => {
-                    self.core.routing.router.after_plain_call();
+                    let term = |reply: &Reply| reply.receipt().map_or(0, |(receipt, _)| receipt.term);
+                    self.core.routing.after_plain_call(reply.as_ref().map(term));
                     return result(reply?).ok_or_else(|| Error::bad_answer_to_write(None));
                 }
             }

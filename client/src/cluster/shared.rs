@@ -346,6 +346,11 @@ impl Shared {
         (servers.route.cluster(), servers.route.nodes().collect())
     }
 
+    /// See [`Route::outsiders`].
+    pub(crate) fn outsiders(&self) -> Vec<String> {
+        lock(&self.servers).route.outsiders()
+    }
+
     pub(crate) fn servers_known(&self) -> usize {
         lock(&self.servers).route.addresses().count()
     }

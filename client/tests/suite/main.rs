@@ -48,6 +48,7 @@ mod restored_shards;
 mod servers;
 mod session_reads;
 mod shards;
+mod shards_down;
 mod shards_interrupted;
 mod shards_late;
 mod shards_mistakes;

@@ -2,20 +2,23 @@
 
 use std::cmp::max_by_key;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_io::Timer;
-use event_listener::Event;
 use quorate_protocol::request::{self, Operation, Token};
-use quorate_protocol::shard::{ShardId, Slots, mark, shard_of, unmark};
+use quorate_protocol::shard::{Answer, Report, Request, SHARD_MAX, ShardId, Slots, mark, shard_of, unmark};
+use quorate_protocol::{Term, extension};
+use smol::channel::{self, Receiver, Sender};
 
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::shared::{PROBE_KEY, Shared};
 use crate::model::lock;
+use crate::model::reply::Reply;
+use crate::model::settings::Settings;
 use crate::shards::clusters::Clusters;
-use crate::shards::{HOME, Router};
+use crate::shards::{HOME, Router, join_all};
 use crate::{Consistency, Error, ErrorKind};
 
 /// How long a shard may take to tell its map in the background.
@@ -27,32 +30,24 @@ const REFRESH_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) struct Routing {
     pub(crate) router: Router,
     pub(crate) clusters: Arc<Clusters>,
-    /// A shard has not answered. It may be gone, so another one is asked for the map.
-    failed: Event,
-    refreshes: Once,
+    /// Asks for a refresh of the map after some time.
+    refresh_after: Sender<Duration>,
     /// The latest token of each shard that the application has given, until a read has seen its entry.
     given: Mutex<BTreeMap<ShardId, Token>>,
 }
 
 impl Routing {
     pub(crate) fn new(home: Arc<Shared>) -> Arc<Self> {
-        let clusters = Arc::new(Clusters::new(home));
-        let router = Router::new(clusters.clone());
-        Arc::new(Self {
-            router,
-            clusters,
-            failed: Event::new(),
-            refreshes: Once::new(),
-            given: Mutex::default(),
-        })
+        let clusters = Arc::new(Clusters::new(home.clone()));
+        let (router, (refresh_after, wanted)) = (Router::new(clusters.clone()), channel::bounded(1));
+        let routing = Arc::new(Self { router, clusters, refresh_after, given: Mutex::default() });
+        home.spawn(routing.clone().refresh(wanted));
+        routing
     }
 
     /// What talks to a shard of the map, or to [`HOME`].
-    pub(crate) fn at(self: &Arc<Self>, shard: ShardId) -> Arc<Shared> {
+    pub(crate) fn at(&self, shard: ShardId) -> Arc<Shared> {
         let map = self.router.map();
-        if map.is_some() {
-            self.refreshes.call_once(|| self.clusters.at(None).spawn(self.clone().refresh()));
-        }
         self.clusters.at(map.as_ref().and_then(|map| Some((shard, map.location(shard)?))))
     }
 
@@ -84,7 +79,10 @@ impl Routing {
             self.forget(given);
             Ok(found)
         };
-        self.router.read(slots, consistency, deadline.at, attempt).await.inspect_err(|error| self.note(error))
+        let read = self.router.read(slots, consistency, deadline.at, attempt).await;
+        let found = read.inspect_err(|error| self.note(error))?;
+        found.iter().for_each(|(_, its)| self.note_term(token(its).term));
+        Ok(found)
     }
 
     /// Makes later session reads see all that is committed now, and the entry of this token.
@@ -111,10 +109,33 @@ impl Routing {
         lock(&self.given).retain(|_, its| *its != given);
     }
 
-    /// Notes how a call has failed.
+    /// Ends a call that has begun without the router, with the term of its answer.
+    #[inline]
+    pub(crate) fn after_plain_call(&self, ended: Result<Term, &Error>) {
+        self.router.after_plain_call();
+        match ended {
+            Ok(term) => self.note_term(term),
+            Err(error) => self.note(error),
+        }
+    }
+
+    /// A marked term shows that there are other shards. The client needs their addresses before this one fails.
+    #[inline]
+    fn note_term(&self, term: Term) {
+        if unmark(term).1.is_some() && self.router.map().is_none() {
+            _ = self.refresh_after.try_send(Duration::ZERO);
+        }
+    }
+
+    /// Notes how a call has failed. Its shard may be gone, which another one would know.
     pub(crate) fn note(&self, error: &Error) {
         if error.kind() != ErrorKind::Refused || matches!(error, Error::HelloRefused { .. }) {
-            self.failed.notify(1);
+            // Most clusters have no shards, and one that is in trouble needs no more requests just now.
+            _ = self.refresh_after.try_send(if self.router.is_plain() {
+                REFRESH_PAUSE
+            } else {
+                Duration::ZERO
+            });
         }
     }
 
@@ -124,22 +145,62 @@ impl Routing {
         self.clusters.at(None).spawn(async move { _ = routing.router.follow(shard, REFRESH_MAX).await });
     }
 
-    /// Asks one shard after the other for the map, until the client is closed. Otherwise an idle client would not
-    /// learn that a shard is removed before it is stopped.
-    async fn refresh(self: Arc<Self>) {
-        let (pause, mut asked) = (self.clusters.at(None).settings.nodes_pause, HOME);
+    /// Keeps the map up to date until the client is closed. An idle client asks, too. Otherwise it would not learn
+    /// that a shard is removed before it is stopped.
+    async fn refresh(self: Arc<Self>, wanted: Receiver<Duration>) {
+        let (home, mut asked) = (self.clusters.at(None), HOME);
         loop {
-            within(Timer::after(pause.mul_f64(1.0 + fastrand::f64())), self.failed.listen()).await;
-            let shards: Vec<_> =
-                self.router.map().iter().flat_map(|map| map.shards()).map(|(id, _)| id).collect();
-            for _ in &shards {
-                asked = *shards.iter().find(|shard| **shard > asked).unwrap_or(&shards[0]);
-                let answered = self.router.follow(asked, REFRESH_MAX).await;
-                Timer::after(REFRESH_PAUSE).await;
-                if answered.is_ok() {
-                    break;
-                }
+            let pause = home.settings.nodes_pause.mul_f64(1.0 + fastrand::f64());
+            if let Some(Ok(delay)) = within(Timer::after(pause), wanted.recv()).await {
+                Timer::after(delay).await;
             }
+            if !self.ask_shards(&mut asked).await && home.settings.discovers {
+                self.ask_named(&home).await;
+            }
+            Timer::after(REFRESH_PAUSE).await;
         }
     }
+
+    /// Asks one shard of the map after the other, beginning after `asked`. Returns whether one has told its map.
+    async fn ask_shards(&self, asked: &mut ShardId) -> bool {
+        let shards: Vec<_> =
+            self.router.map().iter().flat_map(|map| map.shards()).map(|(id, _)| id).collect();
+        for _ in &shards {
+            *asked = *shards.iter().find(|shard| **shard > *asked).unwrap_or(&shards[0]);
+            let answered = self.router.follow(*asked, REFRESH_MAX).await;
+            if answered.is_ok_and(|report| self.router.map_in(&report).is_some()) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Asks for the map at the addresses that the application has named. Those of other clusters count only if their
+    /// map has the client's own.
+    async fn ask_named(&self, home: &Arc<Shared>) {
+        let Some(own) = home.cluster().0 else { return };
+        let ask = |shared: Arc<Shared>| async move {
+            let report = ask_briefly(&shared).await?;
+            // Until the first move, a client without a map may still send batches across slots.
+            let is_divided = report.state.as_ref()?.is_divided;
+            let map = self.router.map_in(&report).filter(|_| is_divided)?;
+            let has_own =
+                (1..=SHARD_MAX).filter_map(|shard| map.location(shard)).any(|its| its.cluster == own);
+            has_own.then(|| self.router.learn(map))
+        };
+        let beside =
+            |server| home.start_beside(|its| Settings { servers: vec![server], cluster_id: None, ..its });
+        let others: Vec<_> = home.outsiders().into_iter().map(beside).collect();
+        let asked = others.iter().map(|other| &other.shared).chain([home]).cloned().map(ask).collect();
+        join_all(asked).await;
+    }
+}
+
+/// Asks a cluster what it is, without taking one of its leader's connections for good.
+async fn ask_briefly(cluster: &Arc<Shared>) -> Option<Box<Report>> {
+    let mut call = Call::new(cluster, Deadline::after(REFRESH_MAX), Policy::Brief);
+    let Ok(Reply::Shard(answer)) = call.run(&extension::Operation::Shard(Request::Report)).await else {
+        return None;
+    };
+    if let Answer::Report(report) = *answer { Some(report) } else { None }
 }

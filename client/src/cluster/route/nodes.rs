@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_protocol::handshake::{HelloRefusal, NodeAddress, Welcome};
 
 use super::{Route, Server};
+use crate::model::error::Error;
 
 impl Route {
     /// Returns the servers that may know the nodes of the cluster, the leader first. Returns none before a
@@ -20,6 +21,18 @@ impl Route {
         let mut servers: Vec<_> = self.addresses().cloned().collect();
         servers.rotate_left(self.for_leader());
         servers
+    }
+
+    /// Returns the servers that the caller has named, and that have turned out to be in other clusters.
+    pub(crate) fn outsiders(&self) -> Vec<String> {
+        let is_outsider = |server: &&Server| {
+            server.is_named
+                && matches!(
+                    server.refusal,
+                    Some(Error::HelloRefused { refusal: HelloRefusal::OtherFormation(_), .. })
+                )
+        };
+        self.servers.iter().filter(is_outsider).map(|server| server.address.to_string()).collect()
     }
 
     /// Notes the nodes that a server has reported on a connection that was made only to ask for them.

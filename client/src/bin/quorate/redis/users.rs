@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use quorate_client::internal::{join_all, within};
+use quorate_client::internal::{join_all, router, within};
 use quorate_client::{Builder, Error, ErrorKind};
 use smol::lock::{Semaphore, SemaphoreGuard};
 
@@ -75,7 +75,7 @@ impl Users {
         if let Some(user) = known() {
             return Ok(user);
         }
-        let user = User::new(&self.common, (self.builder)(Some(token)))?;
+        let user = self.new_user(token)?;
         user.check().await?;
         let mut of_tokens = self.of_tokens.borrow_mut();
         if of_tokens.len() >= TOKENS_MAX {
@@ -88,13 +88,24 @@ impl Users {
     pub(super) async fn exist(&self) -> Result<bool, Error> {
         if !self.exist.get() {
             let _try = self.wait_to_try().await?;
-            match User::new(&self.common, (self.builder)(Some(NOBODY)))?.check().await {
+            match self.new_user(NOBODY)?.check().await {
                 Ok(()) => {}
                 Err(error) if is_stranger(&error) => self.exist.set(true),
                 Err(error) => return Err(error),
             }
         }
         Ok(self.exist.get())
+    }
+
+    /// A new user begins with the map of another one, as the shard at the named addresses may be down.
+    fn new_user(&self, token: &str) -> Result<Rc<User>, Error> {
+        let (user, others) = (User::new(&self.common, (self.builder)(Some(token)))?, self.of_tokens.borrow());
+        if let Some(map) =
+            [&self.own].into_iter().chain(others.values()).find_map(|its| router(&its.client).map())
+        {
+            router(&user.client).learn(&map);
+        }
+        Ok(user)
     }
 
     async fn wait_to_try(&self) -> Result<SemaphoreGuard<'_>, Error> {

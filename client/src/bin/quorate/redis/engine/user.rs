@@ -2,9 +2,13 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Instant;
+use std::task::Poll;
+use std::time::{Duration, Instant};
 
-use quorate_client::{Builder, Client, Error};
+use async_io::Timer;
+use futures_lite::future;
+use quorate_client::{Builder, Client, Error, internal};
+use quorate_protocol::shard::Request;
 use smol::LocalExecutor;
 
 use super::lanes::Lanes;
@@ -12,6 +16,9 @@ use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
 use crate::redis::errors::is_stranger;
 use crate::redis::scripts::Scripts;
+
+/// How long a login waits for the first shard before it also asks the others.
+const FIRST_SHARD_WAIT: Duration = Duration::from_millis(50);
 
 /// What all users have in common.
 #[derive(Clone)]
@@ -60,6 +67,29 @@ impl User {
 
     /// Asks the cluster whether it knows the user.
     pub(in crate::redis) async fn check(&self) -> Result<(), Error> {
-        self.client.status(false).await.map(|_| self.refused.set(None)).inspect_err(|error| self.note(error))
+        let first = async { self.client.status(false).await.map(drop) };
+        let checked = future::or(first, self.check_at_any_shard()).await;
+        checked.map(|()| self.refused.set(None)).inspect_err(|error| self.note(error))
+    }
+
+    /// Ends only if a shard has taken or refused the user.
+    async fn check_at_any_shard(&self) -> Result<(), Error> {
+        Timer::after(FIRST_SHARD_WAIT).await;
+        let router = internal::router(&self.client);
+        let Some(map) = router.map() else { return future::pending().await };
+        let ask = |(shard, _)| Box::pin(router.report(shard, Request::Report, self.client.deadline()));
+        let mut asked: Vec<_> = map.shards().map(ask).collect();
+        future::poll_fn(|cx| {
+            let mut checked = Poll::Pending;
+            asked.retain_mut(|report| {
+                let Poll::Ready(report) = report.as_mut().poll(cx) else { return true };
+                if report.as_ref().err().is_none_or(is_stranger) {
+                    checked = Poll::Ready(report.map(drop));
+                }
+                false
+            });
+            checked
+        })
+        .await
     }
 }
