@@ -4,7 +4,7 @@
 //! client's own small functions cannot be inlined into it.
 
 use quorate_protocol::extension::{Expiry, Record, WriteResult};
-use quorate_protocol::shard::{Report, Request};
+use quorate_protocol::shard::{Report, Request, slot_of};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
 pub use super::lock::LockTrouble;
@@ -21,7 +21,7 @@ use crate::model::reply::{Records, Reply};
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
-    Client, Condition, Conditional, Entry, Error, KeyRange, LockGuard, NodeStatus, Receipt, WriteCall,
+    Client, Condition, Conditional, Entry, Error, KeyRange, LockGuard, NodeStatus, Receipt, SessionToken, WriteCall,
 };
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
@@ -59,6 +59,11 @@ pub fn lock_trouble(guard: &LockGuard) -> Option<LockTrouble> {
 
 pub fn router(client: &Client) -> &Router {
     &client.handle.routing.router
+}
+
+/// How far the client has come in the log that has this key. A watch of the key can go on from there.
+pub fn token_of(client: &Client, key: &[u8]) -> SessionToken {
+    SessionToken(client.handle.routing.at(router(client).owner(slot_of(key))).sessions.seen())
 }
 
 /// The addresses with which the client was made.

@@ -7,11 +7,13 @@ use std::time::Duration;
 use futures_lite::future;
 use quorate_client::shard::{SLOTS, ShardId, Slots, slot_of};
 use quorate_client::{
-    Acks, Client, Condition, Consistency, Durability, ErrorKind, Event, MoveStage, Table, WatchPosition,
-    internal, starting_with,
+    Acks, Client, Condition, Consistency, Durability, ErrorKind, Event, MoveStage, SessionToken, Table,
+    WatchPosition, internal, starting_with,
 };
 use quorate_server::testing::{TestCluster, TestClusterBuilder};
 use smol::block_on;
+
+use crate::programs::{Program, quorate, servers};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -367,4 +369,25 @@ fn many_keys_take_one_write_for_each_shard_and_follow_slots_that_have_moved() {
     set_all();
     assert_eq!(scanned(client.scan(..)), keys);
     assert_eq!((key_counts(&client).iter().sum::<u64>(), set_all()), (100, 2));
+}
+
+#[test]
+fn commands_print_a_token_of_the_shard_that_has_their_key() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let mut last = block_on(connect(&shards[0]).set("a", "1")).unwrap().revision();
+    for line in ["increment a", "ttl a", "lock {a}lock -- true"] {
+        let arguments: Vec<_> = ["--format", "json"].into_iter().chain(line.split(' ')).collect();
+        let printed = quorate(&servers(&shards[0]), &arguments).printed();
+        let token: SessionToken = printed.split('"').find_map(|text| text.parse().ok()).expect(&printed);
+        assert!(token.shard() == Some(2) && token.index() > last, "{printed}");
+        last = token.index() - 1;
+    }
+}
+
+#[test]
+fn a_watch_refuses_a_token_that_names_no_entry() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let mut watch = connect(&shards[0]).watch_key(b"b").after("q1-10000000000-0".parse().unwrap());
+    let refused = block_on(watch.begin()).unwrap_err();
+    assert!(refused.to_string().contains("this token does not say"), "{refused}");
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use quorate_protocol::request::Token;
-use quorate_protocol::shard::{Departure, Location, Move, ShardId, Slots, Standing, shard_of};
+use quorate_protocol::shard::{Departure, Location, Move, ShardId, Slots, Standing, shard_of, unmark};
 use quorate_protocol::{ClusterId, parse};
 
 use super::feed::{AtShard, Feed, Subject};
@@ -50,7 +50,7 @@ impl Feeds {
     pub(super) fn new(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Self {
         let is_plain = subject.client.handle.routing.router.map().is_none() || subject.slots().is_empty();
         let stage = match from {
-            Some(Place::Token(after)) if is_plain => {
+            Some(Place::Token(after)) if is_plain && !names_no_entry(after) => {
                 Stage::Plain(Feed::new(subject.clone(), detail, Some(after), None))
             }
             None if is_plain => Stage::Plain(Feed::new(subject.clone(), detail, None, None)),
@@ -223,6 +223,7 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
         None => {}
         // Reserved keys have no slot, so they get no leg.
         Some(_) if slots.is_empty() => return Err(other_slots(what)),
+        Some(Place::Token(after)) if names_no_entry(*after) => return Err(other_slots(what)),
         Some(Place::Token(after)) => legs.add(slots.clone(), *after),
         Some(Place::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots(what))?,
     }
@@ -304,6 +305,11 @@ fn failed_at(routing: &Routing, after: Token, error: Error) -> Error {
         Some(Standing::Removed) => history_lost(after),
         _ => error,
     }
+}
+
+/// Whether this is the session token of a client that has only used other shards than its first.
+fn names_no_entry(token: Token) -> bool {
+    token.index == 0 && unmark(token.term).1.is_some()
 }
 
 fn history_lost(after: Token) -> Error {

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use quorate_client::{Acks, Client, Error, Refusal, Ttl};
+use quorate_client::{Acks, Client, Error, Refusal, Ttl, internal};
 
 use super::arguments::{Acknowledged, Format, TimeToLive};
 use super::exit::{Exit, Failure, absent, exit_of, printed, read_failure};
@@ -24,7 +24,7 @@ pub(super) async fn ttl(
         Some(TimeToLive(None)) => client.persist(key),
         None => {
             let ttl = client.ttl(key).await.map_err(read_failure)?;
-            output::ttl(out, format, key, ttl, client.session_token())?;
+            output::ttl(out, format, key, ttl, internal::token_of(client, key))?;
             return if ttl == Ttl::Absent { Err(absent()) } else { Ok(()) };
         }
     };
@@ -46,7 +46,7 @@ pub(super) async fn increment(
         call = call.ttl(ttl);
     }
     let sum = unless_interrupted(async { Ok(call.await?) }, write::LOOK).await?;
-    printed(output::sum(out, format, key, sum, client.session_token()), out)
+    printed(output::sum(out, format, key, sum, internal::token_of(client, key)), out)
 }
 
 pub(super) async fn delete_prefix(
