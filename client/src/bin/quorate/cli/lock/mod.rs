@@ -25,6 +25,7 @@ use std::process::{self, ExitCode};
 use std::time::Duration;
 
 use futures_lite::future;
+use quorate_client::internal::token_of;
 use quorate_client::{Client, Error, Holder, LockGuard};
 use quorate_command_line::duration;
 use rustix::system::uname;
@@ -61,7 +62,7 @@ pub(super) async fn run(
         Err(signal) => return end_by(signal, client).await,
     };
     // A reader that is gone is a failure here, because the command has not run.
-    output::locked(out, format, &guard, client.session_token())
+    output::locked(out, format, &guard, token_of(client, arguments.name.as_bytes()))
         .and_then(|()| out.flush())
         .map_err(|error| Failure { exit: Exit::Refused, ..error.into() })?;
     let mut running = Running::start(arguments, &guard)
