@@ -14,15 +14,13 @@
 //! `QUORATE_SIM_SECONDS` the simulated time of each.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 use std::time::Instant;
 
 use super::plan::Plan;
 use super::schedule::{Moment, SECOND};
 use super::trace::{Counts, Happened};
 use super::{Cluster, Ran};
+use crate::sim::world::campaign::run_seeds;
 use crate::sim::{is_exhaustive, sample, setting};
 
 /// The number of seeds, and the simulated seconds of each. The sample has one seed for each pair of m and n.
@@ -83,28 +81,13 @@ impl Sum {
 
 /// Runs seeds on all processors until one fails.
 fn campaign(first: u64, seeds: u64, seconds: u64) -> Sum {
-    let sum = Mutex::new(Sum::default());
-    let next = AtomicU64::new(first);
-    let workers = thread::available_parallelism().map_or(1, |count| count.get());
-    thread::scope(|scope| {
-        for _ in 0..workers {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= first + seeds {
-                        return;
-                    }
-                    let ran = run(Plan::new(seed), seconds, false);
-                    let is_failed = ran.is_err();
-                    sum.lock().unwrap().add(seed, ran);
-                    if is_failed {
-                        return next.store(u64::MAX / 2, Ordering::Relaxed);
-                    }
-                }
-            });
-        }
-    });
-    sum.into_inner().unwrap()
+    let mut sum = Sum::default();
+    run_seeds(
+        first..first + seeds,
+        |seed| run(Plan::new(seed), seconds, false),
+        |seed, ran| sum.add(seed, ran),
+    );
+    sum
 }
 
 #[test]

@@ -33,7 +33,8 @@
 
 use super::campaign::run;
 use super::plan::Plan;
-use crate::mutant::{Mutant, with};
+use crate::mutant::Mutant;
+use crate::sim::world::campaign::find_mutants;
 use crate::sim::{is_exhaustive, setting};
 
 /// Number of seeds within which a mutant must be found.
@@ -122,14 +123,8 @@ fn wanted() -> Vec<(Mutant, u64)> {
 #[test]
 fn known_bugs_are_found() {
     let seeds = setting("QUORATE_SIM_SEEDS").unwrap_or(SEEDS);
-    let mut missed = Vec::new();
-    for (mutant, first) in wanted() {
+    find_mutants(wanted(), seeds, |mutant, seed| {
         let plan = if OF_STEPS.contains(&mutant) { Plan::new } else { Plan::without_steps };
-        let failure = |seed| run(plan(seed), SECONDS, false).err();
-        match with(mutant, || (first..first + seeds).find_map(failure)) {
-            Some(failure) => println!("{:<28} {}", format!("{mutant:?}"), failure.lines().next().unwrap()),
-            None => missed.push(mutant),
-        }
-    }
-    assert!(missed.is_empty(), "not found: {missed:?}");
+        run(plan(seed), SECONDS, false).err()
+    });
 }

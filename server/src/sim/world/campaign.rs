@@ -1,6 +1,7 @@
 //! Runs a simulation with many seeds, and with known bugs.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::panic::catch_unwind;
 use std::sync::Mutex;
 use std::thread;
@@ -59,31 +60,21 @@ name = self.name,
         let (began, first) = (Instant::now(), setting("QUORATE_SIM_FIRST").unwrap_or(0));
         let seeds =
             setting("QUORATE_SIM_SEEDS").unwrap_or(if is_exhaustive() { EVERYTHING } else { self.sample });
-        let (left, counts, failures) =
-            (Mutex::new(first..first + seeds), Mutex::new(BTreeMap::<_, u64>::new()), Mutex::new(Vec::new()));
-        let next = || left.lock().unwrap().next().filter(|_| failures.lock().unwrap().is_empty());
-        thread::scope(|scope| {
-            for _ in 0..thread::available_parallelism().map_or(1, |count| count.get()) {
-                scope.spawn(|| {
-                    while let Some(seed) = next() {
-                        match self.run(seed, false) {
-                            Ok(trace) => {
-                                let mut counts = counts.lock().unwrap();
-                                trace
-                                    .counts
-                                    .into_iter()
-                                    .for_each(|(what, count)| *counts.entry(what).or_default() += count);
-                            }
-                            Err(failure) => failures.lock().unwrap().push(failure),
-                        }
-                    }
-                });
-            }
-        });
-        let counts = counts.into_inner().unwrap();
+        let (mut counts, mut failures) = (BTreeMap::<_, u64>::new(), Vec::new());
+        run_seeds(
+            first..first + seeds,
+            |seed| self.run(seed, false),
+            |_, ran| match ran {
+                Ok(trace) => trace
+                    .counts
+                    .into_iter()
+                    .for_each(|(what, count)| *counts.entry(what).or_default() += count),
+                Err(failure) => failures.push(failure),
+            },
+        );
         println!("{seeds} seeds from {first}, {:.1} s", began.elapsed().as_secs_f64());
         counts.iter().for_each(|(what, count)| println!("{count:>10} {what}"));
-        if let Some(failure) = failures.into_inner().unwrap().first() {
+        if let Some(failure) = failures.first() {
             panic!("{failure}");
         }
         let wanted = [(self.sample, self.common_events), (SEEDS_FOR_ALL_EVENTS, self.events)];
@@ -103,17 +94,48 @@ name = self.name,
         let is_named = |mutant| {
             names.as_ref().is_none_or(|names| names.split(',').any(|its| its == format!("{mutant:?}")))
         };
-        let mut missed = Vec::new();
-        for (mutant, seed) in self.mutants.iter().copied().filter(|(mutant, _)| is_named(*mutant)) {
-            let first = setting("QUORATE_SIM_FIRST").unwrap_or(if is_exhaustive() { 0 } else { seed });
-            match with(mutant, || (first..first + MUTANT_SEEDS).find_map(|seed| self.run(seed, false).err()))
-            {
-                Some(failure) => {
-                    println!("{:<28} {}", format!("{mutant:?}"), failure.lines().next().unwrap())
-                }
-                None => missed.push(mutant),
-            }
-        }
-        assert!(missed.is_empty(), "not found: {missed:?}");
+        let first = |seed| setting("QUORATE_SIM_FIRST").unwrap_or(if is_exhaustive() { 0 } else { seed });
+        let named = self.mutants.iter().filter(|(mutant, _)| is_named(*mutant));
+        let wanted = named.map(|(mutant, seed)| (*mutant, first(*seed)));
+        find_mutants(wanted, MUTANT_SEEDS, |_, seed| self.run(seed, false).err());
     }
+}
+
+/// Runs seeds on all processors until one fails, and gives each result to `add`.
+pub(crate) fn run_seeds<T>(
+    seeds: Range<u64>,
+    run: impl Fn(u64) -> Result<T, String> + Sync,
+    add: impl FnMut(u64, Result<T, String>) + Send,
+) {
+    let (left, add) = (Mutex::new(seeds), Mutex::new(add));
+    let next = || left.lock().unwrap().next();
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, |count| count.get()) {
+            scope.spawn(|| {
+                while let Some(seed) = next() {
+                    let ran = run(seed);
+                    if ran.is_err() {
+                        *left.lock().unwrap() = Range::default();
+                    }
+                    add.lock().unwrap()(seed, ran);
+                }
+            });
+        }
+    });
+}
+
+/// Checks that each mutant fails within this number of seeds from its first one, and prints how.
+pub(crate) fn find_mutants(
+    wanted: impl IntoIterator<Item = (Mutant, u64)>,
+    seeds: u64,
+    failure: impl Fn(Mutant, u64) -> Option<String>,
+) {
+    let mut missed = Vec::new();
+    for (mutant, first) in wanted {
+        match with(mutant, || (first..first + seeds).find_map(|seed| failure(mutant, seed))) {
+            Some(failure) => println!("{:<28} {}", format!("{mutant:?}"), failure.lines().next().unwrap()),
+            None => missed.push(mutant),
+        }
+    }
+    assert!(missed.is_empty(), "not found: {missed:?}");
 }
