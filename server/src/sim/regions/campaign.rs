@@ -51,6 +51,15 @@ const EVENTS: &[&str] = &[
     "superseded writes",
     "refused leaderless writes",
     "unknown outcomes",
+    "full disks during an exchange",
+    "stalled disks during an exchange",
+    "refusals for lack of memory during an exchange",
+    "leadership transfers during an exchange",
+    "changes of members during an exchange",
+    "changes of n",
+    "members that are removed and added again",
+    "merges at n = 1 of 3",
+    "merges at n = 3 of 3",
     "kills",
     "power cuts",
     "power cuts of a whole cluster",
@@ -70,13 +79,13 @@ const EVENTS: &[&str] = &[
 
 const MUTANTS: [(Mutant, u64); 8] = [
     (Mutant::TombstoneGoesOnceAllHaveIt, 60),
-    (Mutant::LatePageMerged, 2),
-    (Mutant::NoFloor, 17),
-    (Mutant::StampFromWallClock, 2),
+    (Mutant::LatePageMerged, 0),
+    (Mutant::NoFloor, 1),
+    (Mutant::StampFromWallClock, 1),
     (Mutant::PositionBeforePage, 0),
-    (Mutant::NoWriterInOrder, 1),
-    (Mutant::NoWriteBack, 26),
-    (Mutant::EmptyMemberCounts, 19),
+    (Mutant::NoWriterInOrder, 9),
+    (Mutant::NoWriteBack, 4),
+    (Mutant::EmptyMemberCounts, 1),
 ];
 
 #[test]

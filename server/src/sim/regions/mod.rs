@@ -20,7 +20,8 @@
 //!
 //! # Omissions
 //!
-//! - Disks that fail, changes of a cluster's members, and sessions. `cluster` has these.
+//! - Disks that break or rot, and sessions. `cluster` has these.
+//! - Regions that stay at their memory limit.
 //! - Two regions that are replaced at once, and a `Join` or a `Close` that arrives long after its command has ended.
 //! - The client's connections. `site` and `operator` join its pure parts as `client/src/api/regions` does.
 
@@ -38,9 +39,10 @@ use std::ops::Range;
 
 use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
+use quorate_protocol::region::Step;
 
-use super::world::seed::{MILLISECOND, Moment, count, note, one_in, one_of};
-use super::world::{Cluster, Notice, Plan, Scenario};
+use super::world::seed::{MILLISECOND, Moment, count, count_if, note, one_in, one_of};
+use super::world::{Cluster, Notice, Plan, Scenario, Trouble};
 use crate::store::Store;
 use oracle::Oracle;
 
@@ -78,6 +80,10 @@ impl Scenario for Regions {
 
     fn applied(world: &mut World, cluster: Cluster, entry: &Entry<'_>) -> bool {
         world.oracle.applied(cluster, entry);
+        if matches!(entry.region_step(), Some(Step::Merge(_))) {
+            count_if(world.n_of_m(cluster) == Some((1, 3)), "merges at n = 1 of 3");
+            count_if(world.n_of_m(cluster) == Some((3, 3)), "merges at n = 3 of 3");
+        }
         false
     }
 
@@ -90,6 +96,17 @@ impl Scenario for Regions {
             Notice::Started(place) => (place, "starts of a region's node"),
             Notice::Installed(place) => (place, "installs in a region"),
             Notice::Checkpointed(place) => (place, "checkpoints in a region"),
+            Notice::Troubled(place, Trouble::FullDisk) => (place, "full disks during an exchange"),
+            Notice::Troubled(place, Trouble::StalledDisk) => (place, "stalled disks during an exchange"),
+            Notice::Troubled(place, Trouble::MemoryLimit) => {
+                (place, "refusals for lack of memory during an exchange")
+            }
+            Notice::Troubled(place, Trouble::LeadershipTransfer) => {
+                (place, "leadership transfers during an exchange")
+            }
+            Notice::Troubled(place, Trouble::ChangeOfMembers) => {
+                (place, "changes of members during an exchange")
+            }
             Notice::Struck(_) | Notice::StepSent(_) => return,
         };
         if world.machines[place].store().and_then(Store::region).is_some() {
@@ -115,7 +132,7 @@ fn number_of(key: &[u8]) -> usize {
 /// Runs the seed that has begun, with faults for this time.
 fn run(faulty: Moment) {
     let plan = Plan {
-        replicas: one_of(&[[1, 1, 1], [1, 1, 1], [1, 3, 1], [3, 3, 3]]).into(),
+        quorums: one_of(&[[1, 1, 1], [1, 1, 1], [1, 3, 1], [3, 3, 3]]).map(Plan::some_quorums).into(),
         has_lease: one_in(4),
         checkpoint_bytes: one_of(&[4, 16, 64]) << 10,
         delay: one_of(&[1, 2, 5]) * MILLISECOND,

@@ -4,10 +4,10 @@ use quorate_protocol::shard::ShardId;
 
 use super::oracle::OwnerChange;
 use super::{World, operator};
-use crate::sim::world::Notice;
 use crate::sim::world::nodes::Machine;
 use crate::sim::world::seed::{among, below, count_if, one_in};
 use crate::sim::world::tasks::spawn;
+use crate::sim::world::{Notice, Trouble};
 use crate::store::Store;
 
 impl Machine {
@@ -27,6 +27,15 @@ impl World {
             Notice::Started(place) => (place, "starts during a move"),
             Notice::Installed(place) => (place, "installs during a move"),
             Notice::Checkpointed(place) => (place, "checkpoints during a move"),
+            Notice::Troubled(place, Trouble::FullDisk) => (place, "full disks during a move"),
+            Notice::Troubled(place, Trouble::StalledDisk) => (place, "stalled disks during a move"),
+            Notice::Troubled(place, Trouble::MemoryLimit) => {
+                (place, "refusals for lack of memory during a move")
+            }
+            Notice::Troubled(place, Trouble::LeadershipTransfer) => {
+                (place, "leadership transfers during a move")
+            }
+            Notice::Troubled(place, Trouble::ChangeOfMembers) => (place, "changes of members during a move"),
             Notice::Struck(place) => {
                 count_if(self.machines[place].holds_writes(), "faults of a leader during its hold");
                 if self.leader(self.machines[place].cluster) != Some(place) {
@@ -52,6 +61,8 @@ impl World {
     pub(super) fn owner_changed(&mut self, change: OwnerChange) {
         match change {
             OwnerChange::Released { from, to } if self.is_faulty => {
+                count_if(self.n_of_m(from) == Some((1, 3)), "releases at n = 1 of 3");
+                count_if(self.n_of_m(from) == Some((3, 3)), "releases at n = 3 of 3");
                 let steps = &self.network.steps[&to];
                 let recent = &steps[steps.len().saturating_sub(5)..];
                 self.repeat(0, to, vec![recent[among(recent.len())].clone()]);

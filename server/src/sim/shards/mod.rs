@@ -20,7 +20,7 @@
 //!
 //! # Omissions
 //!
-//! - Disks that fail, changes of the members, and sessions that end. `cluster` has these.
+//! - Disks that break or rot, and sessions that end. `cluster` has these.
 //! - Users, and shards that are removed or restored.
 //! - The client's connections. `calls`, `clients` and `watchers` join its pure parts as `client/src/api` does.
 
@@ -84,14 +84,14 @@ fn world<T>(act: impl FnOnce(&mut World) -> T) -> T {
 
 /// Runs the seed that has begun, with faults for this time.
 fn run(faulty: Moment) {
-    let replicas = (0..one_of(&[2, 3, 3])).map(|_| one_of(&[1, 1, 2, 3, 3, 3])).collect();
+    let quorums = (0..one_of(&[2, 3, 3])).map(|_| Plan::some_quorums(one_of(&[1, 1, 2, 3, 3, 3]))).collect();
     let (begins_divided, has_lease) = (one_in(2), one_in(4));
     let (checkpoint_bytes, movers) = (one_of(&[2, 4, 64]) << 10, one_of(&[1, 2]));
     let (delay, skew_ms) = (one_of(&[1, 2, 5]) * MILLISECOND, one_of(&[1, 100, 2000]));
     let (losses, strikes) = (one_of(&[15, 40, 200]), one_of(&[15, 40, 200]));
     let fault_pause = one_of(&[600, 1500, 4000]) * MILLISECOND;
     let plan = Plan {
-        replicas,
+        quorums,
         has_lease,
         checkpoint_bytes,
         delay,

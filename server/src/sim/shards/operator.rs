@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_lite::future;
 use quorate_client::shards::{HOME, Mover, Router};
 use quorate_client::{Consistency, Error};
+use quorate_protocol::reason::Reason;
 use quorate_protocol::request::{Mutation, Operation, Write, WriteOptions};
 use quorate_protocol::shard::{Answer, Location, Map, Report, Request, SLOTS, ShardId, Slots, Step};
 
@@ -19,7 +20,7 @@ use super::{World, watchers, world};
 use crate::sim::world::calls::plain;
 use crate::sim::world::nodes::Arrived;
 use crate::sim::world::seed::{
-    MILLISECOND, Moment, SECOND, among, any, below, count, note, now, one_in, one_of,
+    MILLISECOND, Moment, SECOND, among, any, below, count, count_if, note, now, one_in, one_of,
 };
 use crate::sim::world::tasks::{Task, sleep, spawn, spawn_until, within};
 
@@ -56,7 +57,7 @@ pub(super) async fn run() {
 }
 
 fn some_shard(world: &World) -> ShardId {
-    1 + among(world.plan.replicas.len()) as ShardId
+    1 + among(world.plan.quorums.len()) as ShardId
 }
 
 /// Appends a step while there are no faults.
@@ -132,6 +133,7 @@ async fn run_movers() {
                 note(|| format!("a mover fails: {error}"));
                 assert!(!error.to_string().contains("restored"), "a mover fails: {error}");
                 count("movers that fail");
+                count_if(error.reason() == Reason::MemoryFull, "movers whose target is full");
             }
             None => {
                 note(|| "a mover is dropped".into());

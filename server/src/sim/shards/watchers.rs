@@ -131,7 +131,7 @@ impl Watch {
     async fn follow(self: &Rc<Self>) -> Result<std::convert::Infallible, Error> {
         let (router, slots) = (&self.client.router, Slots::of_range(&self.range()));
         let after = if router.map().is_none() { self.follow_plainly(&slots).await? } else { None };
-        while router.map().is_none_or(|map| map.shards().count() < world(|world| world.plan.replicas.len())) {
+        while router.map().is_none_or(|map| map.shards().count() < world(|world| world.plan.quorums.len())) {
             router.report(HOME, Request::Report, PATIENCE).await?;
             sleep(10 * MILLISECOND).await;
         }

@@ -1,13 +1,15 @@
-//! Kills, pauses and isolates nodes.
+//! Kills, pauses and isolates nodes, fills and stalls their disks, and limits their memory.
 
 use super::nodes::{Machine, Place};
 use super::seed::{MILLISECOND, SECOND, among, any, below, count, note, now, one_in, one_of};
-use super::{Notice, Scenario, World};
+use super::tasks::spawn;
+use super::{Cluster, Notice, Scenario, World, members};
 use crate::disk::simulated::Kept;
 
 impl Machine {
     fn is_well(&self) -> bool {
-        self.life.is_some() && self.paused_until.max(self.isolated_until) <= now()
+        let faults = [self.paused_until, self.isolated_until, self.full_until, self.stalled_until];
+        self.life.is_some() && faults.iter().all(|until| *until <= now())
     }
 }
 
@@ -22,7 +24,9 @@ impl<S: Scenario> World<S> {
         self.is_faulty = false;
         self.network.cuts.clear();
         for place in 0..self.machines.len() {
-            self.machines[place].paused_until = 0;
+            let machine = &mut self.machines[place];
+            (machine.paused_until, machine.full_until, machine.stalled_until) = (0, 0, 0);
+            self.limit_memory(place, None);
             self.end_isolation(place);
             self.start(place);
         }
@@ -35,7 +39,7 @@ impl<S: Scenario> World<S> {
         self.after(below(self.plan.fault_pause), Self::fault);
         let place = among(self.machines.len());
         let cluster = self.machines[place].cluster;
-        match below(8) {
+        match below(10) {
             0 => {
                 count("power cuts of a whole cluster");
                 self.places(cluster).for_each(|place| self.crash(place, Some(Kept::Random(any()))));
@@ -45,6 +49,7 @@ impl<S: Scenario> World<S> {
                 count("stale followers");
                 self.isolate(place, below(3 * SECOND));
             }
+            4 => self.fill_memory(cluster),
             _ => self.strike(place),
         }
     }
@@ -57,15 +62,49 @@ impl<S: Scenario> World<S> {
         }
         S::notice(self, Notice::Struck(place));
         let time = below(800 * MILLISECOND);
-        match below(4) {
+        match below(9) {
             0 => self.crash(place, None),
             1 => self.crash(place, Some(one_of(&[Kept::Nothing, Kept::Random(any())]))),
             2 => self.isolate(place, time),
+            3 => {
+                note(|| format!("node {place} of cluster {cluster} has a full disk for {time} µs"));
+                // A node needs room to form its cluster, and stops without it.
+                if self.machines[place].applied().is_some() {
+                    self.machines[place].full_until = now() + time;
+                }
+            }
+            4 => {
+                note(|| format!("the disk of node {place} of cluster {cluster} stalls for {time} µs"));
+                self.machines[place].stalled_until = now() + time;
+            }
+            5 => _ = spawn(members::transfer_leadership::<S>(cluster)),
+            6 | 7 => _ = spawn(members::change::<S>(cluster)),
             _ => {
                 note(|| format!("node {place} of cluster {cluster} pauses for {time} µs"));
                 count("pauses");
                 self.machines[place].paused_until = now() + time;
             }
+        }
+    }
+
+    /// Gives the nodes of a cluster a limit near the memory that they use, for a while.
+    fn fill_memory(&mut self, cluster: Cluster) {
+        let Some(store) = self.leader(cluster).and_then(|leader| self.machines[leader].store()) else {
+            return;
+        };
+        let bytes_max = store.memory_bytes() + below(one_of(&[256, 4096]));
+        note(|| format!("cluster {cluster} gets a memory limit of {bytes_max} bytes"));
+        self.places(cluster).for_each(|place| self.limit_memory(place, Some(bytes_max)));
+        self.after(SECOND + below(2 * SECOND), move |world| {
+            world.places(cluster).for_each(|place| world.limit_memory(place, None));
+        });
+    }
+
+    /// Another limit takes a restart.
+    fn limit_memory(&mut self, place: Place, bytes_max: Option<u64>) {
+        if std::mem::replace(&mut self.machines[place].memory_bytes_max, bytes_max) != bytes_max {
+            self.kill(place, None);
+            self.start(place);
         }
     }
 
@@ -93,7 +132,6 @@ impl<S: Scenario> World<S> {
     fn end_isolation(&mut self, place: Place) {
         if std::mem::take(&mut self.machines[place].isolated_until) > 0 {
             self.disconnect(place);
-            self.connect(place);
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Several clusters of real nodes in one thread, from one seed. The simulations of shards and of regions run in it.
 //!
 //! - `seed`: the time, the random numbers and the counts of a run. `tasks`: runs futures in simulated time.
-//! - `nodes`: the processes of all clusters. `faults`: what happens to them.
+//! - `nodes`: the processes of all clusters. `faults`: what happens to them. `members`: what operators
+//!   do to a cluster.
 //! - `network`: the connections of clients, with requests that are lost, late or sent twice. `calls`: their retries.
 //! - `campaign`: many seeds, and the known bugs.
 
 pub(super) mod calls;
 pub(super) mod campaign;
 mod faults;
+mod members;
 pub(super) mod network;
 pub(super) mod nodes;
 pub(super) mod seed;
@@ -15,16 +17,16 @@ pub(super) mod tasks;
 
 use std::any::Any;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut, RangeInclusive};
 
-use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
+use quorate_protocol::{Index, Quorums};
 
 use crate::store::Store;
 use network::Network;
 use nodes::{Link, Machine, Place};
-use seed::{Moment, SECOND, now};
+use seed::{Moment, SECOND, below, now, one_in};
 use tasks::Tasks;
 
 /// How long a run may take besides its faults.
@@ -55,14 +57,26 @@ pub(crate) enum Notice {
     Checkpointed(Place),
     /// The node is about to fail.
     Struck(Place),
+    /// This has had an effect on the node.
+    Troubled(Place, Trouble),
     StepSent(Cluster),
+}
+
+/// A fault that leaves the nodes running.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Trouble {
+    FullDisk,
+    StalledDisk,
+    MemoryLimit,
+    LeadershipTransfer,
+    ChangeOfMembers,
 }
 
 /// The parts of a run that are fixed at its start.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// The number of replicas of each cluster.
-    pub(crate) replicas: Vec<u8>,
+    /// The m and n with which each cluster begins.
+    pub(crate) quorums: Vec<Quorums>,
     pub(crate) has_lease: bool,
     pub(crate) checkpoint_bytes: u64,
     /// The longest usual time of a message, and of a write to a log.
@@ -80,8 +94,14 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// Draws any n. A majority is the most likely, as such a cluster gets most done during faults.
+    pub(crate) fn some_quorums(replicas: u8) -> Quorums {
+        let quorum = if one_in(2) { replicas / 2 + 1 } else { 1 + below(replicas.into()) as u8 };
+        Quorums::new(replicas, quorum).unwrap()
+    }
+
     pub(crate) fn clusters(&self) -> RangeInclusive<Cluster> {
-        1..=self.replicas.len() as Cluster
+        1..=self.quorums.len() as Cluster
     }
 }
 
@@ -92,6 +112,8 @@ pub(crate) struct World<S> {
     /// The connections between nodes, by sender and receiver.
     links: BTreeMap<(Place, Place), Link>,
     pub(crate) network: Network,
+    /// The clusters whose members an operator is changing.
+    changing: BTreeSet<Cluster>,
     pub(crate) is_faulty: bool,
     /// What the operator waits for, for the error of a run that does not end.
     pub(crate) awaited: &'static str,
@@ -121,6 +143,7 @@ impl<S: Scenario> World<S> {
             machines,
             links,
             network,
+            changing: BTreeSet::new(),
             is_faulty: false,
             awaited,
             scenario,

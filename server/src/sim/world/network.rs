@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use quorate_protocol::response::{Obstacle, Outcome};
 use smol::channel::{self, Receiver, Sender};
 
+use super::calls::outcome;
 use super::nodes::{Arrived, Place};
 use super::seed::{self, MILLISECOND, Moment, SECOND, among, below, count, now, one_in, one_of};
-use super::{Cluster, Notice, Scenario, World};
+use super::{Cluster, Notice, Scenario, Trouble, World};
 use crate::node::{ClientId, Event};
 
 /// The answers to a request. The channel closes when the connection ends.
@@ -104,6 +106,11 @@ impl<S: Scenario> World<S> {
 
     pub(crate) fn respond(&mut self, from: Place, client: ClientId, answer: Vec<u8>) {
         seed::hash(&answer);
+        if self.machines[from].memory_bytes_max.is_some()
+            && matches!(outcome(&answer), Some(Outcome::Refused(refusal)) if refusal == Obstacle::MemoryFull.into())
+        {
+            S::notice(self, Notice::Troubled(from, Trouble::MemoryLimit));
+        }
         let (mut delay, is_unlucky) = (self.delay(), self.is_unlucky());
         let Some(&Connection { site, .. }) = self.network.connections.get(&client) else { return };
         let cluster = self.machines[from].cluster;

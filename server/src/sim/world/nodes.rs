@@ -4,15 +4,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_protocol::entry::Entry;
-use quorate_protocol::{Durability, Incarnation, Index, Leadership, Member, Quorums, REPLICA_VERSION};
+use quorate_protocol::{
+    Durability, Incarnation, Index, Leadership, Member, NodeId, NodeSet, REPLICA_VERSION,
+};
 
 use super::seed::{MILLISECOND, Moment, any, below, instant, now, wall_clock};
-use super::{Cluster, Notice, Plan, Scenario, World};
+use super::{Cluster, Notice, Plan, Scenario, Trouble, World};
 use crate::checkpoint::CheckpointEvent;
 use crate::directory::DirectorySettings;
-use crate::disk::simulated::{Kept, SimDisk};
+use crate::disk::simulated::{Call, Failure, Fault, Kept, Room, SimDisk};
 use crate::log::{LogCommand, LogSettings, SEGMENT_BYTES_MIN};
-use crate::node::{ClientId, Event, NodeSettings, Request, TransferEvent};
+use crate::node::{ClientId, Event, LinkFault, LinkState, NodeSettings, Request, TransferEvent};
 use crate::sim::effects::Effect;
 use crate::sim::node::node_id;
 use crate::sim::process::{self, Process};
@@ -25,7 +27,7 @@ pub(crate) type Place = usize;
 
 pub(crate) struct Machine {
     pub(crate) cluster: Cluster,
-    member: Member,
+    pub(super) member: Member,
     disk: SimDisk,
     /// The number of processes that have ended.
     lives: u32,
@@ -33,6 +35,11 @@ pub(crate) struct Machine {
     pub(crate) paused_until: Moment,
     /// Until then, its messages to other nodes and theirs to it are lost. Clients still reach it.
     pub(crate) isolated_until: Moment,
+    pub(super) full_until: Moment,
+    /// Until then, its log gets nothing done.
+    pub(super) stalled_until: Moment,
+    /// The memory limit with which it starts.
+    pub(super) memory_bytes_max: Option<u64>,
     pub(crate) skew_ms: u64,
 }
 
@@ -44,6 +51,8 @@ pub(crate) struct Life {
     /// The commands that the log has not carried out yet.
     asked: Vec<LogCommand>,
     is_checkpoint_due: bool,
+    /// The nodes to which it connects: the members, and those that have connected to it.
+    peers: NodeSet,
 }
 
 /// What waits for a node's next turn.
@@ -73,14 +82,23 @@ impl Machine {
             life: None,
             paused_until: 0,
             isolated_until: 0,
+            full_until: 0,
+            stalled_until: 0,
+            memory_bytes_max: None,
             skew_ms: below(plan.skew_ms),
         };
-        let clusters = plan.clusters().zip(&plan.replicas);
-        clusters.flat_map(|(cluster, replicas)| (1..=*replicas).map(move |id| machine(cluster, id))).collect()
+        let clusters = plan.clusters().zip(&plan.quorums);
+        clusters.flat_map(|(cluster, its)| (1..=its.replicas()).map(move |id| machine(cluster, id))).collect()
     }
 
+    /// None if the node is down, or has freed its keys to load a checkpoint.
     pub(crate) fn store(&self) -> Option<&Store> {
-        Some(self.life.as_ref()?.process.node.store())
+        let node = &self.life.as_ref()?.process.node;
+        node.has_keys().then(|| node.store())
+    }
+
+    fn find_room(&self) {
+        self.disk.fill(if self.full_until > now() { Room::None } else { Room::Any });
     }
 
     /// The last entry that the node has applied; none unless it runs, and its cluster has formed.
@@ -89,10 +107,15 @@ impl Machine {
     }
 }
 
+/// The address at which the other nodes connect to a node.
+pub(super) fn address(node: NodeId) -> String {
+    format!("replicas:{node}")
+}
+
 impl<S: Scenario> World<S> {
     pub(crate) fn places(&self, cluster: Cluster) -> std::ops::Range<Place> {
         let first = self.machines.partition_point(|machine| machine.cluster < cluster);
-        first..first + usize::from(self.plan.replicas[usize::from(cluster) - 1])
+        first..first + usize::from(self.plan.quorums[usize::from(cluster) - 1].replicas())
     }
 
     /// The leader of the highest term.
@@ -104,13 +127,22 @@ impl<S: Scenario> World<S> {
         self.places(cluster).filter_map(term).max().map(|(_, place)| place)
     }
 
+    /// The n and m with which a cluster is led now.
+    pub(crate) fn n_of_m(&self, cluster: Cluster) -> Option<(u8, u8)> {
+        let quorums = self.machines[self.leader(cluster)?].life.as_ref()?.process.node.replica()?.quorums();
+        Some((quorums.quorum(), quorums.replicas()))
+    }
+
     pub(crate) fn start(&mut self, place: Place) {
-        let Machine { cluster, member, ref disk, life: None, .. } = self.machines[place] else { return };
+        let Machine { cluster, member, ref disk, memory_bytes_max, life: None, .. } = self.machines[place]
+        else {
+            return;
+        };
         let replicas = self.places(cluster).len() as u8;
         let directory = DirectorySettings {
             cluster: "sim".into(),
             node: member.node,
-            quorums: Quorums::new(replicas, replicas / 2 + 1).unwrap(),
+            quorums: self.plan.quorums[usize::from(cluster) - 1],
             leadership: Leadership::Elected,
             durability: Durability::Fsync,
         };
@@ -123,6 +155,9 @@ impl<S: Scenario> World<S> {
             checkpoint_interval_bytes: self.plan.checkpoint_bytes,
             log_retention_bytes: 0,
             watch_history_bytes: 64 << 10,
+            memory_bytes_max: memory_bytes_max.unwrap_or(u64::MAX),
+            disk_stall: Duration::from_millis(300),
+            replica_addresses: (1..=replicas).map(node_id).map(|node| (node, address(node))).collect(),
             ..NodeSettings::new((1..=replicas).map(node_id).collect())
         };
         let log = LogSettings {
@@ -135,13 +170,20 @@ impl<S: Scenario> World<S> {
         if S::HAS_SHARDS {
             process.node = process.node.of_shard(cluster);
         }
-        let life =
-            Life { process, began: now(), inbox: Vec::new(), asked: Vec::new(), is_checkpoint_due: false };
+        let peers = process.node.member_addresses().keys().copied().collect();
+        let life = Life {
+            process,
+            began: now(),
+            inbox: Vec::new(),
+            asked: Vec::new(),
+            is_checkpoint_due: false,
+            peers,
+        };
         self.machines[place].life = Some(life);
         S::notice(self, Notice::Started(place));
         self.check_store(place);
         self.tick(place);
-        self.connect(place);
+        self.places(cluster).for_each(|its| self.connect(its));
     }
 
     /// Ends a node's process. If `kept` is given, its machine loses power, too.
@@ -161,33 +203,65 @@ impl<S: Scenario> World<S> {
     pub(crate) fn wipe(&mut self, cluster: Cluster) {
         for place in self.places(cluster) {
             self.kill(place, None);
-            self.machines[place].disk = SimDisk::default();
+            (self.machines[place].disk, self.machines[place].full_until) = (SimDisk::default(), 0);
             self.machines[place].member.incarnation = Incarnation(any());
         }
         self.places(cluster).for_each(|place| self.start(place));
     }
 
     pub(crate) fn disconnect(&mut self, place: Place) {
-        let ended: Vec<_> =
-            self.links.extract_if(.., |(from, to), _| *from == place || *to == place).collect();
-        for ((from, to), _) in ended {
-            self.tell(from, Event::Disconnected(self.machines[to].member.node));
+        for other in self.places(self.machines[place].cluster) {
+            self.hang_up(place, other);
+            self.hang_up(other, place);
         }
     }
 
-    /// Connects a node that has no links with the others of its cluster.
-    pub(crate) fn connect(&mut self, place: Place) {
-        for other in self.places(self.machines[place].cluster) {
-            if other == place || [place, other].iter().any(|its| self.machines[*its].life.is_none()) {
+    fn hang_up(&mut self, from: Place, to: Place) {
+        let node = self.machines[to].member.node;
+        if self.links.remove(&(from, to)).is_some()
+            && let Some(life) = &mut self.machines[from].life
+        {
+            let down =
+                LinkState::Down { address: address(node), fault: LinkFault::NotReached, why: String::new() };
+            life.process.node.note_link(node, Some(down));
+            life.inbox.push(Arrived::Event(Event::Disconnected(node)));
+            self.later(from, 0, Self::turn);
+        }
+    }
+
+    /// Connects a node to those of its peers that accept it.
+    fn connect(&mut self, from: Place) {
+        for to in self.places(self.machines[from].cluster) {
+            let (Some(caller), Some(called)) = (&self.machines[from].life, &self.machines[to].life) else {
+                continue;
+            };
+            let Member { node, incarnation } = self.machines[to].member;
+            if from == to || !caller.peers.contains(node) || self.links.contains_key(&(from, to)) {
                 continue;
             }
-            for (from, to) in [(place, other), (other, place)] {
-                let identity = self.life(to).process.node.introduction();
-                let process = &mut self.life(from).process;
-                process.meet(&identity).unwrap();
-                process.node.note_version(identity.node, REPLICA_VERSION);
-                self.links.insert((from, to), Link { number: any(), busy_until: 0 });
-                self.tell(from, Event::Connected(self.machines[to].member));
+            let [hello, welcome] = [caller, called].map(|its| its.process.node.introduction());
+            if self.life(to).process.meet_caller(&hello).is_err()
+                || self.life(from).process.meet(&welcome).is_err()
+            {
+                continue;
+            }
+            self.life(to).peers.insert(hello.node);
+            let caller = &mut self.life(from).process.node;
+            caller.note_version(node, REPLICA_VERSION);
+            caller.note_link(node, Some(LinkState::Up { address: address(node), incarnation }));
+            self.links.insert((from, to), Link { number: any(), busy_until: 0 });
+            self.tell(from, Event::Connected(self.machines[to].member));
+        }
+    }
+
+    /// Ends the connections with the nodes that are no members any more.
+    fn set_peers(&mut self, place: Place, members: NodeSet) {
+        let before = std::mem::replace(&mut self.life(place).peers, members);
+        for other in self.places(self.machines[place].cluster) {
+            let node = self.machines[other].member.node;
+            if before.contains(node) && !members.contains(node) {
+                self.hang_up(place, other);
+                self.hang_up(other, place);
             }
         }
     }
@@ -204,10 +278,9 @@ impl<S: Scenario> World<S> {
     }
 
     pub(crate) fn check_store(&self, place: Place) {
-        let (machine, cluster) = (&self.machines[place], self.machines[place].cluster);
-        let node = &machine.life.as_ref().expect("it runs").process.node;
-        if let Some(replica) = node.replica() {
-            self.scenario.check_store(cluster, replica.applied(), node.store());
+        let machine = &self.machines[place];
+        if let Some((applied, store)) = machine.applied().zip(machine.store()) {
+            self.scenario.check_store(machine.cluster, applied, store);
         }
     }
 
@@ -228,12 +301,17 @@ impl<S: Scenario> World<S> {
     fn tick(&mut self, place: Place) {
         self.later(place, TICK - below(MILLISECOND), Self::tick);
         if self.machines[place].paused_until <= now() {
+            self.connect(place);
+            if self.life(place).process.log.is_blocked() {
+                self.work_log(place);
+            }
             self.tell(place, Event::Tick);
         }
     }
 
     fn turn(&mut self, place: Place) {
         let machine = &mut self.machines[place];
+        machine.find_room();
         let Some(life) = machine.life.as_mut().filter(|_| machine.paused_until <= now()) else { return };
         let (process, time) = (&mut life.process, Duration::from_micros(now() - life.began));
         process.effects.wall_clock = wall_clock(machine.skew_ms);
@@ -288,7 +366,8 @@ impl<S: Scenario> World<S> {
                 return S::applied(self, cluster, &Entry::parse(&bytes).unwrap());
             }
             Effect::Discard { .. } => return true,
-            Effect::Store { .. } | Effect::Checksums(_) | Effect::ConnectTo(_) => {}
+            Effect::ConnectTo(members) => self.set_peers(place, members),
+            Effect::Store { .. } | Effect::Checksums(_) => {}
         }
         false
     }
@@ -312,11 +391,25 @@ impl<S: Scenario> World<S> {
     }
 
     fn work_log(&mut self, place: Place) {
+        let Machine { ref disk, full_until, stalled_until, .. } = self.machines[place];
+        if stalled_until > now() {
+            S::notice(self, Notice::Troubled(place, Trouble::StalledDisk));
+            return self.later(place, stalled_until - now(), Self::work_log);
+        }
+        // The log has its blocks in advance. But some file systems need new ones for each write.
+        let full = Fault { call: Call::Write, number: 1, failure: Failure::Full, for_ever: true };
+        disk.fill(Room::Any);
+        disk.fail((full_until > now()).then_some(full));
         let Life { process, asked, inbox, .. } = self.life(place);
         asked.drain(..).for_each(|command| process.log.push(instant(now()), command));
         while let Some(event) = process.log.step(|| instant(now())).unwrap() {
             inbox.push(Arrived::Event(Event::Log(event)));
         }
+        if process.log.is_blocked() {
+            S::notice(self, Notice::Troubled(place, Trouble::FullDisk));
+        }
+        self.machines[place].disk.fail(None);
+        self.machines[place].find_room();
         self.turn(place);
     }
 
