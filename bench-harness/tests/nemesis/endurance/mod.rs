@@ -14,6 +14,8 @@
 //!
 //! The seed determines the choices, but not the timing. If a run fails, the logs of its processes are kept.
 //!
+//! [`operator`] is a test of its own, about the mistakes of those who run shards.
+//!
 //! # Omissions
 //!
 //! Links and disks do not fail, and each key has one writer. The other tests of the nemesis cover that.
@@ -23,6 +25,7 @@ mod checks;
 mod deployment;
 mod events;
 mod journal;
+mod operator;
 mod plan;
 mod programs;
 

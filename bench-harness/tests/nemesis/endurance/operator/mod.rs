@@ -1,0 +1,98 @@
+//! A careless operator runs the real commands on real shards.
+//!
+//! The operator's [`acts`] use stale, partial and shuffled addresses, while old shards and restored copies run on
+//! the same [`site`]. The [`shell`] runs some commands twice at once, and kills others. After each one it takes a
+//! [`view`] of every cluster, and checks the [`rules`]. A round has at least one mishap. At its end, the [`advice`]
+//! of the messages has to lead back to `well`.
+//!
+//! ```sh
+//! QUORATE_OPERATOR_SEEDS=20 cargo test --workspace --test nemesis careless -- --nocapture
+//! ```
+//!
+//! The seed determines the choices, but not how far a killed command gets, or which of two is first. So a run that
+//! fails prints its schedule, and keeps its data and logs.
+//!
+//! # Omissions
+//!
+//! Nodes stop only between commands, and a shard has one node unless it is changing its members. `shards/` of the
+//! nemesis has failovers and load during moves.
+
+mod acts;
+mod advice;
+mod rules;
+mod shell;
+mod site;
+mod view;
+
+use std::sync::Mutex;
+
+use anyhow::Result;
+use fastrand::Rng;
+
+use super::journal::Journal;
+use super::programs::Programs;
+use crate::support::{sample_or_all, setting, side_by_side};
+use acts::Operator;
+use shell::Shell;
+use site::Site;
+
+/// A run often waits. But idle nodes take processor time, too, so many runs at once are slower than a few.
+const RUNS_AT_ONCE: u64 = 4;
+
+#[test]
+fn shards_survive_a_careless_operator() {
+    let Some(programs) = Programs::find() else {
+        return eprintln!("skipped: the programs are not built, so run `cargo test --workspace`");
+    };
+    let [seed, seeds, commands, at_once] =
+        ["SEED", "SEEDS", "COMMANDS", "AT_ONCE"].map(|name| setting(&format!("QUORATE_OPERATOR_{name}")));
+    let (seeds, usual) = match (seed, seeds) {
+        (None, None) => sample_or_all((2, 15), (20, 100)),
+        _ => (seeds.unwrap_or(1), 100),
+    };
+    let (first, commands) = (seed.unwrap_or(1), commands.unwrap_or(usual));
+    let (seeds, failed, journal) = (Mutex::new(first..first + seeds), Mutex::new(Vec::new()), Journal::new());
+    let next = || seeds.lock().unwrap().next();
+    side_by_side(0..at_once.unwrap_or(RUNS_AT_ONCE), |_| {
+        while let Some(seed) = next() {
+            if !passes(seed, commands, &programs, &journal) {
+                failed.lock().unwrap().push(seed);
+            }
+        }
+    });
+    println!("all seeds: {journal}");
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "repeat the runs that have failed with QUORATE_OPERATOR_SEED: {failed:?}");
+}
+
+/// Makes one run of at least this many commands, and prints its summary.
+fn passes(seed: u64, commands: u64, programs: &Programs, journal: &Journal) -> bool {
+    let directory = tempfile::tempdir().unwrap();
+    let shell = Shell::new(Site::new(programs, directory.path().to_owned()).unwrap(), journal);
+    let mut operator = Operator::new(shell, Rng::with_seed(seed));
+    if let Err(error) = work(&mut operator, commands) {
+        operator.shell.violation(format!("progress: {error:#}"));
+    }
+    let Shell { site, commands, violations, .. } = operator.shell;
+    let summary = format!("seed {seed}: {commands} commands, {violations} violations");
+    if violations == 0 {
+        println!("{summary}");
+    } else {
+        let schedule = site.schedule.join("\n    ");
+        println!(
+            "{summary}\n    {schedule}\n    the data and the logs stay in {}",
+            directory.keep().display()
+        );
+    }
+    violations == 0
+}
+
+fn work(operator: &mut Operator<'_>, commands: u64) -> Result<()> {
+    operator.set_up()?;
+    while operator.shell.commands < commands && operator.shell.violations == 0 {
+        operator.make_mistakes()?;
+        advice::follow(&mut operator.shell)?;
+        operator.tidy_up()?;
+    }
+    Ok(())
+}
