@@ -21,7 +21,8 @@ use crate::model::reply::{Records, Reply};
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
-    Client, Condition, Conditional, Entry, Error, KeyRange, LockGuard, NodeStatus, Receipt, SessionToken, WriteCall,
+    Client, Condition, Conditional, Entry, Error, KeyRange, LockGuard, NodeStatus, Receipt, SessionToken,
+    WriteCall,
 };
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.

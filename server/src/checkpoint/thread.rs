@@ -53,7 +53,7 @@ pub enum CheckpointEvent {
     Written(CheckpointInfo),
     /// The checkpoint could not be written. This is the thread's last event.
     Failed(CheckpointError),
-    /// The checkpoint was [abandoned](CheckpointThread::abandon). This is the thread's last event.
+    /// The checkpoint was abandoned. This is the thread's last event.
     GivenUp,
 }
 
