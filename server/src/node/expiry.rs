@@ -22,6 +22,9 @@ const KEYS_MAX: usize = 1024;
 /// An entry ends with the key that brings its keys to this size in bytes.
 const ENTRY_BYTES: usize = 64 << 10;
 
+/// The same for their values. Freeing them takes time, and an entry is applied without a break.
+const FREED_BYTES: usize = 8 << 20;
+
 /// The most entries that one tick appends.
 const ENTRIES_MAX: usize = 16;
 
@@ -70,12 +73,14 @@ pub(super) fn remove<'a>(
     time: Timestamp,
     due: &mut impl Iterator<Item = &'a [u8]>,
 ) -> Result<Option<Index>, Refusal> {
-    let (mut keys, mut bytes) = (Vec::new(), 0);
+    let (mut keys, mut bytes, mut freed) = (Vec::new(), 0, 0);
     while keys.len() < KEYS_MAX
         && bytes < ENTRY_BYTES
+        && freed < FREED_BYTES
         && let Some(key) = due.next()
     {
         bytes += key.len();
+        freed += base.storage.store.get(key).map_or(0, |record| record.value.len());
         keys.push(key);
     }
     if keys.is_empty() {

@@ -1,8 +1,8 @@
 //! Tests of keys that expire: who removes them, and what reads see (R32).
 
-use quorate_protocol::extension::{Action, Expiry, Keys, Timestamp};
+use quorate_protocol::extension::{Action, Expiry, Keys, Timestamp, ValueKind};
 
-use super::steps::{put, steps};
+use super::steps::{put, step, steps};
 use super::transfers::catch_up;
 use super::*;
 use crate::mutant::{Mutant, finds};
@@ -149,6 +149,21 @@ fn a_scan_passes_more_due_keys_than_one_entry_removes_and_leaves_those_after_its
         matches!(answers[0].outcome(), Outcome::Page { items, .. } if items.len() == 1 && items[0].key == b"b")
     );
     assert_eq!(keys(&mut world), [2]);
+}
+
+#[test]
+fn one_entry_frees_only_a_few_large_values() {
+    let (mut world, value) = (World::formed(1, 1), vec![0; 1 << 20]);
+    for key in 0..10 {
+        let action = Action::Put { value: &value, kind: ValueKind::STRING, expiry: Expiry::After(500) };
+        world.ask_extension(1, 1, steps([step(&[b'k', key], action)])).result();
+    }
+    jump(&mut world, 1, 501);
+    for left in [2, 0] {
+        world.advance(HEARTBEAT);
+        world.settle();
+        assert_eq!(keys(&mut world), [left]);
+    }
 }
 
 #[test]
