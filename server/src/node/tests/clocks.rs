@@ -284,3 +284,32 @@ fn a_pause_between_the_readings_of_the_two_clocks_raises_no_alarm() {
         world.settle();
     }
 }
+
+#[test]
+fn a_leader_that_starts_with_a_wrong_clock_waits_for_the_time_of_a_member_that_connects_back_late() {
+    let tick = Duration::from_millis(10);
+    for late_ticks in 300..305 {
+        let mut world = World::with(3, 2, |settings| settings.heartbeat = 2 * tick).form();
+        assert!(takes(&mut world, 1, "lock"));
+        step_clock(&mut world, 1, 2);
+        world.restart(1);
+        for (from, to) in [(1, 2), (2, 1)] {
+            world.meet(from, to).unwrap();
+            for _ in 0..late_ticks {
+                world.advance(tick);
+                world.settle();
+            }
+        }
+        assert!(!takes(&mut world, 1, "lock"));
+        assert_leads_and_expires(&mut world);
+    }
+}
+
+#[test]
+fn a_leader_with_a_quorum_does_not_wait_for_ever_for_a_member_that_never_answers() {
+    let mut world = World::formed(3, 1);
+    world.restart(1);
+    world.meet(1, 2).unwrap();
+    wait(&mut world, 3);
+    assert_leads_and_expires(&mut world);
+}

@@ -155,6 +155,10 @@ impl Members {
     pub(crate) fn compare_clocks(&mut self, now: Time, replica: &mut Replica, effects: &mut impl Effects) {
         let (question, due) = self.clocks.readings.ask(now, &self.links);
         due.iter().for_each(|to| self.tell(to, &Postscript::ClockQuestion(question), effects));
+        if !replica.leads_quorum(now) {
+            // The wait holds up no write yet. If it ran out, a late member could complete the quorum before it answers.
+            self.clocks.readings.wait_anew(now);
+        }
         let expects_answers = self.clocks.readings.expects(now, self.others(voters(replica)), &self.links);
         let node = self.identity().node;
         self.clocks.judge(now, node, offset(now, effects.wall_clock()), expects_answers, replica);

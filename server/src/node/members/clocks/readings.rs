@@ -115,7 +115,7 @@ pub(super) struct Readings {
 
 #[derive(Debug)]
 struct Peer {
-    first_asked: Time,
+    awaited_since: Time,
     next_question: Time,
     reading: Option<Reading>,
 }
@@ -131,7 +131,7 @@ impl Readings {
         let mut due = NodeSet::default();
         for &node in links.connected.keys().filter(|node| !links.versions.is_older(**node, CLOCKS_VERSION)) {
             let peer = self.peers.entry(node).or_insert(Peer {
-                first_asked: now,
+                awaited_since: now,
                 next_question: now,
                 reading: None,
             });
@@ -154,11 +154,16 @@ impl Readings {
         }
     }
 
+    /// Begins the wait for the first answers again.
+    pub(super) fn wait_anew(&mut self, now: Time) {
+        self.peers.values_mut().for_each(|peer| peer.awaited_since = now);
+    }
+
     /// Whether one of these nodes is about to give its first answer.
     pub(super) fn expects(&self, now: Time, nodes: NodeSet, links: &Links) -> bool {
         nodes.iter().any(|node| match (self.peers.get(&node), links.attempts.get(&node)) {
             (_, Some(LinkState::Down { .. })) => false,
-            (Some(peer), _) => peer.reading.is_none() && now < peer.first_asked + SILENT_AFTER,
+            (Some(peer), _) => peer.reading.is_none() && now < peer.awaited_since + SILENT_AFTER,
             // A replica that is connected, but was not asked, runs an older release.
             (None, _) => {
                 !links.connected.contains_key(&node) && now < self.started.unwrap_or(now) + SILENT_AFTER
