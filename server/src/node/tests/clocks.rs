@@ -313,3 +313,20 @@ fn a_leader_with_a_quorum_does_not_wait_for_ever_for_a_member_that_never_answers
     wait(&mut world, 3);
     assert_leads_and_expires(&mut world);
 }
+
+#[test]
+fn a_leader_with_a_wrong_clock_gives_way_ever_more_seldom_to_a_node_that_hands_back() {
+    let (mut world, leader) = World::elected(4, 3);
+    let others: Vec<_> = world.ids().filter(|id| *id != leader).collect();
+    let (remote, full) = (others[0], others[1]);
+    world.links.retain(|&(from, to)| from == leader || to == leader || from != remote && to != remote);
+    let source = std::io::ErrorKind::StorageFull.into();
+    let no_room = LogError::NoRoom { operation: "write", file: "log".into(), source };
+    world.event(full, Event::Log(LogEvent::Blocked(no_room)));
+    wait(&mut world, 3);
+    step_clock(&mut world, leader, 2);
+    wait(&mut world, 60);
+    let won = world.machine(leader).node.replica().unwrap().elections().won;
+    assert!((2..=6).contains(&won), "{won}");
+    assert!(takes(&mut world, leader, "lock"));
+}

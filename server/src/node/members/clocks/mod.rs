@@ -141,11 +141,11 @@ impl Clocks {
         replica.set_last_resorts(
             wrong.chain((self.is_waiting || self.keeper.ignores_clock()).then_some(node)).collect(),
         );
-        if replica.is_leader() && self.keeper.ignores_clock() && self.reported.is_some() {
+        if !self.keeper.ignores_clock() {
+            self.succession = Succession::default();
+        } else if replica.is_leader() && self.reported.is_some() {
             let able = self.readings.fresh(now, voters).filter(|(_, its)| its.answer.hears_enough);
             self.succession.give_way(now, able.map(|(node, _)| node), replica);
-        } else {
-            self.succession = Succession::default();
         }
     }
 }

@@ -8,7 +8,8 @@ use crate::replica::{Replica, Time};
 /// The leader looks for a successor at this interval.
 const LOOK_EVERY: Time = Time::from_millis(250);
 
-/// The pause after a transfer has begun. It doubles with each one that fails, at most this many times.
+/// The pause after a transfer has begun. It doubles with each one, at most this many times. That includes those
+/// that succeed, as a successor that cannot write gives the leadership back.
 const PAUSE: Time = Time::from_secs(2);
 const DOUBLINGS_MAX: usize = 5;
 
