@@ -189,9 +189,12 @@ impl Replica {
         if asked.is_some_and(|asked| now.saturating_sub(asked) < self.settings.election_timeout) {
             return;
         }
-        let Some(to) = self.successor(now, to) else { return };
-        let holds_all = self.follower(to).is_some_and(|progress| progress.durable == self.last);
-        if holds_all && (has_offered || self.can_elect_another(now).is_ok()) {
+        // If the best successor has not caught up within an election timeout, a last resort will do.
+        let takes_any = to.is_none() && deadline - now <= (TIMEOUTS - 1) * self.settings.election_timeout;
+        let others = self.successors(now).map(|(node, _)| node).filter(|_| takes_any);
+        let holds_all = |node: &NodeId| self.follower(*node).is_some_and(|its| its.durable == self.last);
+        let Some(to) = self.successor(now, to).into_iter().chain(others).find(holds_all) else { return };
+        if has_offered || self.can_elect_another(now).is_ok() {
             self.ask_to_campaign(now, to, 0);
         }
     }

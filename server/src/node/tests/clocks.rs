@@ -330,3 +330,23 @@ fn a_leader_with_a_wrong_clock_gives_way_ever_more_seldom_to_a_node_that_hands_b
     assert!((2..=6).contains(&won), "{won}");
     assert!(takes(&mut world, leader, "lock"));
 }
+
+#[test]
+fn a_leader_that_stops_hands_over_to_a_wrong_clock_if_the_other_follower_does_not_catch_up() {
+    let (mut world, leader) = World::elected(3, 1);
+    let others: Vec<_> = world.ids().filter(|id| *id != leader).collect();
+    let wrong = others[0];
+    step_clock(&mut world, wrong, 2);
+    wait(&mut world, 1);
+    world.request(leader, 1, 1, set("key", "value"));
+    let now = world.now;
+    world.machine(leader).node.stop(now);
+    for _ in 0..18 {
+        world.advance(HEARTBEAT);
+        for id in [leader, wrong] {
+            world.ids().for_each(|id| world.deliver(id));
+            world.work_log(id);
+        }
+    }
+    assert_eq!(leader_of(&mut world, wrong), Some(wrong));
+}
