@@ -54,6 +54,8 @@ pub enum ProblemKind {
     ShardWaits = 8,
     /// The node's wall clock differs from the time of the other members.
     ClockDiffers = 9,
+    /// The node has freed its keys to load a checkpoint, and serves none until that is done.
+    Loading = 10,
     /// A kind of a later release.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]

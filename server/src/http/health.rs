@@ -76,7 +76,7 @@ pub(super) fn follows(figures: &Figures) -> Vec<String> {
 
 /// Why this node serves no clients at all; `None` if it does. Other reasons would only hide this one.
 fn out_of_service(figures: &Figures) -> Option<Vec<String>> {
-    let mut kinds = [ProblemKind::Outvoted, ProblemKind::NotMember].into_iter();
+    let mut kinds = [ProblemKind::Outvoted, ProblemKind::NotMember, ProblemKind::Loading].into_iter();
     let problem = kinds.find_map(|kind| figures.health.problem(kind)).map(|problem| problem.text.as_str());
     figures.is_stopping.then_some("this node is stopping").or(problem).map(|reason| vec![reason.into()])
 }

@@ -66,6 +66,10 @@ pub(super) fn of_running(base: &Base, replica: &Replica) -> Health {
         let text = format!("this node serves no key, as {}", wait.why());
         problems.push(Problem::new(ProblemKind::ShardWaits, None, text));
     }
+    if !base.storage.has_keys() {
+        let text = "this node serves no key until it has loaded a checkpoint";
+        problems.push(Problem::new(ProblemKind::Loading, None, text));
+    }
     problems.extend(members.clocks.problem());
     judge(base, replica.nodes(), replica.is_leader(), problems)
 }

@@ -16,6 +16,11 @@ impl Replica {
         self.last_resorts = nodes;
     }
 
+    /// Adds this node, until the last resorts are set again.
+    pub(crate) fn join_last_resorts(&mut self) {
+        self.last_resorts.insert(self.settings.node);
+    }
+
     pub(crate) fn is_last_resort(&self, node: NodeId) -> bool {
         self.last_resorts.contains(node)
     }

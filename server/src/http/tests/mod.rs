@@ -219,8 +219,8 @@ fn a_missing_link_is_a_reason_only_if_the_node_needs_it_or_gets_no_entries() {
 }
 
 #[test]
-fn a_node_that_is_outvoted_or_no_member_fails_all_checks_for_that_reason_alone() {
-    for kind in [ProblemKind::Outvoted, ProblemKind::NotMember] {
+fn a_node_that_is_outvoted_no_member_or_loading_fails_all_checks_for_that_reason_alone() {
+    for kind in [ProblemKind::Outvoted, ProblemKind::NotMember, ProblemKind::Loading] {
         for role in [Role::Leader, Role::Follower] {
             let mut figures = Figures::of(&Status { role, ..follower() }, Some(Duration::ZERO));
             figures.health.problems = vec![problem(kind, 1), problem(ProblemKind::Refused, 1)];

@@ -301,9 +301,13 @@ impl Running {
         base.members.compare(from, samples, differs_from, &base.storage.checksum, &mut self.replica, effects);
     }
 
+    /// Also names the last resorts anew. A node without its keys is one, as it would refuse all writes.
     fn compare_clocks(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         if !base.is_failing() {
             base.members.compare_clocks(now, &mut self.replica, effects);
+        }
+        if !base.storage.has_keys() {
+            self.replica.join_last_resorts();
         }
     }
 

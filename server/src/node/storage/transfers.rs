@@ -9,7 +9,7 @@
 //!
 //! A follower with a small store serves it while it loads. Two large stores would not fit into the memory limit. So it
 //! frees its keys as soon as the checkpoint is installed, and until that is loaded it neither reads nor applies. It
-//! still votes and takes entries, as these need only its log.
+//! still votes and takes entries, as these need only its log, but it lets others campaign first.
 
 use quorate_protocol::peer::{CheckpointAck, CheckpointState};
 use quorate_protocol::response::{Obstacle, Refusal};

@@ -3,9 +3,11 @@
 
 use std::io;
 
+use quorate_protocol::health::ProblemKind;
 use quorate_protocol::peer::Append;
 
 use super::super::disks::take_checkpoint;
+use super::super::failover::{leader_of, lose, run_briefly};
 use super::*;
 use crate::mutant::{Mutant, shows};
 
@@ -16,26 +18,34 @@ fn with_a_long_log_missing() -> World {
 }
 
 fn with_a_long_log_missing_and_memory(bytes: u64) -> World {
-    let mut world = World::with(3, 2, |settings| {
+    let mut world = with_memory(Leadership::Configured(node_id(1)), bytes);
+    leave_behind(&mut world, 1, 3);
+    assert!(log_first(&mut world) > last(&mut world, 3) + 1, "it cannot be fed from the log");
+    world
+}
+
+fn with_memory(leadership: Leadership, bytes: u64) -> World {
+    World::led(3, 2, leadership, |settings| {
         settings.memory_bytes_max = bytes;
         settings.checkpoint_interval_bytes = 200_000;
         settings.tail_bytes_max = 0;
         settings.log_retention_bytes = 0;
     })
-    .form();
-    world.ask(1, set("old", &"v".repeat(10_000))).receipt();
-    catch_up(&mut world);
-    world.isolate(3);
+    .form()
+}
+
+fn leave_behind(world: &mut World, leader: u8, follower: u8) {
+    world.ask(leader, set("old", &"v".repeat(10_000))).receipt();
+    catch_up(world);
+    world.isolate(follower);
     for _ in 0..3 {
-        while world.machine(1).checkpoints.is_empty() {
-            world.ask(1, set("key", &"v".repeat(10_000))).receipt();
+        while world.machine(leader).checkpoints.is_empty() {
+            world.ask(leader, set("key", &"v".repeat(10_000))).receipt();
         }
-        let header = world.machine(1).checkpoints.remove(0);
-        take_checkpoint(&mut world, 1, &header);
+        let header = world.machine(leader).checkpoints.remove(0);
+        take_checkpoint(world, leader, &header);
         world.settle();
     }
-    assert!(log_first(&mut world) > last(&mut world, 3) + 1, "it cannot be fed from the log");
-    world
 }
 
 /// Runs until node 3 has received a whole checkpoint. Returns its next command to the disk, and the
@@ -103,6 +113,42 @@ fn a_follower_without_room_for_two_stores_frees_its_keys_first_and_answers_no_re
         catch_up(&mut world);
         assert_whole(&mut world);
         assert!(value(&read(&mut world)).1.is_some());
+    }
+}
+
+#[test]
+fn a_follower_without_its_keys_says_so_and_leads_only_if_no_other_can() {
+    for next in [2, 1] {
+        let mut world = with_memory(Leadership::Elected, 100_000);
+        let first = world.wait_for_leader();
+        world.ask(first, Operation::HandOver { to: Some(node_id(2)) });
+        leave_behind(&mut world, 2, 1);
+        let (install, _) = receive_all(&mut world);
+        world.transfer(1, install);
+        let load = world.machine(1).effects.transfers.pop_back().unwrap();
+        // Node 3 still has the whole log, so node 1 gets all entries while it loads.
+        world.ask(2, Operation::HandOver { to: Some(node_id(3)) });
+        catch_up(&mut world);
+        if next == 1 {
+            world.isolate(2);
+        }
+        world.ask(3, set("key", "last")).receipt();
+        assert_eq!(last(&mut world, 1), last(&mut world, 3));
+        lose(&mut world, 3, LinkFault::NotListening);
+        world.meet(1, 2).and(world.meet(2, 1)).unwrap();
+        (0..25).for_each(|_| run_briefly(&mut world));
+        assert_eq!(leader_of(&mut world, 1), Some(next));
+
+        let is_loading =
+            |world: &mut World| world.machine(1).node.health().problem(ProblemKind::Loading).is_some();
+        assert!(is_loading(&mut world));
+        world.transfer(1, load);
+        catch_up(&mut world);
+        assert!(!is_loading(&mut world));
+        world.ask(next, set("key", "new")).receipt();
+        catch_up(&mut world);
+        assert_eq!(state(&mut world, 1), state(&mut world, 2));
+        assert!(world.machines.iter().all(|its| its.error.is_none() && its.node.divergence().is_none()));
     }
 }
 

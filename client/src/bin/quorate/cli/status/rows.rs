@@ -170,7 +170,7 @@ impl Row<'_> {
             (None, ..) => UP_UNSEEN,
             // A follower takes entries beyond its limit, but would refuse writes as the leader.
             _ if has(ProblemKind::Obstacle) => obstacle(Obstacle::MemoryFull),
-            _ if has(ProblemKind::ShardWaits) => "serves no key",
+            _ if has(ProblemKind::ShardWaits) || has(ProblemKind::Loading) => "serves no key",
             _ if has(ProblemKind::ClockDiffers) => "clock differs",
             _ if has(ProblemKind::Other) => "see below",
             _ => UP,
