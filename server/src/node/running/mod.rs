@@ -290,7 +290,8 @@ impl Running {
                 (Samples::wide(samples), differs_from)
             }
             Some(Postscript::ClockQuestion(question)) if !base.is_failing() => {
-                return base.members.answer_clock(now, from.node, question, &self.replica, effects);
+                let Base { members, is_stopping, .. } = base;
+                return members.answer_clock(now, from.node, question, *is_stopping, &self.replica, effects);
             }
             Some(Postscript::ClockAnswer(question, answer)) => {
                 base.members.read_clock(now, from.node, question, answer);

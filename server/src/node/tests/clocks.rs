@@ -341,7 +341,7 @@ fn a_leader_that_stops_hands_over_to_a_wrong_clock_if_the_other_follower_does_no
     world.request(leader, 1, 1, set("key", "value"));
     let now = world.now;
     world.machine(leader).node.stop(now);
-    for _ in 0..18 {
+    for _ in 0..30 {
         world.advance(HEARTBEAT);
         for id in [leader, wrong] {
             world.ids().for_each(|id| world.deliver(id));

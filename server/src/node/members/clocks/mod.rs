@@ -164,12 +164,13 @@ impl Members {
         self.clocks.judge(now, node, offset(now, effects.wall_clock()), expects_answers, replica);
     }
 
-    /// Tells a replica what this node's clock shows.
+    /// Tells a replica what this node's clock shows. A node that stops does not offer itself as a successor.
     pub(crate) fn answer_clock(
         &self,
         now: Time,
         to: NodeId,
         question: ClockQuestion,
+        is_stopping: bool,
         replica: &Replica,
         effects: &mut impl Effects,
     ) {
@@ -179,7 +180,7 @@ impl Members {
             wall_clock,
             time: keeper.time(now, wall_clock),
             is_established: keeper.is_established(),
-            hears_enough: heard >= quorums.quorum().max(quorums.election_quorum()).into(),
+            hears_enough: !is_stopping && heard >= quorums.quorum().max(quorums.election_quorum()).into(),
         };
         self.tell(to, &Postscript::ClockAnswer(question, answer), effects);
     }

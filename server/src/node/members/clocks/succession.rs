@@ -28,7 +28,8 @@ impl Succession {
             return;
         }
         self.due = now + LOOK_EVERY;
-        let commit = self.commit.replace(replica.commit()).unwrap_or(replica.commit());
+        // The first look begins nothing. A former leader that is about to stop says so before the second.
+        let Some(commit) = self.commit.replace(replica.commit()) else { return };
         let keeps_up = |node| replica.follower(node).is_some_and(|its| its.durable >= commit);
         let mut fit: Vec<_> = able.filter(|node| !replica.is_last_resort(*node) && keeps_up(*node)).collect();
         let first = self.transfers % fit.len().max(1);
