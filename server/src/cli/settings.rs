@@ -179,8 +179,8 @@ struct DiskSettings {
     /// the smaller of these sizes counts instead
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB", default_value_t = Number::mib(DEFAULTS.node.checkpoint_interval_bytes))]
     checkpoint_mib: Number,
-    /// MiB a second at which a checkpoint is written; 0: no limit [default: 16, or up to twice as fast as
-    /// the log grows]
+    /// MiB a second at which a checkpoint is written, unless memory runs short; 0: no limit [default: 16, or
+    /// up to twice as fast as the log grows]
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB_PER_SECOND")]
     checkpoint_mib_per_second: Option<Number>,
     /// MiB a second at which a checkpoint is sent to a replica that needs older entries than the log has; 0:
@@ -194,8 +194,8 @@ struct DiskSettings {
 
 #[derive(Args, Clone, Debug)]
 struct MachineSettings {
-    /// MiB of memory for the store. When it is full, writes that may add to it are refused [default: three
-    /// quarters of what the machine or its control group has]
+    /// MiB of memory for the store. When it is full, writes that add data are refused. The process takes up to
+    /// 1.15 times as much, plus its buffers [default: three quarters of what the machine or its cgroup has]
     #[arg(long, value_name = "MIB", env = "QUORATE_MEMORY_MIB")]
     memory_mib: Option<Number>,
     /// MiB of memory, beside the store, for the latest changes, from which watches are served; 0: no watches
