@@ -85,4 +85,4 @@ jobs:
           sha256sum -- * >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag \
               --title "Quorate ${GITHUB_REF_NAME#v}" \
-              --notes "[Changes]($PAGES/CHANGELOG.md). [How to install]($PAGES/docs/operating/installing.md)." -- *
+              --notes "[Changes]($PAGES/CHANGELOG.md). [How to install]($PAGES/docs/deploying.md)." -- *

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
     use crate::Identity;
 
-    /// Returns the certificates of node 1, made as docs/operating/tls.md describes it for an authority of your own.
+    /// Returns the certificates of node 1, made as docs/security.md describes it for an authority of your own.
     fn node_with_keys(kind: &'static SignatureAlgorithm) -> Tls {
         let [authority_key, key] = [(); 2].map(|()| KeyPair::generate_for(kind).unwrap());
         let mut authority = CertificateParams::new(["orders".into()]).unwrap();

@@ -1,5 +1,5 @@
 # Three nodes of Quorate, two of which must have stored a write before it is acknowledged. No image is published:
-# build one as docs/operating/installing.md says, and name it under `image` below. Then:
+# build one as docs/deploying.md says, and name it under `image` below. Then:
 #
 #   kubectl apply -f quorate.yaml
 #   kubectl wait statefulset quorate --for=jsonpath='{.status.availableReplicas}'=3 --timeout=10m
@@ -81,7 +81,7 @@ spec:
   # The nodes wait for each other when the cluster forms, so they start together.
   podManagementPolicy: Parallel
   # A rolling update would stop a second node while one is down: it ignores the disruption budget, and with `Parallel`
-  # also the pods of lower numbers. So you delete each pod yourself, as docs/operating/installing.md shows.
+  # also the pods of lower numbers. So you delete each pod yourself, as docs/deploying.md shows.
   updateStrategy:
     type: OnDelete
   # A new pod has a new address, and the cluster's DNS may give the other nodes the old one for 30 s. The pod counts as
@@ -156,9 +156,8 @@ spec:
               port: http
             periodSeconds: 2
             timeoutSeconds: 2
-          # All keys and values are in memory. Keep --memory-mib below half of the limit: a node that catches up loads
-          # a checkpoint beside its old data. Where a limit allows less than two processors, a node does not poll for
-          # traffic: it is slower then.
+          # All keys and values are in memory. The limit must leave room above --memory-mib: docs/limits.md#memory.
+          # Where a limit allows less than two processors, a node does not poll for traffic: it is slower then.
           resources:
             requests:
               cpu: 500m

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/operating/monitoring.md says how to scrape the nodes, and what to do for each alert.
+# Alerts for Prometheus. docs/monitoring.md says how to scrape the nodes, and what to do for each alert.
 # Each cluster, and each shard of a cluster, needs a job of its own, whose name begins with "quorate".
 groups:
   - name: quorate
@@ -10,14 +10,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No node of {{ $labels.job }} leads, so there are no writes"
-          action: "Start the nodes that are down: docs/operating/monitoring.md#alerts"
+          action: "Start the nodes that are down: docs/monitoring.md#alerts"
 
       - alert: QuorateDataDiffers
         expr: quorate_diverged == 1
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has applied other entries than another node"
-          action: "'quorate status' says which node to repair, and how: docs/operating/monitoring.md#alerts"
+          action: "'quorate status' says which node to repair, and how: docs/monitoring.md#alerts"
 
       - alert: QuorateClockDiffers
         expr: quorate_clock_differs == 1
@@ -25,7 +25,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from those of other nodes"
-          action: "'quorate status' says by how much. Synchronise the clocks: docs/operating/monitoring.md#alerts"
+          action: "'quorate status' says by how much. Synchronise the clocks: docs/monitoring.md#alerts"
 
       - alert: QuorateNodeDown
         expr: up{job=~"quorate.*"} == 0
@@ -33,7 +33,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          action: "Read the end of the node's log, and start it again: docs/operating/monitoring.md#alerts"
+          action: "Read the end of the node's log, and start it again: docs/monitoring.md#alerts"
 
       - alert: QuorateNoSpareNode
         expr: |
@@ -43,7 +43,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has only {{ $value }} healthy nodes: writes stop if one more fails"
-          action: "Bring back a node that is down or behind: docs/operating/monitoring.md#alerts"
+          action: "Bring back a node that is down or behind: docs/monitoring.md#alerts"
 
       - alert: QuorateLinkMissing
         # A node that is down has an alert of its own.
@@ -52,7 +52,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} and node {{ $labels.node }} run, but are not connected both ways"
-          action: "'quorate status' says why: docs/operating/monitoring.md#alerts"
+          action: "'quorate status' says why: docs/monitoring.md#alerts"
 
       - alert: QuorateFollowerBehind
         expr: quorate_follower_behind_seconds > 10
@@ -60,7 +60,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value | humanizeDuration }} behind the leader"
-          action: "Look whether its disk, the network or its processor is slow: docs/operating/monitoring.md#alerts"
+          action: "Look whether its disk, the network or its processor is slow: docs/monitoring.md#alerts"
 
       - alert: QuorateDiskFull
         expr: quorate_obstacle{kind="disk-full"} == 1
@@ -68,7 +68,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, so it takes no writes"
-          action: "Free space on the disk. The node goes on by itself: docs/operating/monitoring.md#alerts"
+          action: "Free space on the disk. The node goes on by itself: docs/monitoring.md#alerts"
 
       - alert: QuorateDiskStalled
         expr: quorate_obstacle{kind="disk-stalled"} == 1
@@ -76,7 +76,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} does not answer"
-          action: "Check the disk, or stop the node: docs/operating/monitoring.md#alerts"
+          action: "Check the disk, or stop the node: docs/monitoring.md#alerts"
 
       - alert: QuorateMemoryFull
         expr: quorate_obstacle{kind="memory-full"} == 1
@@ -84,7 +84,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The memory of {{ $labels.instance }} is at its limit, so it takes only deletes"
-          action: "Delete keys, or restart all nodes with more memory: docs/operating/monitoring.md#alerts"
+          action: "Delete keys, or restart all nodes with more memory: docs/monitoring.md#alerts"
 
       - alert: QuorateMemoryNearlyFull
         expr: quorate_memory_bytes / quorate_memory_limit_bytes > 0.85
@@ -92,7 +92,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
-          action: "Delete keys, or plan for more memory: docs/operating/monitoring.md#alerts"
+          action: "Delete keys, or plan for more memory: docs/monitoring.md#alerts"
 
       - alert: QuorateResidentMemoryHigh
         expr: process_resident_memory_bytes > 1.15 * quorate_memory_limit_bytes + 256 * 1024 * 1024
@@ -100,7 +100,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanize1024 }}B, far more than its memory limit"
-          action: "Restart the node before its machine runs out of memory: docs/operating/monitoring.md#alerts"
+          action: "Restart the node before its machine runs out of memory: docs/monitoring.md#alerts"
 
       - alert: QuorateSlowLogSyncs
         expr: histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1
@@ -108,21 +108,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "One of 100 log syncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
-          action: "Find what else uses the disk, or move the data to a faster one: docs/operating/monitoring.md#alerts"
+          action: "Find what else uses the disk, or move the data to a faster one: docs/monitoring.md#alerts"
 
       - alert: QuorateFrequentElections
         expr: sum by (job) (increase(quorate_elections_total{step="won"}[30m])) > 3
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has changed its leader {{ $value | humanize }} times in half an hour"
-          action: "Read in the logs why leaders were lost: docs/operating/monitoring.md#alerts"
+          action: "Read in the logs why leaders were lost: docs/monitoring.md#alerts"
 
       - alert: QuorateCertificateExpires
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          action: "Give the node a new certificate. It needs no restart: docs/operating/monitoring.md#alerts"
+          action: "Give the node a new certificate. It needs no restart: docs/monitoring.md#alerts"
 
       - alert: QuorateCertificateUnusable
         expr: quorate_certificate_files_wrong == 1
@@ -130,7 +130,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The certificate files of {{ $labels.instance }} are wrong or have expired"
-          action: "The node's log names the file. Copy the right one before any restart: docs/operating/monitoring.md#alerts"
+          action: "The node's log names the file. Copy the right one before any restart: docs/monitoring.md#alerts"
 
       - alert: QuorateClientCertificateExpires
         expr: quorate_client_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
@@ -138,7 +138,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate of a client of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          action: "The node's log names the client. Give it a new certificate: docs/operating/monitoring.md#alerts"
+          action: "The node's log names the client. Give it a new certificate: docs/monitoring.md#alerts"
 
       - alert: QuorateConnectionsNearlyFull
         expr: quorate_client_connections / quorate_client_connections_limit > 0.85
@@ -146,7 +146,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Clients use {{ $value | humanizePercentage }} of the connections that {{ $labels.instance }} allows"
-          action: "Find out which clients open them, or raise --connections: docs/operating/monitoring.md#alerts"
+          action: "Find out which clients open them, or raise --connections: docs/monitoring.md#alerts"
 
       - alert: QuorateWritesFail
         # Two windows are shorter than "for", so two failures raise no alarm. One holds two scrapes a minute apart.
@@ -155,7 +155,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} fails {{ $value | humanize }} writes a second"
-          action: "Look at the outcomes and at the other alerts: docs/operating/monitoring.md#alerts"
+          action: "Look at the outcomes and at the other alerts: docs/monitoring.md#alerts"
 
       - alert: QuorateSlotsMissing
         # Only leaders count, as a follower may be behind. All shards of a cluster have the same origin.
@@ -164,7 +164,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The shards of the cluster {{ $labels.origin }} that have a leader own {{ $value }} slots, not 16384"
-          action: "'quorate shards' shows the shard or the move: docs/operating/monitoring.md#alerts"
+          action: "'quorate shards' shows the shard or the move: docs/monitoring.md#alerts"
 
       - alert: QuorateMoveStalled
         expr: |
@@ -175,7 +175,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A move of slots at {{ $labels.job }} is {{ $value | humanizeDuration }} old, and copies nothing"
-          action: "Run its command again, or 'quorate shards repair': docs/operating/monitoring.md#alerts"
+          action: "Run its command again, or 'quorate shards repair': docs/monitoring.md#alerts"
 
       - alert: QuorateShardWaitsForRepair
         expr: max by (job) (quorate_shard_waiting{command="repair"}) == 1
@@ -183,7 +183,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} was restored from a backup, and serves no key"
-          action: "Run 'quorate shards repair HOST:PORT': docs/operating/monitoring.md#alerts"
+          action: "Run 'quorate shards repair HOST:PORT': docs/monitoring.md#alerts"
 
       - alert: QuorateRegionLags
         # The node with the newest data counts, as a follower may be behind.
@@ -192,7 +192,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} does not get the changes of region {{ $labels.from }}"
-          action: "That region or its exchange is down or cut off: docs/operating/monitoring.md#alerts"
+          action: "That region or its exchange is down or cut off: docs/monitoring.md#alerts"
 
       - alert: QuorateTombstonesGrow
         # "resets" counts how often the number fell. By default it does within 20 minutes after a delete.
@@ -201,7 +201,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has got {{ $value | humanize }} tombstones in an hour, and has removed none"
-          action: "Bring back the region that is away, or remove it: docs/operating/monitoring.md#alerts"
+          action: "Bring back the region that is away, or remove it: docs/monitoring.md#alerts"
 
       - alert: QuorateRegionConflicts
         # All nodes have the same count, but one that starts again is behind for a moment. So this is no "increase".
@@ -211,4 +211,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has found {{ $value }} writes that lost a conflict in 15 minutes"
-          action: "'quorate regions conflicts' shows their values: docs/operating/monitoring.md#alerts"
+          action: "'quorate regions conflicts' shows their values: docs/monitoring.md#alerts"

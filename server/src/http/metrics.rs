@@ -1,6 +1,6 @@
 //! Turns a node's status and its counts of requests into metrics.
 //!
-//! `docs/operating/monitoring.md` explains each metric. No label contains a key or names a client, because each value
+//! The HELP line is the manual of each metric. No label contains a key or names a client, because each value
 //! of a label makes a new time series.
 
 use hdrhistogram::Histogram;

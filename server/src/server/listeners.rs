@@ -102,7 +102,7 @@ impl Listeners {
         })
     }
 
-    /// Also listens at `address`, a `HOST:PORT`, for HTTP requests: `docs/operating/monitoring.md` lists them.
+    /// Also listens at `address`, a `HOST:PORT`, for HTTP requests: `docs/monitoring.md` lists them.
     ///
     /// # Errors
     ///

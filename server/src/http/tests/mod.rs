@@ -275,16 +275,21 @@ fn alerts_and_dashboard_use_only_metrics_that_exist() {
 #[test]
 fn each_metric_and_each_alert_is_explained() {
     let metrics = metrics_of_leader();
-    let page = fs::read_to_string(repository().join("docs/operating/monitoring.md")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/monitoring.md")).unwrap();
     let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let exist: BTreeSet<_> = types.filter_map(|line| line.split(' ').next()).collect();
-    assert_eq!(names(&page), exist);
+    let helps = metrics.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' '));
+    let explained: BTreeSet<_> =
+        helps.filter(|(_, help)| help.ends_with('.')).map(|(name, _)| name).collect();
+    assert_eq!(explained, exist);
+    let unknown: Vec<_> = names(&page).difference(&exist).copied().collect();
+    assert!(names(&page).len() > 5 && unknown.is_empty(), "{unknown:?}");
     let rules = fs::read_to_string(repository().join("server/packaging/monitoring/alerts.yml")).unwrap();
     let alerts: Vec<_> = rules.split("- alert: ").skip(1).collect();
     for alert in &alerts {
         let name = alert.lines().next().unwrap();
-        assert!(page.contains(&format!("| `{name}` |")), "{name} is not in docs/operating/monitoring.md");
-        assert!(alert.contains("docs/operating/monitoring.md"), "{name} does not name its page");
+        assert!(page.contains(&format!("| `{name}` |")), "{name} is not in docs/monitoring.md");
+        assert!(alert.contains("docs/monitoring.md"), "{name} does not name its page");
     }
     assert!(alerts.len() > 5);
 }
