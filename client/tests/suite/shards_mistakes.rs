@@ -6,6 +6,7 @@ use quorate_client::{Incarnation, NodeId};
 use quorate_server::offline;
 use quorate_server::testing::TestCluster;
 use serde_json::Value as Json;
+use tempfile::TempDir;
 
 use crate::command_line_shards::waits;
 use crate::programs::users::{add, quorate_as, refused};
@@ -63,6 +64,15 @@ fn follow_advice(at: &[&TestCluster], kind: &str) -> String {
 fn relocated(shard: &mut TestCluster) -> TestCluster {
     shard.stop(node(1)).unwrap();
     builder(1).start_with(|its| its.data = shard.directory().join("node-1")).unwrap()
+}
+
+fn restore_without_users(saved: &TempDir) -> TestCluster {
+    let first = builder(1).start_with(|its| {
+        let (from, fresh) = (saved.path(), Incarnation(7));
+        offline::restore_without_users(&its.disk, from, &its.data, &its.identity, fresh, its.segment_bytes)
+            .unwrap();
+    });
+    first.unwrap()
 }
 
 /// Shards 1 and 2, restored from backups that do not know shard 3, which has run on.
@@ -141,7 +151,7 @@ fn a_restored_copy_never_leads_to_its_original_and_works_after_its_repair() {
     fill(&first, "new");
     let told = format!("{:?}", ask(&one, Request::Report));
     assert!(!told.contains(&servers(&first)) && !told.contains(&servers(&second)), "{told}");
-    waits("", &all(&[&one, &two]), "set a drill", 4, &[]);
+    waits("", &all(&[&one, &two]), "set a drill", 4, &["was restored from a backup"]);
     // The Redis proxy does this for CLUSTER SLOTS and FLUSHALL.
     let client = connect(&one);
     client.shards().map().wait().unwrap();
@@ -208,6 +218,32 @@ fn a_removed_shard_is_no_source_of_users() {
 }
 
 #[test]
+fn if_all_shards_are_lost_their_heirs_get_the_newer_users_of_a_removed_one() {
+    let [first, removed] = two_shards();
+    _ = ["users add root --admin", "users add eve"].map(|line| run(&[&first], line));
+    let saved = backup(&first);
+    _ = ["users remove eve", "shards remove 2"].map(|line| run(&[&first], line));
+    drop(first);
+    for heir in [builder(1).start().unwrap(), restore(&saved, 1), restore_without_users(&saved)] {
+        run(&[&removed, &heir], "shards repair --accept-empty");
+        let users = run(&[&heir], "users");
+        assert!(users.contains(" root ") && !users.contains(" eve "), "{users}");
+    }
+}
+
+#[test]
+fn a_cluster_that_has_lost_its_users_does_not_open_a_shard_by_adding_it() {
+    let [first, removed] = two_shards();
+    _ = ["users add root --admin", "shards remove 2"].map(|line| run(&[&first], line));
+    let open = restore_without_users(&backup(&first));
+    drop(first);
+    run(&[&open], "shards repair");
+    let add = format!("shards add {}", servers(&removed));
+    changes_nothing(&[&open, &removed], &[&open], &add, 1, "would be open to all");
+    _ = ["users add other --admin", &add].map(|line| run(&[&open], line));
+}
+
+#[test]
 fn a_removal_that_has_missed_a_shard_is_shown_and_wins_also_from_a_backup() {
     for is_restored in [false, true] {
         let [mut first, mut second] = two_shards();
@@ -242,12 +278,7 @@ fn a_backup_that_refuses_the_present_token_is_named_and_is_closed_after_a_restor
     let first = restore(&saved, 1);
     let said = refused(root, at, &["shards", "repair", &servers(&first)]);
     assert!(said.contains(&servers(&first)) && said.contains("--without-users"), "{said}");
-    let first = builder(1).start_with(|its| {
-        let (from, fresh) = (saved.path(), Incarnation(7));
-        offline::restore_without_users(&its.disk, from, &its.data, &its.identity, fresh, its.segment_bytes)
-            .unwrap();
-    });
-    let first = first.unwrap();
+    let first = restore_without_users(&saved);
     quorate_as(root, at, &["shards", "repair", &servers(&first)]).printed();
     _ = ["", old].map(|token| refused(token, &servers(&first), &["set", "b", "1"]));
     quorate_as(root, &servers(&first), &["set", "b", "1"]).printed();

@@ -34,7 +34,7 @@ impl<'a> Change<'a> {
 
     /// Fails unless the client administers each cluster of the plan.
     pub(super) fn check_rights(&self) -> Result<(), Error> {
-        let mut needed = self.clusters().filter(|_| self.plan.hindrance.is_none());
+        let mut needed = self.clusters().chain(self.users_source()).filter(|_| self.plan.hindrance.is_none());
         needed.try_for_each(|its| match its.users.clone() {
             Ok(_) => Ok(()),
             Err(error) if its.is_restored() => Err(refused_at(its.address(), error)),
@@ -45,7 +45,7 @@ impl<'a> Change<'a> {
     pub(super) async fn add(mut self) -> Result<ShardId, Error> {
         let shard = self.plan.added.ok_or(Error::BadAnswer)?;
         let (new, first) = (self.cluster(shard)?, self.cluster(self.survey.first().unwrap_or(1))?);
-        let newest = self.cluster(self.plan.users_from.unwrap_or(1))?;
+        let newest = self.users_source().unwrap_or(first);
         let (from, to, version) = (self.look.at(newest), self.look.at(new), new.users.clone()?.version);
         // A removed shard counts as soon as it is in the map again, so it must not have its old users by then.
         if new.state().is_some() {
@@ -177,6 +177,10 @@ impl<'a> Change<'a> {
 
     pub(super) fn cluster(&self, shard: ShardId) -> Result<&Seen, Error> {
         self.clusters().find(|its| its.shard() == shard).ok_or_else(|| unknown(shard))
+    }
+
+    pub(super) fn users_source(&self) -> Option<&Seen> {
+        self.survey.cluster(self.plan.users_from?)
     }
 
     pub(super) async fn step(&self, at: &Seen, step: Step) -> Result<Report, Error> {

@@ -51,7 +51,7 @@ impl Change<'_> {
         tell(&self.look, &self.survey).await?;
         self.plan.hindrance.as_ref().map_or(Ok(()), |error| Err(in_part(error)))?;
         // A restored shard may have users who have been removed since, so it gets the newest before it serves.
-        let newest = self.cluster(self.plan.users_from.ok_or(Error::BadAnswer)?)?;
+        let newest = self.users_source().ok_or(Error::BadAnswer)?;
         users::align(&self.look, newest, &Vec::from_iter(self.clusters())).await?;
         if repaired.resumed.is_empty() {
             self.settle().await?;

@@ -65,7 +65,11 @@ async fn spread(look: &Look, first: &Seen, all: &[&Seen]) -> Result<Vec<(ShardId
         for its in all {
             copies.push(async move {
                 its.users.as_ref().map_err(Error::clone)?;
-                if its.shard() == first.shard() { Ok(None) } else { copy(source, &look.at(its), next).await }
+                if its.report.cluster == first.report.cluster {
+                    Ok(None)
+                } else {
+                    copy(source, &look.at(its), next).await
+                }
             });
         }
         join_all(copies)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Location, Map, ShardId, Slots, Standing};
 
 use super::{FlawKind, Seen, Survey, repair};
@@ -38,8 +39,8 @@ pub struct Plan {
     pub moves: Vec<PlannedMove>,
     /// The restored shards that serve again.
     pub settlement: Settlement,
-    /// The shard with the newest users, if they are copied.
-    pub users_from: Option<ShardId>,
+    /// The cluster with the newest users, if they are copied.
+    pub users_from: Option<ClusterId>,
     /// The shards that lack them.
     pub users_to: Vec<ShardId>,
     /// Why a repair can only tell addresses.
@@ -192,8 +193,18 @@ fn add(survey: &Survey) -> Result<Plan, Error> {
     if !map.locate(shard, &Location { version, ..location(new) }) {
         return refuse("the map has no room for more addresses: remove a shard first".into());
     }
-    let users_from = Some(survey.newest_users().map_or(first, |(its, _)| its).shard());
-    Ok(Plan { added: Some(shard), users_from, ..Plan::new(map) })
+    let newest = survey.newest_users().map_or(first, |(its, _)| its);
+    if let (Ok(own), Ok(others)) = (&new.users, &newest.users)
+        && others.records.is_empty()
+        && !own.records.is_empty()
+        && own.version > others.version
+    {
+        return refuse(format!(
+            "shard {shard} has users, and would be open to all clients, as the cluster has lost its own: run 'quorate \
+             users add' first, or add an empty shard"
+        ));
+    }
+    Ok(Plan { added: Some(shard), users_from: Some(newest.report.cluster), ..Plan::new(map) })
 }
 
 pub(crate) fn taken(shard: ShardId) -> Error {

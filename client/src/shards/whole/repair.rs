@@ -35,7 +35,8 @@ pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error>
             false => Err(error),
         };
     }
-    if let Some(silent) = survey.unexplained().next().filter(|_| !survey.seen.iter().any(Seen::serves)) {
+    let are_all_lost = !survey.seen.iter().any(Seen::serves);
+    if let Some(silent) = survey.unexplained().next().filter(|_| are_all_lost) {
         return Err(Error::bad_request(format!(
             "{} does not answer, and may be a shard that the backups do not know: start it, or leave it out",
             silent.addresses.join(",")
@@ -47,11 +48,15 @@ pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error>
         true => survey.check(|flaw| flaw.kind == FlawKind::Unowned).map(|()| Settlement::default())?,
         false => settle(survey, &map, &heirs, accept_empty)?,
     };
-    let newest = newest_users(all());
+    // If no shard has run on, the users of a removed one are as good as those of a backup.
+    let sources =
+        || survey.seen.iter().filter(|its| its.state().is_some() && (are_all_lost || its.is_in(&map)));
+    let newest = newest_users(sources());
+    let users_from = newest.map(|(its, _)| its).or(sources().next()).map(|its| its.report.cluster);
     let differs =
         |its: &&Seen| its.users.as_ref().ok().map(|its| &its.records) != newest.map(|its| &its.1.records);
     let users_to = all().filter(differs).map(Seen::shard).collect();
-    Ok(Plan { settlement, users_from: newest.map(|(its, _)| its.shard()), users_to, ..Plan::new(map) })
+    Ok(Plan { settlement, users_from, users_to, ..Plan::new(map) })
 }
 
 fn heirs(survey: &Survey) -> Result<Heirs<'_>, Error> {

@@ -165,6 +165,11 @@ impl Survey {
         self.member(shard).or_else(|| self.seen.iter().find(fits))
     }
 
+    /// The cluster with this id, if it has answered.
+    pub fn cluster(&self, id: ClusterId) -> Option<&Seen> {
+        self.seen.iter().find(|its| its.report.cluster == id)
+    }
+
     /// Why the cluster of a shard has not answered; none if it was not asked.
     pub fn silence(&self, shard: ShardId) -> Option<&Error> {
         let cluster = self.map.as_ref()?.location(shard)?.cluster;
@@ -253,9 +258,9 @@ pub(super) fn newest_users<'a>(of: impl Iterator<Item = &'a Seen>) -> Option<(&'
     let known = of.filter_map(|its| Some((its, its.users.as_ref().ok()?, its.state()?)));
     let newest = known.max_by_key(|(its, users, state)| {
         // A restore may have left the users out, and must not open the cluster.
-        let counts = !state.is_restored || !users.records.is_empty();
-        let is_blank = state.is_restored && state.owned.is_empty();
-        (counts, users.version, !state.is_restored, !is_blank, Reverse(its.shard()))
+        let counts = its.serves() || !users.records.is_empty();
+        let is_blank = !its.serves() && state.owned.is_empty();
+        (counts, users.version, its.serves(), !is_blank, Reverse(its.shard()))
     });
     newest.map(|(its, users, _)| (its, users))
 }

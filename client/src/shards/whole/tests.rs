@@ -58,7 +58,7 @@ fn repaired(mut seen: Vec<Seen>) -> Vec<Seen> {
         .slots
         .iter()
         .for_each(|(shard, slots)| map.assign(slots, Owner { number: 100, shard: *shard }));
-    let users = seen[usize::from(users_from.unwrap()) - 1].users.clone();
+    let users = survey(&seen).cluster(users_from.unwrap()).unwrap().users.clone();
     for its in &mut seen {
         let state = its.report.state.as_mut().unwrap();
         state.map.merge(&map);
@@ -135,7 +135,8 @@ fn a_restored_shard_without_users_does_not_open_the_cluster() {
     let map = Map::new((1..=2).map(location).collect());
     let open = Seen { users: Ok(Users { version: 9, ..Users::default() }), ..seen(&map, 1, true) };
     for is_restored in [false, true] {
-        let plan = decide(&survey(&[open.clone(), seen(&map, 2, is_restored)]), &REPAIR, false).unwrap();
-        assert_eq!((plan.users_from, plan.users_to), (Some(2), vec![1]));
+        let closed = seen(&map, 2, is_restored);
+        let plan = decide(&survey(&[open.clone(), closed.clone()]), &REPAIR, false).unwrap();
+        assert_eq!((plan.users_from, plan.users_to), (Some(closed.report.cluster), vec![1]));
     }
 }

@@ -63,7 +63,8 @@ fn steps(task: &Task, survey: &Survey, plan: &Plan) -> Vec<String> {
                 .map(|its| format!("end the open move of {}", move_words(its.id.from, its.to, &its.slots))),
         ),
     }
-    if let Some(from) = plan.users_from.filter(|_| !plan.users_to.is_empty()) {
+    let from = plan.users_from.and_then(|id| Some(survey.cluster(id)?.shard()));
+    if let Some(from) = from.filter(|_| !plan.users_to.is_empty()) {
         steps.push(format!("copy the users of shard {from} to {}", numbered("shard", &plan.users_to)));
     }
     for (shard, slots) in &plan.settlement.slots {
