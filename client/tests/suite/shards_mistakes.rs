@@ -145,6 +145,18 @@ fn a_replaced_shard_that_starts_again_is_reported_and_stops_serving() {
 }
 
 #[test]
+fn a_paused_shard_is_replaced_only_by_force() {
+    let [first, mut paused] = two_shards();
+    let second = restore(&backup(&paused), 2);
+    paused.pause(node(1)).unwrap();
+    let both = [&first, &second];
+    changes_nothing(&both, &both, "shards repair", 1, "may only be paused");
+    run(&both, "shards repair --force");
+    paused.resume(node(1)).unwrap();
+    assert!(follow_advice(&[&paused], "replaced").contains("no longer serving"));
+}
+
+#[test]
 fn a_restored_copy_never_leads_to_its_original_and_works_after_its_repair() {
     let [first, mut second] = two_shards();
     let (one, two) = (restore(&backup(&first), 1), restore(&backup(&second), 2));

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::io;
+use std::net::Shutdown;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use async_io::Timer;
 use async_net::TcpStream;
-use futures_lite::future;
+use futures_lite::{AsyncReadExt, future};
 use quorate_protocol::ClusterId;
 use quorate_protocol::extension::Operation;
 use quorate_protocol::reason::Reason;
@@ -17,7 +18,7 @@ use quorate_protocol::user::RESERVED;
 use super::users;
 use crate::api::write::explained;
 use crate::cluster::call::{Call, Policy, Target};
-use crate::cluster::deadline::Deadline;
+use crate::cluster::deadline::{Deadline, within};
 use crate::model::lock;
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
@@ -157,6 +158,17 @@ impl Look {
         self.complete().await
     }
 
+    /// Finds out which of the silent shards are only paused.
+    pub(super) async fn knock(&mut self) -> Survey {
+        let mut knocks = Vec::new();
+        for its in self.silent.iter_mut().filter(|its| its.cluster.is_some()) {
+            let nodes: Vec<_> = its.addresses.iter().cloned().map(hangs).collect();
+            knocks.push(async move { its.hangs = join_all(nodes).await.contains(&true) });
+        }
+        join_all(knocks).await;
+        self.survey()
+    }
+
     /// A client that talks to this cluster, and to no other.
     pub(super) fn at(&self, cluster: &Seen) -> Client {
         connect(&self.client, cluster.addresses(), Some(cluster.report.cluster))
@@ -181,7 +193,7 @@ impl Look {
         for (addresses, asked) in join_all(calls).await {
             match asked {
                 Ok(report) => self.note(report, addresses, is_argument),
-                Err(error) => self.silent.push(Silent { addresses, cluster: None, error }),
+                Err(error) => self.silent.push(Silent { addresses, cluster: None, error, hangs: false }),
             }
         }
     }
@@ -200,7 +212,10 @@ impl Look {
             }
             let is_needed = survey.shards().any(|(_, its)| its == location)
                 && self.seen.iter().all(|its| its.shard() != shard);
-            let client = if is_needed { self.client.clone() } else { self.client.with_deadline(self.grace) };
+            // A short deadline of the operator must not let a repair take a slow shard for lost.
+            let patience = self.client.deadline;
+            let client =
+                self.client.with_deadline(if is_needed { patience } else { patience.min(GRACE_MAX) });
             self.tried.push(lead.clone());
             calls.push(async move { (identify(&client, &lead.1, Some(lead.0), || false).await, lead) });
         }
@@ -208,7 +223,9 @@ impl Look {
         for (asked, (cluster, addresses)) in join_all(calls).await {
             match asked {
                 Ok(report) => self.note(report, Vec::new(), false),
-                Err(error) => self.silent.push(Silent { addresses, cluster: Some(cluster), error }),
+                Err(error) => {
+                    self.silent.push(Silent { addresses, cluster: Some(cluster), error, hangs: false })
+                }
             }
         }
         has_asked
@@ -324,6 +341,15 @@ async fn identify(
     };
     let client = connect(client, addresses.to_vec(), cluster);
     future::or(ask(&client, Request::Report), future::or(needless, closed)).await
+}
+
+/// The kernel accepts connections for a paused process, too. But only one that runs closes them when the client does.
+async fn hangs(address: String) -> bool {
+    let Some(Ok(mut stream)) = within(Timer::after(GRACE_MAX), TcpStream::connect(address)).await else {
+        return false;
+    };
+    stream.shutdown(Shutdown::Write).is_ok()
+        && within(Timer::after(GRACE_MAX), stream.read(&mut [0])).await.is_none()
 }
 
 async fn memory(client: &Client) -> Option<Memory> {

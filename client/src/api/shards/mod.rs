@@ -68,7 +68,7 @@ impl Shards {
     }
 
     /// Lets the first move begin although applications have sent batches across slots, which then fail. Also
-    /// lets moves begin whose keys seem too large for their target.
+    /// lets moves begin whose keys seem too large for their target, and a repair replace a shard whose nodes hang.
     pub fn force(self, is_forced: bool) -> Self {
         Self { is_forced, ..self }
     }
@@ -186,9 +186,12 @@ impl Shards {
             look.seen[0].users.clone()?;
         }
         look.meet(&arguments).await?;
-        let survey = look.complete().await;
+        let (mut survey, is_repair) = (look.complete().await, matches!(task, Task::Repair { .. }));
+        if is_repair && !self.is_forced {
+            survey = look.knock().await;
+        }
         // An address that has refused the client may be the very shard that seems to be missing.
-        if matches!(task, Task::Repair { .. })
+        if is_repair
             && survey.shards().any(|(shard, _)| survey.standing_for(shard).is_none())
             && let Some(silent) =
                 survey.unexplained().find(|its| its.error.reason() == Reason::Unauthenticated)

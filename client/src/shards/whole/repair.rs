@@ -76,8 +76,17 @@ fn heirs(survey: &Survey) -> Result<Heirs<'_>, Error> {
             format!(
                 "shard {shard} still runs, and says: {error}; stop its nodes before another cluster replaces it"
             )
+        } else if let Some(paused) = survey.silent_as(shard).find(|its| its.hangs && !is_member) {
+            format!(
+                "shard {shard} takes connections at {}, but does not answer, so it may only be paused: stop its nodes \
+                 before another cluster replaces it, or use --force if they can never serve again",
+                paused.addresses.join(",")
+            )
         } else if is_blank && its.report.keys > 0 {
-            format!("the cluster that calls itself shard {shard} is neither empty nor restored from a backup")
+            format!(
+                "the cluster that calls itself shard {shard} is neither empty nor restored from a backup of a shard: \
+                 use a backup from after the first 'quorate shards add', or an empty cluster"
+            )
         } else if let Some(other) = heirs.insert(shard, its) {
             format!(
                 "both {} and {} would become shard {shard}: leave one out",

@@ -43,6 +43,8 @@ pub struct Silent {
     pub cluster: Option<ClusterId>,
     /// What has happened instead.
     pub error: Error,
+    /// Whether a process has one of the addresses, and does nothing. Only a repair finds that out.
+    pub hangs: bool,
 }
 
 /// The users of one shard.
@@ -172,8 +174,12 @@ impl Survey {
 
     /// Why the cluster of a shard has not answered; none if it was not asked.
     pub fn silence(&self, shard: ShardId) -> Option<&Error> {
-        let cluster = self.map.as_ref()?.location(shard)?.cluster;
-        self.silent.iter().find(|its| its.cluster == Some(cluster)).map(|its| &its.error)
+        self.silent_as(shard).next().map(|its| &its.error)
+    }
+
+    pub(super) fn silent_as(&self, shard: ShardId) -> impl Iterator<Item = &Silent> {
+        let cluster = self.map.as_ref().and_then(|map| map.location(shard)).map(|its| its.cluster);
+        self.silent.iter().filter(move |its| cluster.is_some() && its.cluster == cluster)
     }
 
     /// The operator's addresses that have not answered, and that no cluster which has answered calls its own.

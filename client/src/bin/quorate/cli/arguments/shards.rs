@@ -80,6 +80,9 @@ pub(in crate::cli) enum ShardsCommand {
         /// Give up the keys of slots that no shard has, and serve these slots empty
         #[arg(long)]
         accept_empty: bool,
+        /// Replace a shard although its nodes still take connections. If they go on, its slots have two owners
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         dry: DryRun,
     },

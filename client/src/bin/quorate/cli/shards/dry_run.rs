@@ -16,8 +16,8 @@ pub(super) fn task(command: &ShardsCommand) -> Option<(Task, &[String], bool)> {
             (dry, Task::Move(slots.clone(), *to), &[], force.force)
         }
         ShardsCommand::Remove { number, dry, force } => (dry, Task::Remove(*number), &[], force.force),
-        ShardsCommand::Repair { restored, accept_empty, dry } => {
-            (dry, Task::Repair { accept_empty: *accept_empty }, restored, false)
+        ShardsCommand::Repair { restored, accept_empty, force, dry } => {
+            (dry, Task::Repair { accept_empty: *accept_empty }, restored, *force)
         }
         ShardsCommand::Slot { .. } => return None,
     };

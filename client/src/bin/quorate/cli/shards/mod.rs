@@ -75,8 +75,12 @@ async fn carry_out(
             let shard = shards.add(nodes).await?;
             return Ok((format!("shard {shard} belongs to the cluster"), json!({ "shard": shard })));
         }
-        ShardsCommand::Repair { restored, accept_empty, .. } => {
-            return shards.repair(restored, *accept_empty).await.map(repaired);
+        ShardsCommand::Repair { restored, accept_empty, force, .. } => {
+            let done = shards.force(*force).repair(restored, *accept_empty).await?;
+            if !done.resumed.is_empty() {
+                say("unless this is a copy, keep the old nodes stopped: they would serve");
+            }
+            return Ok(repaired(done));
         }
         ShardsCommand::Rebalance { force, .. } => {
             shards.force(force.force).rebalance().await?;
