@@ -2,7 +2,8 @@
 
 use quorate_client::blocking::Wait;
 use quorate_client::shard::{Request, Slots, Step};
-use quorate_client::{Incarnation, NodeId};
+use quorate_client::shards::whole::Task;
+use quorate_client::{Incarnation, NodeId, internal};
 use quorate_server::offline;
 use quorate_server::testing::TestCluster;
 use serde_json::Value as Json;
@@ -154,6 +155,21 @@ fn a_paused_shard_is_replaced_only_by_force() {
     run(&both, "shards repair --force");
     paused.resume(node(1)).unwrap();
     assert!(follow_advice(&[&paused], "replaced").contains("no longer serving"));
+}
+
+#[test]
+fn a_slow_repair_does_not_replace_the_heir_of_one_that_has_ended() {
+    let [first, lost] = two_shards();
+    let mut heirs = [(); 2].map(|()| restore(&backup(&lost), 2));
+    drop(lost);
+    // Of equal versions, the higher id would win.
+    heirs.sort_by_key(|its| ask(its, Request::Report).cluster.0);
+    let ([quick, slow], task) = (heirs, Task::Repair { accept_empty: false });
+    let (_, plan) = internal::dry_run(&connect(&first).shards(), &task, &slow.addresses()).wait().unwrap();
+    run(&[&first, &quick], "shards repair");
+    ask(&first, Request::Step(Step::Learn(plan.map)));
+    changes_nothing(&[&first, &slow], &[&first, &slow], "shards repair", 1, "shard 2 still runs");
+    check([&first, &quick], &[("0-16383", "old")]);
 }
 
 #[test]

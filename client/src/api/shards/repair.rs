@@ -1,6 +1,6 @@
 //! Brings the shards into agreement after a command was interrupted, or after some were restored from backups.
 
-use quorate_protocol::shard::{Request, ShardId, Slots, Step};
+use quorate_protocol::shard::{Location, Request, ShardId, Slots, Step};
 
 use super::change::{Change, tell};
 use super::{Shards, in_part, overtaken, users};
@@ -64,9 +64,24 @@ impl Change<'_> {
         self.resume().await?;
         repaired.emptied = self.plan.settlement.lost.clone();
         self.finish().await?;
-        // Of two repairs with different clusters for a shard, the loser's has just been told to stop.
-        let map = self.survey.sharded()?;
-        if self.clusters().all(|its| its.is_in(map)) { Ok(repaired) } else { Err(overtaken()) }
+        self.seal().await.map(|()| repaired)
+    }
+
+    /// Two repairs at once give their heirs the same version. The one that ends first raises it, so that the other's
+    /// map loses however late it comes.
+    async fn seal(&mut self) -> Result<(), Error> {
+        let mut map = self.survey.sharded()?.clone();
+        // The other has won, and this one's heirs have just been told to stop.
+        if self.clusters().any(|its| !its.is_in(&map)) {
+            return Err(overtaken());
+        }
+        for (shard, its) in
+            self.plan.map.shards().filter(|(shard, _)| self.plan.settlement.slots.contains_key(shard))
+        {
+            map.locate(shard, &Location { version: its.version + 1, ..its.clone() });
+        }
+        self.survey.map = Some(map);
+        tell(&self.look, &self.survey).await
     }
 
     /// Looks and decides again, and fails unless the same clusters are the shards.
