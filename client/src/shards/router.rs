@@ -3,8 +3,8 @@
 //! A client begins without a map. If a shard refuses a call as moved, it asks that shard what it knows, and tries
 //! again. If the slots are on their way, it ends the move itself: so no slot waits for a mover that has died.
 //!
-//! A client learns a map only from a shard that serves and that this map names. Once it has a map, that must name the
-//! shard, too. So a restored copy never leads it to the original, nor the original to a copy.
+//! A client learns a map from no restored shard. Once it has a map, it listens only to the shards that this
+//! names. So a restored copy never leads it to the original, nor the original to a copy.
 //!
 //! # Session reads
 //!
@@ -97,10 +97,8 @@ impl Router {
 
     /// The map in a report, if this client may use it.
     pub(crate) fn map_in<'a>(&self, report: &'a Report) -> Option<&'a Map> {
-        let names_it =
-            |map: &Map| map.location(report.shard).is_some_and(|its| its.cluster == report.cluster);
-        let state = report.state.as_ref().filter(|state| !state.is_restored && names_it(&state.map))?;
-        self.map().is_none_or(|own| names_it(&own)).then_some(&state.map)
+        let state = report.state.as_ref().filter(|state| !state.is_restored)?;
+        self.map().is_none_or(|own| own.names(report.shard, report.cluster)).then_some(&state.map)
     }
 
     /// Notes that a watch was told of a move. Returns whether that is news.
@@ -354,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn no_map_is_taken_from_a_restored_shard_a_replaced_one_or_a_copy() {
+    fn no_map_is_taken_from_a_restored_shard_or_a_copy() {
         let map = |ids: [u8; 2]| {
             Map::new(ids.map(|id| Location::new(ClusterId([id; 16]), vec!["a:1".into()])).into())
         };
@@ -385,7 +383,7 @@ mod tests {
                 })
                 .is_some()
         };
-        assert!(!is_taken(2, map([1, 2]), true) && !is_taken(2, map([1, 4]), false));
+        assert!(!is_taken(2, map([1, 2]), true));
         assert!(is_taken(4, map([1, 4]), false));
         router.learn(&map([1, 2]));
         assert!(!is_taken(4, map([1, 4]), false));

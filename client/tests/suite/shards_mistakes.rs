@@ -141,6 +141,9 @@ fn a_replaced_shard_that_starts_again_is_reported_and_stops_serving() {
     assert!(follow_advice(&[&old], "replaced").contains("no longer serving"));
     assert_eq!(client.status(false).wait().unwrap().view().watches, 0);
     waits("", &servers(&old), "set a 1", 4, &["has replaced its shard"]);
+    // An application whose settings still name it is sent on.
+    let late = connect(&old).with_deadline(std::time::Duration::from_millis(300));
+    crate::programs::wait_for("the heir is used", || late.get("a").wait().ok());
     changes_nothing(&[&first, &old], &[&first], &format!("shards add {}", servers(&old)), 1, "has replaced");
     check([&first, &second], &[("0-16383", "old")]);
 }

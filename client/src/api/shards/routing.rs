@@ -186,7 +186,7 @@ impl Routing {
             let map = self.router.map_in(&report).filter(|_| is_divided)?;
             let has_own =
                 (1..=SHARD_MAX).filter_map(|shard| map.location(shard)).any(|its| its.cluster == own);
-            has_own.then(|| self.router.learn(map))
+            (has_own || report.cluster == own).then(|| self.router.learn(map))
         };
         let beside =
             |server| home.start_beside(|its| Settings { servers: vec![server], cluster_id: None, ..its });
