@@ -61,6 +61,7 @@ fn the_proxy_checks_logins_while_the_shard_at_its_address_is_down() {
     assert_eq!(face.connect().ask(&format!("AUTH {root} ; SET a 1")), "+OK ; +OK");
     drop(first);
     assert_eq!(face.connect().ask(&format!("AUTH {app} ; GET a")), "+OK ; $1");
+    assert_eq!(face.connect().ask(&format!("AUTH {app} ; CLUSTER KEYSLOT a")), "+OK ; :15495");
     let refused = face.connect().ask(&format!("AUTH {}", app.replacen("app", "eve", 1)));
     assert!(refused.starts_with("-WRONGPASS"), "{refused}");
 }

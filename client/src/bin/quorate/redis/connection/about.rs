@@ -175,7 +175,9 @@ fn info(session: &Session<'_>, wanted: &[Bytes]) -> Reply {
 /// Names the face itself for all slots. So a client of a Redis Cluster keeps its commands within one slot, and is never
 /// sent to an address that it may not reach.
 pub(super) async fn cluster(client: &Client, peer: Peer, command: &Command) -> Result<Reply, Failure> {
-    client.shards().map().await?.ok_or(Reply::error("ERR This instance has cluster support disabled"))?;
+    if !client.is_sharded() {
+        client.shards().map().await?.ok_or(Reply::error("ERR This instance has cluster support disabled"))?;
+    }
     let name = subcommand(command, &["info", "keyslot", "nodes", "shards", "slots"])?;
     let (host, port, id, last) =
         (peer.local.ip().to_canonical(), peer.local.port(), "0".repeat(40), SLOTS - 1);
