@@ -231,6 +231,28 @@ fn a_dry_run_prints_the_plan_and_writes_nothing() {
 }
 
 #[test]
+fn a_dry_run_of_users_or_members_checks_the_change_and_writes_nothing() {
+    let ([first, second], plain) = (two_shards(), builder(3).start().unwrap());
+    _ = [&first, &plain].map(|its| run(&[its], "users add root --admin"));
+    for (at, line, code, said) in [
+        (&second, "users add app", 0, "would add user app\nwould do so in shards 1 and 2"),
+        (&second, "users add root", 1, "already"),
+        (&second, "users new-token root", 0, "would give user root a new token"),
+        (&plain, "users allow root --read a", 0, "do everything, read a"),
+        (&plain, "users remove root --format json", 0, r#"{"steps":["remove user root"]}"#),
+        (&first, "--shard 2 members add 2=127.0.0.1:1", 0, "would let writes need 1 of 2"),
+        (&first, "members remove 1", 1, "no voting member would be left"),
+        (&plain, "members remove 3", 0, "would remove node 3"),
+        (&plain, "members replace 4=127.0.0.1:1", 1, "not a member"),
+        (&plain, "quorum 3", 0, "would let writes need 3 of 3"),
+    ] {
+        changes_nothing(&[&first, &second], &[at], &format!("{line} --dry-run"), code, said);
+    }
+    assert_eq!(run(&[&plain], "users"), run(&[&first], "users"));
+    assert_eq!(connect(&plain).members().wait().unwrap().index, 0);
+}
+
+#[test]
 fn a_removed_shard_is_no_source_of_users() {
     let [first, _second, third]: [_; 3] = builder(1).start_shards(3).unwrap().try_into().unwrap();
     for line in ["users add root --admin", "users add eve", "shards remove 1", "shards remove 2"] {

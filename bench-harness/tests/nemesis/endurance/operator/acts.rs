@@ -261,7 +261,7 @@ impl<'a> Operator<'a> {
                 let other = self.change(servers);
                 self.shell.run_at_once([line, other])
             }
-            4 | 5 if line.verb.starts_with("shards") => {
+            4 | 5 => {
                 self.shell.run_in_both_orders(line.clone().with("--dry-run"))?;
                 self.shell.run(line).map(drop)
             }

@@ -41,7 +41,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn record(&mut self, site: &mut Site<'_>, before: &[View], commands: &[Ended]) {
-        for Ended { line, code, .. } in commands {
+        for Ended { line, code, .. } in commands.iter().filter(|its| !its.line.has("--dry-run")) {
             let name = line.arguments.first().cloned();
             if line.verb == "users add" && *code == Some(0) {
                 self.added.extend(name);

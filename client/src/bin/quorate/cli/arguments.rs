@@ -337,6 +337,9 @@ pub(super) enum Command {
         /// From 1 to the number of voting members; the leader counts as one of them
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
         quorum: u8,
+        /// Print the plan, and change nothing. The leader may still refuse the change itself
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Print the users of the cluster, or change them
     ///
@@ -438,6 +441,9 @@ pub(super) struct WatchArguments {
 pub(super) struct MembersArguments {
     #[command(subcommand)]
     pub(super) change: Option<MembersChange>,
+    /// Print the plan, and change nothing. The leader may still refuse the change itself
+    #[arg(long, global = true)]
+    pub(super) dry_run: bool,
 }
 
 #[derive(Subcommand, Debug)]

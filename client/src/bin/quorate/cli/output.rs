@@ -346,6 +346,14 @@ pub(super) fn import_json(written: u64, skipped: u64, expired: u64, token: Sessi
     json
 }
 
+/// Prints the steps of a dry run.
+pub(super) fn planned(out: &mut impl Write, format: Format, steps: &[String]) -> io::Result<()> {
+    match format {
+        Format::Text => steps.iter().try_for_each(|step| writeln!(out, "would {step}")),
+        Format::Json => writeln!(out, "{}", json!({ "steps": steps })),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,6 +13,9 @@ use crate::cli::token;
 pub(in crate::cli) struct UsersArguments {
     #[command(subcommand)]
     pub(in crate::cli) change: Option<UsersChange>,
+    /// Print the plan, and change nothing. The leader may still refuse the change itself
+    #[arg(long, global = true)]
+    pub(in crate::cli) dry_run: bool,
 }
 
 #[derive(Subcommand, Debug)]

@@ -123,10 +123,8 @@ async fn remove_one(client: &Client, node: NodeId) -> Result<Members, Failure> {
 pub(super) async fn replace(client: &Client, new: &MemberAddress) -> Result<Members, Failure> {
     let MemberAddress { node, address } = new;
     let members = client.members().await.map_err(failure)?;
-    let Some(member) = members.configuration.member(*node) else {
-        return refused(format!("node {node} is not a member: use `quorate members add {node}={address}`"));
-    };
-    let is_voter = member.is_voter();
+    check_known(&members.configuration, new)?;
+    let is_voter = votes(&members.configuration, *node);
     // Only another leader can tell whether the node is reached at the address.
     if members.configuration.quorums().replicas() > 1 && leader(client).await? == Some(*node) {
         hand_over(client, *node).await?;
@@ -174,12 +172,12 @@ async fn leader(client: &Client) -> Result<Option<NodeId>, Failure> {
     })
 }
 
-fn votes(configuration: &Configuration, node: NodeId) -> bool {
+pub(super) fn votes(configuration: &Configuration, node: NodeId) -> bool {
     configuration.member(node).is_some_and(|member| member.is_voter())
 }
 
 /// Checks that a node can be added with the given address, as a learner or as a voting member.
-fn check_new(
+pub(super) fn check_new(
     configuration: &Configuration,
     status: &Status<'_>,
     new: &MemberAddress,
@@ -213,8 +211,19 @@ fn check_new(
     }
 }
 
+/// Checks that a node can be replaced.
+pub(super) fn check_known(
+    configuration: &Configuration,
+    MemberAddress { node, address }: &MemberAddress,
+) -> Result<(), Failure> {
+    match configuration.member(*node) {
+        Some(_) => Ok(()),
+        None => refused(format!("node {node} is not a member: use `quorate members add {node}={address}`")),
+    }
+}
+
 /// Checks, before the first node is removed, that the remaining members are a valid cluster.
-fn check_rest(configuration: &Configuration, leaving: &[NodeId]) -> Result<(), Failure> {
+pub(super) fn check_rest(configuration: &Configuration, leaving: &[NodeId]) -> Result<(), Failure> {
     let staying = configuration.members().iter().filter(|member| !leaving.contains(&member.node));
     match configuration.clone_with(staying.cloned().collect()) {
         Ok(_) => Ok(()),

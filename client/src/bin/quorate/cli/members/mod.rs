@@ -8,6 +8,7 @@
 
 mod catching_up;
 mod changes;
+mod dry_run;
 mod output;
 
 use std::io::Write;
@@ -17,6 +18,7 @@ use quorate_client::{Client, ConfigurationChange, ConfigurationError, Error, Mem
 
 use super::arguments::{Format, MemberAddress, MembersArguments, MembersChange};
 use super::exit::{Exit, Failure, exit_of, printed};
+use super::output::planned;
 use super::signals::unless_interrupted;
 
 /// Advice for the user if a change was interrupted, or if its outcome is unknown.
@@ -31,6 +33,9 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let Some(change) = &arguments.change else { return show(client, format, out).await };
     check_each_is_given_once(change)?;
+    if arguments.dry_run {
+        return Ok(planned(out, format, &dry_run::of_members(client, change).await?)?);
+    }
     let changing = async {
         match change {
             MembersChange::Add { nodes, learner } => changes::add(client, nodes, *learner).await,
@@ -45,9 +50,13 @@ pub(super) async fn run(
 pub(super) async fn set_quorum(
     client: &Client,
     quorum: u8,
+    is_dry: bool,
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
+    if is_dry {
+        return Ok(planned(out, format, &dry_run::of_quorum(client, quorum).await?)?);
+    }
     let change = ConfigurationChange::SetQuorum(quorum);
     let failure = |error: Error| match exit_of(&error) {
         Exit::Unknown => {

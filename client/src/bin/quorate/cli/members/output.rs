@@ -65,7 +65,7 @@ fn down_max(quorums: Quorums) -> u8 {
 }
 
 /// Says how many voting members a write needs, and what the cluster survives.
-fn survival(quorums: Quorums) -> String {
+pub(super) fn survival(quorums: Quorums) -> String {
     let (all, needed) = (quorums.replicas(), quorums.quorum());
     let goes_on = match (all, down_max(quorums)) {
         (1, _) => return "writes need the only voting member: they stop while it is down".into(),

@@ -19,9 +19,11 @@ pub(in crate::cli) async fn choose(
         command,
         Command::Members(_) | Command::Quorum { .. } | Command::HandOver { .. } | Command::Admit { .. }
     );
-    let is_change = !matches!(command, Command::Members(MembersArguments { change: None }));
+    let is_change = !matches!(command, Command::Members(MembersArguments { change: None, .. }));
     match shard {
-        Some(shard) if is_about_one || matches!(command, Command::Users(UsersArguments { change: None })) => {
+        Some(shard)
+            if is_about_one || matches!(command, Command::Users(UsersArguments { change: None, .. })) =>
+        {
             return Ok(client.shards().client_of(shard).await?);
         }
         Some(_) => {
@@ -75,7 +77,7 @@ fn say_which(shard: ShardId) {
 /// Tells all shards the addresses of the new members, if the command has changed those of a shard.
 pub(in crate::cli) async fn spread_members(chosen: &Client, command: &Command) {
     let shards = chosen.shards();
-    if matches!(command, Command::Members(MembersArguments { change: Some(_) }))
+    if matches!(command, Command::Members(MembersArguments { change: Some(_), dry_run: false }))
         && matches!(shards.map().await, Ok(Some(_)))
         && let Err(error) = shards.spread().await
     {

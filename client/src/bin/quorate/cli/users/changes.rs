@@ -50,42 +50,43 @@ async fn records(client: &Client) -> Result<Vec<KeyValue>, Failure> {
     Ok(records)
 }
 
-pub(super) async fn make(client: &Client, change: &UsersChange) -> Result<Changed, Failure> {
+/// With `is_dry` it stops before the write, and returns what the result would be.
+pub(super) async fn make(client: &Client, change: &UsersChange, is_dry: bool) -> Result<Changed, Failure> {
     match change {
         UsersChange::Add { name, rights, no_token } => {
             let has_token = !no_token && name != ANONYMOUS;
-            add(client, name, without_tokens(client, rights.rights()?).await?, has_token).await
+            add(client, name, without_tokens(client, rights.rights()?).await?, has_token, is_dry).await
         }
         UsersChange::Allow { name, rights } => {
             let rights = without_tokens(client, some(rights.rights()?)?).await?;
-            update(client, name, |user| allow(user, &rights)).await
+            update(client, name, is_dry, |user| allow(user, &rights)).await
         }
         UsersChange::Deny { name, rights } => {
             let rights = some(rights.rights()?)?;
-            update(client, name, |user| deny(name, user, &rights)).await
+            update(client, name, is_dry, |user| deny(name, user, &rights)).await
         }
         UsersChange::NewToken { name, .. } if name == ANONYMOUS => {
             refused("the user \"anonymous\" needs no token: it stands for all clients without one")
         }
         UsersChange::NewToken { name, drop_all: true, .. } => {
-            update(client, name, |user| {
+            update(client, name, is_dry, |user| {
                 user.tokens.clear();
                 Ok(())
             })
             .await
         }
         UsersChange::NewToken { name, drop_old: true, .. } => {
-            update(client, name, |user| drop_old_token(name, user)).await
+            update(client, name, is_dry, |user| drop_old_token(name, user)).await
         }
         UsersChange::NewToken { name, drop_new: true, .. } => {
-            update(client, name, |user| drop_newest_token(name, user)).await
+            update(client, name, is_dry, |user| drop_newest_token(name, user)).await
         }
         UsersChange::NewToken { name, .. } => {
             let token = new_token(name)?;
-            update(client, name, |user| add_token(name, user, hash(&token))).await?;
+            update(client, name, is_dry, |user| add_token(name, user, hash(&token))).await?;
             Ok(Changed::Token { name: name.clone(), token: Some(token) })
         }
-        UsersChange::Remove { name, open_cluster } => remove(client, name, *open_cluster).await,
+        UsersChange::Remove { name, open_cluster } => remove(client, name, *open_cluster, is_dry).await,
     }
 }
 
@@ -101,11 +102,23 @@ async fn without_tokens(client: &Client, rights: Vec<Right>) -> Result<Vec<Right
     Ok(rights)
 }
 
-async fn add(client: &Client, name: &str, rights: Vec<Right>, has_token: bool) -> Result<Changed, Failure> {
+async fn add(
+    client: &Client,
+    name: &str,
+    rights: Vec<Right>,
+    has_token: bool,
+    is_dry: bool,
+) -> Result<Changed, Failure> {
     let token = if has_token { Some(new_token(name)?) } else { None };
     let user = User { tokens: token.iter().map(|token| hash(token)).collect(), rights };
     for _ in 0..TRIES_MAX {
-        let is_first = all(client).await?.is_empty();
+        let users = all(client).await?;
+        if users.iter().any(|its| its.name == name) {
+            return refused(format!(
+                "there is a user \"{name}\" already: change it with 'quorate users allow' or 'new-token'"
+            ));
+        }
+        let is_first = users.is_empty();
         if is_first && !user.administers() {
             return refused("the first user has to be an administrator: add --admin");
         }
@@ -115,31 +128,19 @@ async fn add(client: &Client, name: &str, rights: Vec<Right>, has_token: bool) -
             records.push((key_of(ANONYMOUS), everything.to_value()));
         }
         let sets = records.iter().map(|(key, value)| client.set(key, value));
-        match client.batch_of(sets).if_absent().await.map_err(failure)? {
-            Err(unmet) if unmet.key == key_of(name) => {
-                return refused(format!(
-                    "there is a user \"{name}\" already: change it with 'quorate users allow' or 'new-token'"
-                ));
+        if is_dry || client.batch_of(sets).if_absent().await.map_err(failure)?.is_ok() {
+            if records.len() > 1 && !is_dry {
+                say("clients without a token still have all rights");
+                say("when all clients have a token, run 'quorate --token-file FILE users remove anonymous'");
             }
-            // Another command has meanwhile added the first user, and with it the user `anonymous`. Try again
-            // without adding `anonymous`.
-            Err(_) => {}
-            Ok(_) => {
-                if records.len() > 1 {
-                    say("clients without a token still have all rights");
-                    say(
-                        "when all clients have a token, run 'quorate --token-file FILE users remove anonymous'",
-                    );
-                }
-                return Ok(Changed::Token { name: name.into(), token });
-            }
+            return Ok(Changed::Token { name: name.into(), token });
         }
     }
     Err(disturbed())
 }
 
 /// Removes a user. The last one is removed only if `may_open`, or if the cluster is open already.
-async fn remove(client: &Client, name: &str, may_open: bool) -> Result<Changed, Failure> {
+async fn remove(client: &Client, name: &str, may_open: bool, is_dry: bool) -> Result<Changed, Failure> {
     for _ in 0..TRIES_MAX {
         let (users, key) = (records(client).await?, key_of(name));
         if !users.iter().any(|user| user.key == key) {
@@ -153,8 +154,8 @@ async fn remove(client: &Client, name: &str, may_open: bool) -> Result<Changed, 
                  use 'quorate users new-token {name}'; to let every client in, add --open-cluster"
             ));
         }
-        if delete(client, &key, other).await.map_err(failure)? {
-            if other.is_none() {
+        if is_dry || delete(client, &key, other).await.map_err(failure)? {
+            if other.is_none() && !is_dry {
                 say("there are no users any more, so every client has all rights");
             }
             return Ok(Changed::Removed(name.into()));
@@ -177,13 +178,14 @@ async fn delete(client: &Client, key: &[u8], other: Option<&KeyValue>) -> Result
 async fn update(
     client: &Client,
     name: &str,
+    is_dry: bool,
     change: impl Fn(&mut User) -> Result<(), Failure>,
 ) -> Result<Changed, Failure> {
     for _ in 0..TRIES_MAX {
         let (revision, mut user) = find(client, name).await?;
         change(&mut user)?;
-        let written = client.set(key_of(name), user.to_value()).if_revision(revision).await;
-        if written.map_err(failure)?.is_ok() {
+        let write = client.set(key_of(name), user.to_value()).if_revision(revision);
+        if is_dry || write.await.map_err(failure)?.is_ok() {
             return Ok(Changed::User(NamedUser { name: name.into(), user }));
         }
     }

@@ -16,6 +16,7 @@ use self::changes::Changed;
 use self::shards::Shards;
 use super::arguments::{Format, UsersArguments, UsersChange};
 use super::exit::{Exit, Failure, printed};
+use super::output::planned;
 use super::signals::unless_interrupted;
 
 /// Advice for the user if the outcome of a change is unknown.
@@ -36,11 +37,24 @@ pub(super) async fn run(
         let newest = shards.map_or_else(|| client.clone(), |shards| shards.newest());
         return Ok(output::users(out, format, &changes::all(&newest).await?)?);
     };
-    let Some(shards) = shards else {
-        let changed = unless_interrupted(changes::make(client, change), LOOK).await?;
+    let first = shards.as_ref().map(Shards::first).transpose()?;
+    let make = async || match change {
+        UsersChange::Remove { name, .. } if shards.as_ref().is_some_and(|its| its.is_left_over(name)) => {
+            Ok(Changed::Removed(name.clone()))
+        }
+        _ => {
+            changes::make(first.as_ref().map_or(client, |(_, first)| first), change, arguments.dry_run).await
+        }
+    };
+    if arguments.dry_run {
+        let mut steps = vec![output::step(change, &make().await?)];
+        steps.extend(shards.iter().flat_map(Shards::steps));
+        return Ok(planned(out, format, &steps)?);
+    }
+    let Some((shards, (number, first))) = shards.as_ref().zip(first.clone()) else {
+        let changed = unless_interrupted(make(), LOOK).await?;
         return printed(output::changed(out, format, &changed), out);
     };
-    let (number, first) = shards.first()?;
     let everywhere = async {
         // If a shard knew only the old token, no token would be valid in all shards, and `repair` needs one.
         if let UsersChange::NewToken { name, drop_old: true, .. } = change
@@ -50,10 +64,7 @@ pub(super) async fn run(
                 .copy(number, Exit::Later, "the old token stays valid, as the new one may be missing in")
                 .await?;
         }
-        let changed = match change {
-            UsersChange::Remove { name, .. } if shards.is_left_over(name) => Changed::Removed(name.clone()),
-            _ => changes::make(&first, change).await?,
-        };
+        let changed = make().await?;
         // A token is printed only once, so it does not wait for the other shards.
         let is_token = matches!(changed, Changed::Token { token: Some(_), .. });
         let early = is_token.then(|| printed(output::changed(out, format, &changed), out));

@@ -5,9 +5,10 @@ use std::io::{self, Write};
 use quorate_protocol::user::{Right, User};
 use serde_json::{Map, Value as Json, json};
 
-use super::super::arguments::Format;
+use super::super::arguments::{Format, UsersChange};
 use super::super::lines::{escaped, insert_bytes};
 use super::super::output::table;
+use super::super::safety::count;
 use super::changes::{Changed, NamedUser};
 
 pub(super) fn users(out: &mut impl Write, format: Format, users: &[NamedUser]) -> io::Result<()> {
@@ -41,6 +42,22 @@ pub(super) fn changed(out: &mut impl Write, format: Format, changed: &Changed) -
             writeln!(out, "{}", json!({ "user": name, "removed": true }))
         }
         (Format::Json, Changed::User(user)) => writeln!(out, "{}", json_of(user)),
+    }
+}
+
+/// Puts the result of a dry run into words.
+pub(super) fn step(change: &UsersChange, changed: &Changed) -> String {
+    match (change, changed) {
+        (UsersChange::Add { name, .. }, _) => format!("add user {name}"),
+        (_, Changed::Token { name, .. }) => format!("give user {name} a new token"),
+        (_, Changed::Removed(name)) => format!("remove user {name}"),
+        (_, Changed::User(NamedUser { name, user })) => {
+            format!(
+                "leave user {name} {}, and these rights: {}",
+                count(user.tokens.len() as u64, "token"),
+                rights(user)
+            )
+        }
     }
 }
 

@@ -64,6 +64,15 @@ impl<'a> Shards<'a> {
             && self.survey.members().flat_map(|its| &its.users).any(|its| its.records.contains_key(&key))
     }
 
+    /// Says for a dry run which shards a change would reach.
+    pub(super) fn steps(&self) -> impl Iterator<Item = String> {
+        let is_reached = |shard: &ShardId| self.survey.member(*shard).is_some_and(|its| its.users.is_ok());
+        let (reached, missed): (Vec<_>, Vec<_>) = self.survey.shards().map(|its| its.0).partition(is_reached);
+        let steps =
+            [("do so in", reached), ("miss", missed)].into_iter().filter(|(_, shards)| !shards.is_empty());
+        steps.map(|(what, shards)| format!("{what} {}", numbered("shard", shards)))
+    }
+
     /// Gives all shards the users of the first. The message of a failure begins with `what`, and names the shards.
     pub(super) async fn copy(&self, first: ShardId, exit: Exit, what: &str) -> Result<(), Failure> {
         let failure = |shards: String, error: &Error| {
