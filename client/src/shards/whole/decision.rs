@@ -211,7 +211,7 @@ pub(crate) fn taken(shard: ShardId) -> Error {
     Error::bad_request(format!("there is a shard {shard} already: start the new one with another --shard"))
 }
 
-fn check_name(new: &Seen, known: &Seen) -> Result<(), Error> {
+pub(super) fn check_name(new: &Seen, known: &Seen) -> Result<(), Error> {
     let (shard, its, own) = (new.shard(), &new.report.name, &known.report.name);
     if its == own {
         return Ok(());

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::shard::{Location, Map, Move, ShardId, Slots, Standing, State};
 
+use super::decision::check_name;
 use super::flaws::still_runs;
 use super::survey::newest_users;
 use super::{Flaw, FlawKind, Plan, Seen, Survey};
@@ -70,6 +71,7 @@ fn heirs(survey: &Survey) -> Result<Heirs<'_>, Error> {
             continue;
         }
         map.location(shard).ok_or_else(|| unknown(shard))?;
+        survey.members().find(|its| its.serves()).map_or(Ok(()), |running| check_name(its, running))?;
         let why = if let Some(original) = survey.member(shard).filter(|_| !is_member) {
             still_runs(original, its)
         } else if let Some(error @ Error::Refused(_)) = survey.silence(shard).filter(|_| !is_member) {

@@ -140,3 +140,12 @@ fn a_restored_shard_without_users_does_not_open_the_cluster() {
         assert_eq!((plan.users_from, plan.users_to), (Some(closed.report.cluster), vec![1]));
     }
 }
+
+#[test]
+fn a_cluster_with_another_name_replaces_no_shard() {
+    let map = Map::new((1..=2).map(location).collect());
+    let mut heir = seen(&map, 2, true);
+    heir.report.name = "drill".into();
+    let refusal = decide(&survey(&[seen(&map, 1, false), heir]), &REPAIR, false).unwrap_err();
+    assert!(refusal.to_string().contains("--cluster"), "{refusal}");
+}
