@@ -161,6 +161,16 @@ fn a_paused_shard_is_replaced_only_by_force() {
 }
 
 #[test]
+fn a_shard_without_room_for_a_connection_is_not_taken_for_lost() {
+    let first = builder(1).start().unwrap();
+    let busy = builder(1).shard(2).start_with(|its| its.connections_max = 16).unwrap();
+    run(&[&first], &format!("shards add {}", servers(&busy)));
+    let (copy, clients) = (restore(&backup(&busy), 2), [(); 16].map(|()| connect(&busy)));
+    clients.iter().for_each(|client| client.ping().wait().unwrap());
+    changes_nothing(&[&first, &copy], &[&first, &copy], "shards repair", 1, "stop its nodes before");
+}
+
+#[test]
 fn a_slow_repair_does_not_replace_the_heir_of_one_that_has_ended() {
     let [first, lost] = two_shards();
     let mut heirs = [(); 2].map(|()| restore(&backup(&lost), 2));

@@ -158,12 +158,13 @@ impl Look {
         self.complete().await
     }
 
-    /// Finds out which of the silent shards are only paused.
+    /// Finds out which of the silent shards are only paused, or let no client in.
     pub(super) async fn knock(&mut self) -> Survey {
         let mut knocks = Vec::new();
         for its in self.silent.iter_mut().filter(|its| its.cluster.is_some()) {
             let nodes: Vec<_> = its.addresses.iter().cloned().map(hangs).collect();
-            knocks.push(async move { its.hangs = join_all(nodes).await.contains(&true) });
+            let is_shut = matches!(its.error.reason(), Reason::TooManyConnections | Reason::Tls);
+            knocks.push(async move { its.listens = is_shut || join_all(nodes).await.contains(&true) });
         }
         join_all(knocks).await;
         self.survey()
@@ -193,7 +194,7 @@ impl Look {
         for (addresses, asked) in join_all(calls).await {
             match asked {
                 Ok(report) => self.note(report, addresses, is_argument),
-                Err(error) => self.silent.push(Silent { addresses, cluster: None, error, hangs: false }),
+                Err(error) => self.silent.push(Silent { addresses, cluster: None, error, listens: false }),
             }
         }
     }
@@ -224,7 +225,7 @@ impl Look {
             match asked {
                 Ok(report) => self.note(report, Vec::new(), false),
                 Err(error) => {
-                    self.silent.push(Silent { addresses, cluster: Some(cluster), error, hangs: false })
+                    self.silent.push(Silent { addresses, cluster: Some(cluster), error, listens: false })
                 }
             }
         }

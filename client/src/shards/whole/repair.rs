@@ -78,11 +78,12 @@ fn heirs(survey: &Survey) -> Result<Heirs<'_>, Error> {
             format!(
                 "shard {shard} still runs, and says: {error}; stop its nodes before another cluster replaces it"
             )
-        } else if let Some(paused) = survey.silent_as(shard).find(|its| its.hangs && !is_member) {
+        } else if let Some(paused) = survey.silent_as(shard).find(|its| its.listens && !is_member) {
             format!(
-                "shard {shard} takes connections at {}, but does not answer, so it may only be paused: stop its nodes \
+                "shard {shard} takes connections at {}, so it may only be paused or busy ({}): stop its nodes \
                  before another cluster replaces it, or use --force if they can never serve again",
-                paused.addresses.join(",")
+                paused.addresses.join(","),
+                paused.error
             )
         } else if is_blank && its.report.keys > 0 {
             format!(

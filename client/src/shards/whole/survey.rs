@@ -43,8 +43,8 @@ pub struct Silent {
     pub cluster: Option<ClusterId>,
     /// What has happened instead.
     pub error: Error,
-    /// Whether a process has one of the addresses, and does nothing. Only a repair finds that out.
-    pub hangs: bool,
+    /// Whether a process has one of the addresses, and hangs or lets no client in. Only a repair finds that out.
+    pub listens: bool,
 }
 
 /// The users of one shard.
