@@ -3,7 +3,7 @@
 use quorate_client::blocking::Wait;
 use quorate_client::shard::{Request, Slots, Step};
 use quorate_client::shards::whole::Task;
-use quorate_client::{Incarnation, NodeId, internal};
+use quorate_client::{Incarnation, NodeId, Reason, internal};
 use quorate_server::offline;
 use quorate_server::testing::TestCluster;
 use serde_json::Value as Json;
@@ -348,6 +348,23 @@ fn a_backup_that_refuses_the_present_token_is_named_and_is_closed_after_a_restor
 }
 
 #[test]
+fn shards_without_a_common_token_are_shown_a_way_out() {
+    let [first, mut second] = two_shards();
+    let (at, old) = (&servers(&first), &add("", &servers(&first), &["root", "--admin"]));
+    quorate_as(old, at, &words("users remove anonymous")).printed();
+    second.stop(node(1)).unwrap();
+    let new = String::from_utf8(quorate_as(old, at, &words("users add new --admin")).ended().stdout).unwrap();
+    assert_eq!(quorate_as(new.trim(), at, &words("users remove root")).ended().status.code(), Some(5));
+    second.restart(node(1)).unwrap();
+    second.wait_until_ready().unwrap();
+    let said = refused(new.trim(), at, &words("shards repair"));
+    assert!(
+        said.contains("shard 2: the token of user \"new\"") && said.contains("--without-users"),
+        "{said}"
+    );
+}
+
+#[test]
 fn naming_the_present_addresses_of_shards_is_enough() {
     let mut old = two_shards();
     let [first, mut moved] = old.each_mut().map(relocated);
@@ -393,7 +410,8 @@ fn a_removal_that_cannot_end_is_refused_and_can_be_called_off_if_it_was_forced()
     let shards = builder(1).settings(|node| node.memory_bytes_max = 4 << 20).start_shards(2).unwrap();
     let (client, both) = (connect(&shards[0]), [&shards[0], &shards[1]]);
     (0..160).for_each(|at| _ = client.set(format!("key/{at}"), vec![7; 30_000]).wait().unwrap());
-    changes_nothing(&both, &both, "shards remove 2", 1, "shard 1 has no memory");
+    changes_nothing(&both, &both, "shards remove 2", 1, "quorate: shard 1 has no memory");
+    assert_eq!(client.shards().remove(2).wait().unwrap_err().reason(), Reason::MemoryFull);
     let keep = format!("shards add {}", servers(both[1]));
     changes_nothing(&[], &both, "shards remove 2 --force", 1, &keep);
     _ = [&keep, "shards rebalance"].map(|line| run(&both, line));

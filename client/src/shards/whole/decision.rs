@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::ClusterId;
+use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Location, Map, ShardId, Slots, Standing};
 
 use super::{FlawKind, Seen, Survey, repair};
@@ -146,11 +147,11 @@ fn check_memory(survey: &Survey, moves: &[PlannedMove]) -> Result<(), Error> {
         let free = memory(to).map_or(u64::MAX, |its| its.bytes_max.saturating_sub(its.bytes));
         if gain > free {
             let [gain, free] = [gain, free].map(|bytes| bytes as f64 / f64::from(1 << 20));
-            return Err(Error::bad_request(format!(
+            return Err(Refusal::BadRequest(format!(
                 "shard {to} has no memory for more keys: it would get about {gain:.1} MiB, and has {free:.1} MiB free. \
                  Restart its nodes with a larger --memory-mib, add a shard, or try it with --force{}",
                 survey.way_back(|_, standing| standing == Standing::Leaving)
-            )));
+            )).into());
         }
     }
     Ok(())

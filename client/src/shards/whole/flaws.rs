@@ -1,5 +1,6 @@
 //! The judgement of the whole: what is wrong, and what mends it. `quorate status` and all commands share it.
 
+use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Map, ShardId};
 
 use super::{Seen, Survey};
@@ -84,7 +85,11 @@ impl Flaw {
 
 impl From<Flaw> for Error {
     fn from(flaw: Flaw) -> Self {
-        if flaw.may_pass { Self::Unreachable(flaw.text.into()) } else { Self::bad_request(flaw.text) }
+        if flaw.may_pass {
+            Self::Unreachable(flaw.text.into())
+        } else {
+            Refusal::BadRequest(flaw.text).into()
+        }
     }
 }
 
@@ -216,7 +221,8 @@ impl Survey {
         let text = match error {
             Some(error) if seen.is_some() => format!("shard {shard}: {error}; start its nodes that are down"),
             Some(error @ Error::Refused(_)) if error.kind() == ErrorKind::Refused => format!(
-                "shard {shard}: {error}; if its users differ, run `{}` with a token that all shards know",
+                "shard {shard}: {error}; if its users differ, run `{}` with a token that all shards know. If \
+                 there is none, back that shard up, stop it, and restore it with --without-users",
                 self.command("repair")
             ),
             Some(error) => format!(
