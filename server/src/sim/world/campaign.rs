@@ -42,15 +42,17 @@ impl Campaign {
         let seconds = setting("QUORATE_SIM_SECONDS").unwrap_or(self.seconds);
         seed::begin(seed, prints);
         catch_unwind(|| (self.run)(seconds * SECOND)).map(|()| seed::end()).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        format!(
-            "seed {seed}, after {:.6} s: {}\nagain, with every line: QUORATE_SEED={seed} QUORATE_SIM_SECONDS={seconds} \
-                 cargo test -p quorate-server --lib sim::{name}::campaign::many -- --nocapture",
-            seed::now() as f64 / SECOND as f64,
-            text.unwrap_or_default(),
-name = self.name,
-        )
-    })
+            let text =
+                panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+            format!(
+                "seed {seed}, after {:.6} s: {}\nagain, with every line: \
+                 QUORATE_SEED={seed} QUORATE_SIM_SECONDS={seconds} \
+                 cargo test -p quorate-server --lib sim::{}::campaign::many -- --nocapture",
+                seed::now() as f64 / SECOND as f64,
+                text.unwrap_or_default(),
+                self.name,
+            )
+        })
     }
 
     pub(crate) fn run_many(&self) {
