@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_client::{Client, WriteCall};
 
 use crate::command_line::start;
-use crate::support::{Server, client};
+use crate::support::{PATIENCE, Server};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -15,7 +15,8 @@ const ALLOWANCE_BYTES: u64 = 32 << 20;
 
 fn node(directory: &Path) -> (Server, Client) {
     let mut server = start("--listen 127.0.0.1:0 --memory-mib 64 --watch-history-mib 1", directory);
-    let client = client(server.announced_address());
+    let address = server.announced_address().to_string();
+    let client = Client::builder().servers([address]).deadline(PATIENCE).connect().unwrap();
     smol::block_on(client.get("ready")).unwrap();
     (server, client)
 }
