@@ -377,7 +377,7 @@ fn a_snapshot_of_sessions_costs_nothing_to_begin_and_has_only_what_has_changed()
     let aside = |log: &Log| log.store.sessions.snapshot.as_ref().map(|snapshot| snapshot.aside.len());
     assert_eq!(aside(&log), Some(0), "however many sessions there are");
     let taken = |log: &Log| {
-        let bytes = log.store.sessions.memory_bytes() + log.store.saved_bytes();
+        let bytes = log.store.sessions.memory_bytes() + log.store.sessions.saved_bytes();
         assert_eq!(bytes, counted(&log.store.sessions));
         bytes
     };
