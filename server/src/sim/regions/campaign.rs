@@ -78,7 +78,7 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, u64); 8] = [
-    (Mutant::TombstoneGoesOnceAllHaveIt, 60),
+    (Mutant::TombstoneGoesOnceAllHaveIt, 0),
     (Mutant::LatePageMerged, 0),
     (Mutant::NoFloor, 1),
     (Mutant::StampFromWallClock, 1),

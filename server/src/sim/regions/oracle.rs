@@ -43,6 +43,8 @@ struct Log {
     checksums: Vec<u32>,
     keys: [Held; KEYS],
     conflicts: u64,
+    /// After each page: its sender, how far this was merged, and the region's own last change.
+    merges: Vec<(Occupant, Position, Position)>,
     /// Whether the region is being removed, and if so whether by force. The others may then go on without it.
     leaves: Option<bool>,
 }
@@ -176,6 +178,7 @@ impl Oracle {
     fn joined(&mut self, place: usize) {
         note(|| format!("region {} joins: {:?}", place + 1, self.logs[place].state().map(|its| its.own)));
         self.logs[place].leaves = None;
+        self.logs[place].merges.clear();
         for number in 0..KEYS {
             if let Some(version) = self.logs[place].store.version(&key(number)) {
                 count("keys from before the regions");
@@ -254,6 +257,7 @@ impl Oracle {
                 count_if(merged < page.after, "pages that come early");
                 count_if(merged > page.through, "pages that come late");
                 self.check_merged(place, page.from, merged);
+                self.check_confirmed(place, page.from);
             }
             _ => {}
         }
@@ -307,6 +311,19 @@ impl Oracle {
             let sent = held.version.as_ref().map(rank).filter(|(time, ..)| *time > 0 && held.since <= merged);
             let has = self.logs[place].keys[number].highest.max(self.keys[number].forgotten);
             assert!(has >= sent, "region {} has skipped {sent:?} of key {number} (R37)", place + 1);
+        }
+    }
+
+    /// A region counts on another having its tombstones only once it has merged all that this had before them (R38).
+    fn check_confirmed(&mut self, place: usize, from: Occupant) {
+        let Some(state) = self.logs[place].state() else { return };
+        let Some(peer) = state.peer(from) else { return };
+        self.logs[place].merges.push((from, peer.merged, state.last));
+        let sender = self.logs.iter().find(|log| log.state().is_some_and(|its| its.own == from));
+        let mut merges = sender.filter(|_| peer.confirmed > 0).into_iter().flat_map(|log| &log.merges);
+        if let Some((.., last)) = merges.find(|(of, merged, _)| *of == state.own && *merged >= peer.confirmed)
+        {
+            assert!(peer.merged >= *last, "region {} may remove tombstones too early (R38)", place + 1);
         }
     }
 

@@ -87,19 +87,19 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, u64); 15] = [
-    (Mutant::ReleaseWithoutHold, 0),
+    (Mutant::ReleaseWithoutHold, 2),
     (Mutant::WriteCheckedOnlyOnArrival, 0),
-    (Mutant::ReadCheckedOnlyOnArrival, 1),
+    (Mutant::ReadCheckedOnlyOnArrival, 33),
     (Mutant::MovedNotRemembered, 0),
-    (Mutant::OwnershipBeforeSession, 1),
+    (Mutant::OwnershipBeforeSession, 2),
     (Mutant::OffsetNotRaised, 0),
     (Mutant::PageLoadedOutOfOrder, 0),
-    (Mutant::OldMoveExpected, 5),
-    (Mutant::TargetAbortsFirst, 37),
+    (Mutant::OldMoveExpected, 13),
+    (Mutant::TargetAbortsFirst, 38),
     (Mutant::MoveBeforeSweep, 0),
-    (Mutant::MapGrantsSlots, 2),
-    (Mutant::ExpiryDuringHold, 24),
-    (Mutant::NoProbe, 1),
+    (Mutant::MapGrantsSlots, 6),
+    (Mutant::ExpiryDuringHold, 26),
+    (Mutant::NoProbe, 3),
     (Mutant::HiddenKeysShown, 0),
     (Mutant::WatchResumesAtNow, 1),
 ];
