@@ -125,15 +125,21 @@ impl Cluster {
             voters.iter().filter(|its| clocks[**its].abs_diff(clocks[place]) < NEAR_MS).count()
         };
         let is_reported = |cluster: &Self| voters.iter().any(|place| cluster.reports_clock(*place));
+        // A node may still start again, which sets its clock.
+        let settings = |cluster: &Self| cluster.members.iter().map(|its| its.clock.0.len()).sum::<usize>();
+        let settings_before = settings(self);
+        let is_set = |cluster: &Self| settings(cluster) > settings_before;
         if like(voters[0]) < voters.len() {
-            self.wait("no node reports that the clocks differ", is_reported);
+            self.wait("no node reports that the clocks differ", |cluster| {
+                is_reported(cluster) || is_set(cluster)
+            });
         }
         let is_of_majority = |place| like(place) > voters.len() / 2;
         if self.plan.configured_leader().is_none() && voters.iter().copied().any(is_of_majority) {
             // Transfers may have failed during the faults, so the leader may be in its longest pause.
             let bound = self.liveness_bound() + 64 * SECOND;
             self.wait_within(bound, "a leader with a wrong clock does not give way", |cluster| {
-                cluster.leader().is_some_and(is_of_majority)
+                cluster.leader().is_some_and(is_of_majority) || is_set(cluster)
             });
         }
         let earliest =
