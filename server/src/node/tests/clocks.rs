@@ -179,6 +179,16 @@ fn a_configured_leader_that_starts_with_a_wrong_clock_goes_by_the_time_of_the_ot
 }
 
 #[test]
+fn nodes_that_start_with_different_clocks_and_no_majority_both_report_it() {
+    let (mut world, _) = World::elected(2, 2);
+    step_clock(&mut world, 2, -2);
+    world.ids().for_each(|id| world.restart(id));
+    world.meet_all();
+    wait(&mut world, 4);
+    assert_eq!(alarmed(&mut world), [1, 2]);
+}
+
+#[test]
 fn a_leader_that_can_compare_with_no_other_node_goes_on_and_believes_no_jump() {
     for has_older_peers in [false, true] {
         let mut world = World::formed(3, 1);

@@ -44,7 +44,7 @@ pub(crate) struct Clocks {
 #[derive(Clone, Copy, Debug)]
 struct Difference {
     ahead_ms: Offset,
-    /// The other node, if neither of the two takes its own clock for wrong.
+    /// The other node, if nothing says which of the two clocks is wrong.
     of: Option<NodeId>,
 }
 
@@ -87,7 +87,7 @@ impl Clocks {
         let Difference { ahead_ms, of } = self.reported?;
         let (seconds, way) = (ahead_ms.abs() as f64 / 1e3, if ahead_ms > 0 { "ahead of" } else { "behind" });
         let rest = match of {
-            Some(node) => format!("that of node {node}, so keys may expire early or late after a failover"),
+            Some(node) => format!("that of node {node}, so keys may expire early or late"),
             None => "the cluster's time, so this node ignores it, and leads only if no other can".into(),
         };
         let text =
@@ -95,15 +95,16 @@ impl Clocks {
         Some(Problem::new(ProblemKind::ClockDiffers, of, text))
     }
 
-    /// The difference for which this node has to answer. A node that knows its clock to be wrong says so itself.
+    /// The difference for which this node has to answer. A node that knows its clock to be wrong says so itself. If the
+    /// time is only a guess, either clock may be wrong, and both nodes report.
     fn difference(&self, now: Time, own: Offset, voters: NodeSet) -> Option<Difference> {
-        if self.keeper.ignores_clock() {
-            return Some(Difference { ahead_ms: own - self.keeper.offset(), of: None });
-        }
-        let trusted = self.readings.fresh(now, voters).filter(|(_, its)| !its.ignores_clock());
-        trusted
+        let ignores_own = self.keeper.ignores_clock();
+        let is_disputed = |its: &Reading| self.keeper.is_guess() || !(ignores_own || its.ignores_clock());
+        let disputed = self.readings.fresh(now, voters).filter(|(_, its)| is_disputed(its));
+        disputed
             .map(|(node, its)| Difference { ahead_ms: own - its.clock(now).nearest(own), of: Some(node) })
             .find(|difference| difference.ahead_ms.abs() > self.tolerance_ms())
+            .or(ignores_own.then_some(Difference { ahead_ms: own - self.keeper.offset(), of: None }))
     }
 
     /// A clock at the edge of the tolerance must not be right and wrong in turns.

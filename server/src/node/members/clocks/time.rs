@@ -13,6 +13,8 @@ pub(super) struct Timekeeper {
     trust: Trust,
     /// Whether a majority has agreed with this time, or a leader has gone by it. Only a majority changes it then.
     is_established: bool,
+    /// Whether this node had to choose its time, and no majority has agreed since.
+    is_guess: bool,
 }
 
 /// How far a node believes its wall clock.
@@ -56,6 +58,10 @@ impl Timekeeper {
         self.is_established
     }
 
+    pub(super) fn is_guess(&self) -> bool {
+        self.is_guess
+    }
+
     /// Follows this node's `own` clock, as far as it is believed.
     pub(super) fn follow(&mut self, own: Offset) {
         if self.believes(own) {
@@ -73,6 +79,7 @@ impl Timekeeper {
         leads: bool,
     ) {
         self.is_established |= median.is_narrow();
+        self.is_guess &= !median.is_narrow();
         if self.is_established {
             return;
         }
@@ -84,7 +91,7 @@ impl Timekeeper {
             // Nothing says which clock is right. By the earliest one, no key that exists goes too soon.
             earliest => {
                 self.offset = earliest.map_or(self.offset, |its| self.offset.min(its.time(now).latest));
-                self.is_established = leads;
+                (self.is_established, self.is_guess) = (leads, true);
             }
         }
     }
