@@ -16,13 +16,14 @@ use crate::endurance::plan::Plan;
 ///
 /// | MiB | for |
 /// |---|---|
+/// | 64 | entries that are not committed yet |
 /// | 16 | entries that are kept for followers |
 /// | 16 | entries on their way, 8 MiB for each follower |
 /// | 4 | the history for watches, as the plan sets it |
 /// | 12 | checkpoints that are written, sent or received |
 /// | 8 | requests, answers and sessions of a few clients |
 /// | 8 | code and stacks |
-const ALLOWANCE_MIB: u64 = 64;
+const ALLOWANCE_MIB: u64 = 128;
 
 /// The proxy keeps no data, and has at most a few MiB of commands under way.
 const PROXY_MEMORY_MIB_MAX: u64 = 96;
