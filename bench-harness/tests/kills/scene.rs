@@ -160,11 +160,13 @@ fn last_kind(log: &Path) -> Option<u32> {
     let newest = names(log).into_iter().filter(|name| name.ends_with(".log")).max()?;
     let bytes = fs::read(log.join(newest)).ok()?;
     let word = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().unwrap()));
+    // From version 4 on, a batch fills blocks of eight sectors, each of which ends with a stamp of eight bytes.
+    let (unit_bytes, content_bytes) =
+        if word(8)? < 4 { (SECTOR_BYTES, SECTOR_BYTES) } else { (8 * SECTOR_BYTES, 8 * (SECTOR_BYTES - 8)) };
     let (mut at, mut kind) = (SEGMENT_HEADER_BYTES, 0);
     while bytes.get(at + 60..at + BATCH_HEADER_BYTES) == Some(BATCH_MAGIC) {
         kind = word(at + 56)?;
-        let end = at + BATCH_HEADER_BYTES + word(at + 20)? as usize;
-        at = (end / SECTOR_BYTES + 1) * SECTOR_BYTES;
+        at += ((BATCH_HEADER_BYTES + word(at + 20)? as usize) / content_bytes + 1) * unit_bytes;
     }
     Some(kind)
 }

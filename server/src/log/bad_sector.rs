@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::layout::Layout;
 use crate::disk::{DiskFile, is_unreadable, read_readable_at};
 
 /// The maximum number of bytes that are read from a segment file. It is twice the maximum size of a new
@@ -41,12 +42,13 @@ pub(super) fn read_rest(
     Ok(error.map(|error| (end as u64, error)))
 }
 
-/// Whether a file of `length` bytes contains only zeros after the unreadable sector at `lost`.
-pub(super) fn is_zero_after(file: &dyn DiskFile, lost: u64, length: u64) -> bool {
+/// Whether a file of `length` bytes is blank after the unreadable sector at `lost`.
+pub(super) fn is_blank_after(file: &dyn DiskFile, layout: Layout, lost: u64, length: u64) -> bool {
     let found = SKIPPED_BYTES.into_iter().find_map(|skipped| {
         let from = lost + skipped;
         let mut rest = vec![0; length.saturating_sub(from) as usize];
         let is_read = file.read_exact_at(&mut rest, from).is_ok();
+        layout.clear_stale(&mut rest, from);
         let is_zero = rest.iter().all(|byte| *byte == 0);
         (is_read || !is_zero).then_some(is_zero)
     });

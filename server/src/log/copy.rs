@@ -1,8 +1,8 @@
 //! Copies the log of a node that may be running.
 //!
 //! Copying does not disturb the node. All needed files are opened before the first one is read, so they
-//! remain readable if the node removes them. The node may write meanwhile, so three cases can look like
-//! damage:
+//! remain readable if the node removes them. A shared lock keeps the node from [reusing](super::spare) them. The
+//! node may write meanwhile, so four cases can look like damage:
 //!
 //! - **The newest segment ends with a bad batch.** The node may still be writing this batch. The copy reads
 //!   the file again from the end of the last valid batch.
@@ -10,6 +10,8 @@
 //!   truncated it after the copy had listed the files. The complete copy is tried again.
 //! - **The segment that the file `newest` names is missing.** The node has removed it meanwhile, to truncate
 //!   its log. The complete copy is tried again.
+//! - **A segment has another header after it was read.** The lock came too late, or the file system has none, and
+//!   the node has reused the file. The complete copy is tried again.
 //!
 //! The number of attempts is limited. If the last attempt still finds a problem, the log is damaged. Files
 //! that the node prepares for future segments are not copied. The copy contains everything that the node had
@@ -21,10 +23,10 @@ use std::sync::Arc;
 
 use quorate_protocol::{Index, Term};
 
-use super::format::{BATCH_HEADER_BYTES, BatchKind, SegmentHeader};
+use super::format::{BatchKind, SegmentHeader};
 use super::inspect::{LogItem, check_entries};
 use super::newest;
-use super::scan::{Scan, damaged, read_header, segment_first};
+use super::scan::{Scan, damaged, open_shared, read_header, segment_first};
 use super::{LogError, segment_name};
 use crate::disk::{Disk, DiskFile};
 
@@ -79,6 +81,10 @@ pub(crate) fn copy(
         let next = sources.get(place + 1).map(|next| next.header);
         scan.begin(source.file.clone(), source.path.clone(), source.header)?;
         read(&mut scan, &source.path, next, &mut terms)?;
+        // The header is the first thing that changes in a file that is reused.
+        if read_header(&*source.file, &source.path)? != source.header {
+            return Err(damaged(&source.path, 0, "it has become another segment".to_owned()));
+        }
         bytes += scan.whole().len() as u64;
         write(disk, &to.join(&source.name), scan.whole(), source.header.size)?;
         // This closes the file of the copied segment, which is no longer needed.
@@ -119,7 +125,7 @@ fn open(
         .into_iter()
         .map(|(_, name)| {
             let path = directory.join(&name);
-            let file = disk.open_read(&path).map_err(LogError::io("open", &path))?;
+            let file = open_shared(disk, &path)?;
             Ok((name, path, file))
         })
         .collect::<Result<_, LogError>>()?;
@@ -148,8 +154,7 @@ fn read(
                 terms.retain(|(first, _)| *first <= batch.header.index);
             }
             let mut problem = None;
-            let start = batch.offset + BATCH_HEADER_BYTES as u64;
-            check_entries(path, scan.payload(&batch), start, terms, |seen| {
+            check_entries(path, &batch, scan.payload(), terms, |seen| {
                 if let LogItem::Problem(error) = seen {
                     problem.get_or_insert(error);
                 }

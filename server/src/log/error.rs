@@ -34,7 +34,7 @@ pub enum LogError {
         what: String,
     },
     /// Another version of this program wrote this log. The operator must use that version.
-    #[error("{file} has log format {version}; this program reads {supported}: use the program that wrote it", file = file.display(), supported = format::VERSION)]
+    #[error("{file} has log format {version}; this program reads {oldest} and {newest}: use the program that wrote it", file = file.display(), oldest = format::PACKED_VERSION, newest = format::VERSION)]
     Version {
         /// The segment.
         file: PathBuf,

@@ -3,8 +3,11 @@
 use crc32c::{crc32c, crc32c_append};
 use quorate_protocol::Index;
 
-/// The version of the log format that this program writes, and the only one that it reads.
-pub(super) const VERSION: u16 = 3;
+use super::layout::{BLOCK_BYTES, Layout, Stamp};
+
+/// The version of packed segments, and the newest version, that of stamped ones.
+pub(super) const PACKED_VERSION: u16 = 3;
+pub(super) const VERSION: u16 = 4;
 
 /// The size of a segment's header in bytes. The header fills a block of its own, so that no batch shares a
 /// sector with it.
@@ -13,25 +16,11 @@ pub(super) const SEGMENT_HEADER_BYTES: usize = 4096;
 /// The size of a batch's header in bytes.
 pub(super) const BATCH_HEADER_BYTES: usize = 64;
 
-/// The size of a sector in bytes. A disk writes or loses a sector as a whole.
-pub(super) const SECTOR_BYTES: u64 = 512;
-
-/// Batches begin at multiples of this number of bytes, so no sector contains parts of two batches. Therefore
-/// the loss of one sector cannot destroy both a batch and the next batch, whose header may record that the
-/// earlier one is durable.
-pub(super) const ALIGNMENT: u64 = SECTOR_BYTES;
-
-/// The byte that fills the rest of a batch's last sector. Each batch ends with at least one such byte. It is
-/// not zero, so recovery notices if the end was never written. It differs from zero in several bits, so one
-/// flipped bit does not look like a missing end.
-pub(super) const PADDING: u8 = 0xA5;
-
 const SEGMENT_MAGIC: [u8; 8] = *b"QRTLOGSG";
 const SEGMENT_CHECKED_BYTES: usize = 60;
 const BATCH_MAGIC: [u8; 4] = *b"BtQ\xA5";
 
-const _: () = assert!(ALIGNMENT.is_multiple_of(SECTOR_BYTES));
-const _: () = assert!((SEGMENT_HEADER_BYTES as u64).is_multiple_of(SECTOR_BYTES));
+const _: () = assert!((SEGMENT_HEADER_BYTES as u64).is_multiple_of(BLOCK_BYTES));
 
 /// The header of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -44,6 +33,7 @@ pub(super) struct SegmentHeader {
     pub(super) salt: u64,
     /// The checksum of the last batch before this segment; 0 if there was none.
     pub(super) chain: u32,
+    pub(super) layout: Layout,
 }
 
 /// The reason why a segment header was not accepted.
@@ -57,11 +47,16 @@ impl SegmentHeader {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut block = vec![0; SEGMENT_HEADER_BYTES];
         block[..8].copy_from_slice(&SEGMENT_MAGIC);
-        block[8..10].copy_from_slice(&VERSION.to_le_bytes());
+        let version = if self.layout == Layout::Packed { PACKED_VERSION } else { VERSION };
+        block[8..10].copy_from_slice(&version.to_le_bytes());
         block[16..24].copy_from_slice(&self.size.to_le_bytes());
         block[24..32].copy_from_slice(&self.first.to_le_bytes());
         block[32..40].copy_from_slice(&self.salt.to_le_bytes());
         block[40..44].copy_from_slice(&self.chain.to_le_bytes());
+        if let Layout::Stamped(Stamp { file, generation }) = self.layout {
+            block[44..48].copy_from_slice(&file.to_le_bytes());
+            block[48..50].copy_from_slice(&generation.to_le_bytes());
+        }
         let checksum = crc32c(&block[..SEGMENT_CHECKED_BYTES]);
         block[SEGMENT_CHECKED_BYTES..SEGMENT_CHECKED_BYTES + 4].copy_from_slice(&checksum.to_le_bytes());
         block
@@ -74,15 +69,17 @@ impl SegmentHeader {
         if !whole || crc32c(&bytes[..SEGMENT_CHECKED_BYTES]) != word(bytes, SEGMENT_CHECKED_BYTES) {
             return Err(SegmentHeaderError::Damaged);
         }
-        let version = u16::from_le_bytes([bytes[8], bytes[9]]);
-        if version != VERSION {
-            return Err(SegmentHeaderError::Version(version));
-        }
+        let layout = match short(bytes, 8) {
+            PACKED_VERSION => Layout::Packed,
+            VERSION => Layout::Stamped(Stamp { file: word(bytes, 44), generation: short(bytes, 48) }),
+            version => return Err(SegmentHeaderError::Version(version)),
+        };
         Ok(Self {
             size: long(bytes, 16),
             first: long(bytes, 24),
             salt: long(bytes, 32),
             chain: word(bytes, 40),
+            layout,
         })
     }
 }
@@ -176,14 +173,14 @@ impl BatchHeader {
     }
 
     /// The size of the whole batch in the file, in bytes.
-    pub(super) fn batch_bytes(&self) -> u64 {
-        batch_bytes(self.payload_bytes as usize)
+    pub(super) fn batch_bytes(&self, layout: Layout) -> u64 {
+        batch_bytes(layout, self.payload_bytes as usize)
     }
 }
 
-/// The size of a batch in the file, in bytes: header, payload, and at least one byte of padding.
-pub(super) fn batch_bytes(payload_bytes: usize) -> u64 {
-    (BATCH_HEADER_BYTES as u64 + payload_bytes as u64 + 1).next_multiple_of(ALIGNMENT)
+/// The size of a batch in the file, in bytes: header, payload, padding and stamps.
+pub(super) fn batch_bytes(layout: Layout, payload_bytes: usize) -> u64 {
+    layout.batch_end(BATCH_HEADER_BYTES as u64 + payload_bytes as u64)
 }
 
 /// Continues a checksum with more bytes.
@@ -196,6 +193,10 @@ pub(super) fn checksum_append(checksum: u32, bytes: &[u8]) -> u32 {
 pub(super) fn entry_claim(bytes: &[u8]) -> Option<(u64, Index)> {
     let header = bytes.get(..quorate_protocol::entry::HEADER_BYTES)?;
     Some((u64::from(word(header, 0)) + 8, long(header, 16)))
+}
+
+fn short(bytes: &[u8], at: usize) -> u16 {
+    u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }
 
 fn word(bytes: &[u8], at: usize) -> u32 {
@@ -212,7 +213,8 @@ mod tests {
 
     #[test]
     fn a_segment_header_with_any_bit_flipped_is_refused() {
-        let header = SegmentHeader { size: 1 << 26, first: 7, salt: 9, chain: 11 };
+        let layout = Layout::Stamped(Stamp { file: 13, generation: 15 });
+        let header = SegmentHeader { size: 1 << 26, first: 7, salt: 9, chain: 11, layout };
         let mut block = header.encode();
         assert_eq!(SegmentHeader::decode(&block), Ok(header));
         for bit in 0..64 * 8 {
@@ -243,14 +245,6 @@ mod tests {
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(BatchHeader::decode(&bytes), None, "bit {bit}");
             bytes[bit / 8] ^= 1 << (bit % 8);
-        }
-    }
-
-    #[test]
-    fn every_batch_ends_with_padding() {
-        for payload in 0..2000 {
-            let padding = batch_bytes(payload) - (BATCH_HEADER_BYTES + payload) as u64;
-            assert!((1..=ALIGNMENT).contains(&padding));
         }
     }
 }

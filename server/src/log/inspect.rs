@@ -7,9 +7,9 @@ use std::sync::Arc;
 use quorate_protocol::entry::{Entry, EntryError};
 use quorate_protocol::{Index, Term};
 
-use super::format::{BATCH_HEADER_BYTES, BatchKind, SegmentHeader, entry_claim};
+use super::format::{BatchKind, SegmentHeader, entry_claim};
 use super::newest;
-use super::scan::{Batch, Run, Scan, SegmentFile, SegmentFiles, TornTail, damaged};
+use super::scan::{Batch, Run, Scan, SegmentFile, SegmentFiles, TornTail, damaged, open_shared};
 use super::segment::{Segments, Shared};
 use super::{LogError, LogReader};
 use crate::disk::Disk;
@@ -66,7 +66,7 @@ pub(crate) struct Inspected {
     pub(crate) segments: usize,
     /// The total size of all segment files in bytes.
     pub(crate) bytes: u64,
-    /// Files that were prepared as segments, but never used. The next start of the node removes them.
+    /// Files that were prepared or kept for future segments. The next start of the node removes them.
     pub(crate) temporary: Vec<PathBuf>,
     /// Intact segments that are older than a damaged one. The log begins after the damage, and checkpoints
     /// contain all earlier entries. A node keeps these segments until it has written newer checkpoints.
@@ -179,11 +179,8 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
         // This drops the scan of the previous segment, and so closes its file. The caller needs only the scan
         // of the newest segment.
         self.scan = Scan::new(header.first - 1);
-        let begun = self
-            .disk
-            .open_read(path)
-            .map_err(LogError::io("open", path))
-            .and_then(|file| self.scan.begin(file, path.clone(), *header));
+        let begun =
+            open_shared(self.disk, path).and_then(|file| self.scan.begin(file, path.clone(), *header));
         let Some(bytes) = self.scan.segments.back().map(|segment| segment.bytes) else {
             self.problem(begun);
             return 0;
@@ -218,13 +215,13 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
     }
 
     fn batch(&mut self, file: &Path, batch: &Batch) {
-        let Batch { header, offset } = batch;
+        let Batch { header, offset, layout } = batch;
         let what = match header.kind {
             BatchKind::Entries => LogBatchKind::Entries { first: header.index, count: header.count },
             BatchKind::Mark => LogBatchKind::Mark,
             BatchKind::Truncate => LogBatchKind::Truncate { after: header.index },
         };
-        let (offset, bytes) = (*offset, header.batch_bytes());
+        let (offset, bytes) = (*offset, header.batch_bytes(*layout));
         self.mark = header.mark;
         self.commit = self.commit.max(header.commit);
         (self.on)(LogItem::Batch(LogBatch {
@@ -237,8 +234,7 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
         }));
         match what {
             LogBatchKind::Entries { .. } => {
-                let start = offset + BATCH_HEADER_BYTES as u64;
-                check_entries(file, self.scan.payload(batch), start, &mut self.terms, &mut self.on);
+                check_entries(file, batch, self.scan.payload(), &mut self.terms, &mut self.on);
             }
             LogBatchKind::Truncate { after } => self.terms.retain(|(first, _)| *first <= after),
             LogBatchKind::Mark => {}
@@ -251,8 +247,8 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
 /// written.
 pub(super) fn check_entries(
     file: &Path,
+    batch: &Batch,
     payload: &[u8],
-    start: u64,
     terms: &mut Vec<(Index, Term)>,
     mut on: impl FnMut(LogItem<'_>),
 ) {
@@ -261,7 +257,7 @@ pub(super) fn check_entries(
         match check_entry(&payload[at..], terms) {
             Ok(entry) => on(LogItem::Entry(entry)),
             Err(why) => {
-                on(LogItem::Problem(damaged(file, start + at as u64, format!("entry {index}: {why}"))));
+                on(LogItem::Problem(damaged(file, batch.offset_of(at), format!("entry {index}: {why}"))));
             }
         }
         at = at.saturating_add(length as usize).min(payload.len());
@@ -312,7 +308,7 @@ pub(crate) fn open_read_only(
         scan.segment(file, path.clone(), *header, kept.get(place + 1).map(|(_, next)| *next))?;
     }
     let last = scan.last;
-    let shared = Arc::new(Shared::new(Segments { begins: 0, list: scan.segments, last }));
+    let shared = Arc::new(Shared::new(Segments::new(scan.segments, last)));
     Ok(ReadOnlyLog { reader: LogReader { shared }, last })
 }
 

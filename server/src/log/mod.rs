@@ -5,7 +5,7 @@
 //! ([`quorate_protocol::entry`]). The log never overwrites entries: a truncation is a batch, too. So a crash
 //! at any moment leaves a readable log. Numbers such as R16 are the rules of replication in `docs/internals/rules.md`.
 //!
-//! - `format`: encodes and decodes the headers.
+//! - `format`: encodes and decodes the headers. `layout`: spreads batches over sectors and blocks.
 //! - `segment`: a table in memory of where the entries are, for the writer and its readers.
 //! - `scan`, `bad_sector`: read the files, and decide which batches are valid, torn or damaged.
 //! - `recovery`: opens the log when a node starts. It removes a torn batch, and rewrites entries that may not
@@ -14,7 +14,8 @@
 //! - [`Log`]: the writer. [`LogReader`]: reads from any thread.
 //! - `direct`: writes a batch with one system call, where the file system allows it.
 //! - `newest`: a file that names the newest segment, so that recovery notices if that segment is missing.
-//! - `prepare`, `pace`: fill the next segment's file with zeros while the log fills the current segment.
+//! - `spare`: keeps the files of old segments for new ones.
+//! - `prepare`, `pace`: without a spare, fill a new file with zeros, as far as that pays.
 //! - `roll`, `removal`: begin new segments and remove old ones.
 //! - [`LogWorker`]: executes queued commands, and writes several appends as one batch (group commit).
 //!   [`LogThread`]: runs the worker in its own thread.
@@ -26,7 +27,7 @@
 //! had no such file, so logs of that version are refused.
 //!
 //! ```text
-//! segment header, filled with zeros to 4096 bytes   batch, begins at a multiple of 512 bytes
+//! segment header, filled with zeros to 4096 bytes   batch, without its stamps
 //!  0   8   magic          "QRTLOGSG"                 0   4   CRC-32C          of bytes 4 to 63
 //!  8   2   version        u16 LE                     4   4   CRC-32C          of the payload
 //! 10   6   zeros                                     8   8   salt             of its segment
@@ -35,16 +36,27 @@
 //! 32   8   salt           random number             24   8   first index      kinds 2 and 3: last index
 //! 40   4   chain          CRC of the last header    32   4   entries          u32 LE, how many
 //!                         in the previous segment   36   4   number           in its segment, from 0
-//! 44  16   zeros                                    40   8   mark             last durable index
-//! 60   4   CRC-32C        of bytes 0 to 59          48   8   commit index     highest known
-//!                                                   56   4   kind             1 entries, 2 mark,
-//!                                                                        3 truncation
+//! 44   4   file           random number             40   8   mark             last durable index
+//! 48   2   generation     earlier uses of the file  48   8   commit index     highest known
+//! 50  10   zeros                                    56   4   kind             1 entries, 2 mark,
+//! 60   4   CRC-32C        of bytes 0 to 59                                    3 truncation
 //!                                                   60   4   magic            "BtQ\xA5"
 //!                                                   64   …   payload          complete entries
 //!                                                    …   …   padding          0xA5, at least one byte
+//!
+//! each sector of a batch
+//!   0 504  the next bytes of the batch
+//! 504   4  stamp: check        u32 LE: file ^ (generation * 0x9E3779B1) ^ (offset / 512)
+//! 508   2         generation   u16 LE
+//! 510   2         0xA5 0xA5
 //! ```
 //!
-//! After the last batch, the file contains only zeros, or ends.
+//! This is version 4, the **stamped** layout. A batch fills whole blocks of 4096 bytes. A sector is **stale** if it
+//! has the stamp of the same file and offset, and of an earlier generation. It is **blank** if it is stale or has
+//! only zeros. After the last batch, all sectors are blank.
+//!
+//! Version 3 is the **packed** layout: a batch fills whole sectors, there are no stamps, and no file is used twice. A
+//! log of an earlier release stays packed until the node allows stamps. With [`Durability::Os`] all logs are packed.
 //!
 //! Each batch records the last index that was known to be durable before the batch was written. This index is
 //! the batch's **mark**. When the log is idle for a short time, it writes a batch that has no entries, only a
@@ -55,6 +67,9 @@
 //! - A batch is valid only if it contains the salt of its segment, the next batch number, and the checksum of
 //!   the previous batch's header. So recovery never takes other data for a batch, such as a stored value that
 //!   contains a copy of a log.
+//! - In a stamped segment, each sector of a valid batch has the stamp of the segment. No two batches share a
+//!   block, so an interrupted append cannot harm an acknowledged batch, whatever it leaves in its own blocks.
+//! - A file's generation rises with each use, and is durable in the header before any sector has it.
 //! - The first entry of a segment follows the last entry of the previous segment. The segment's header
 //!   contains the checksum of the previous segment's last batch.
 //! - Before the first batch is written to a segment, the segment's name and header are durable, and `newest`
@@ -67,7 +82,7 @@
 //! - After a failed write or sync, the log writes nothing more ([`LogError::Stopped`]). A lack of space is
 //!   not such a failure ([`LogError::NoRoom`]): the log later writes the same batch again, byte for byte. So
 //!   if a crash interrupts any of these attempts, the file contains only the beginning of that batch,
-//!   followed by zeros.
+//!   followed by blank sectors.
 //!
 //! # Torn or damaged
 //!
@@ -75,8 +90,8 @@
 //! zeros and reports it, and the log continues from there. Any other bad batch is **damaged**, and recovery
 //! refuses the log.
 //!
-//! A bad batch is torn if nothing was written after it, and if one of its sectors or its last byte still
-//! contains the zeros from before the write. It is damaged in all other cases:
+//! A bad batch is torn if nothing was written after it, and if one of its sectors is still blank, or its
+//! last byte is zero. It is damaged in all other cases:
 //!
 //! - A later valid batch follows in the segment, or another segment follows. An idle log writes a batch with
 //!   a new mark, so that a later batch soon follows.
@@ -86,21 +101,39 @@
 //!
 //! A missing segment is damage, too: the next segment reveals a gap in the middle, and `newest` reveals a gap
 //! at the end. A sector that the disk cannot read (EIO) is damage, unless the log has not used it yet. An
-//! unused sector lies after the last batch of its segment, and in the newest segment only zeros follow it.
+//! unused sector lies after the last batch of its segment, and in the newest segment the rest is blank.
 //! The log then begins another segment before it reaches the sector.
 //!
 //! Some damage remains ambiguous:
 //!
 //! - The last batch may look torn although it was synced. This happens if the disk later replaces one of the
-//!   batch's sectors with zeros. It also happens if the payload contains a sector of zeros, and another part
-//!   of the batch is damaged. Both are possible only until the next batch is written. An idle log writes one
-//!   after some milliseconds. Other replicas hold the lost entries.
-//! - If the disk loses several sectors together, they may contain the last batches and also the mark that
-//!   covers them: a page of 4096 bytes holds up to eight batches. The log then looks as if these batches had
-//!   never been written.
+//!   batch's sectors with a blank one. In a packed segment, it also happens if the payload contains a sector of
+//!   zeros, and another part of the batch is damaged. Both are possible only until the next batch is written.
+//!   An idle log writes one after some milliseconds.
+//! - If such a last batch has only one block, and the disk blanks all of it, not even a torn batch is reported. No
+//!   mark follows a truncation, so its loss can bring the truncated entries back until the next append.
+//! - If the disk loses the last batches together with the mark that covers them, the log looks as if they had
+//!   never been written. That takes at least two blocks of a stamped segment, but only one of a packed segment.
+//! - After a crash, a start writes the last batch again, with the same bytes (R18). If the power fails during just
+//!   this write, and the disk blanks the block, the batch is lost in the same way.
 //! - With [`Durability::Os`], a power cut may lose many batches, in any order. Recovery may take the result
 //!   for damage or for a torn batch. Therefore a node with this durability refuses to start if its machine
 //!   stopped while the node was running (R30).
+//!
+//! # Why a reused file is as safe as a new one
+//!
+//! **No old batch passes.** Its sectors have an earlier generation, and its header has another salt. Either is
+//! enough. Stored values cannot forge a stamp, because they never lie in a stamp's place.
+//!
+//! **No damage is missed.** Recovery replaces stale sectors with zeros in memory, and then applies the rules of a new
+//! file. So damage could only be missed if it turned a written sector into a stale one. A changed byte cannot do that,
+//! as the check depends on the generation. A sector from another offset or another file fails the check, too, except
+//! by a chance of 2⁻³². There remains a disk that forgets a write, and in a new file that leaves zeros all the same.
+//! A stale sector whose stamp has rotted counts as other data. It can make recovery refuse a log that is whole.
+//!
+//! **A crash is no damage.** The stamp ends its sector, so a sector that is written only in part is still stale.
+//! This assumes that no write stops within the eight bytes of a stamp: disks write sectors, and kernels copy pages.
+//! If one did, recovery would at worst refuse the log.
 //!
 //! # What is deliberately absent
 //!
@@ -114,6 +147,7 @@ mod error;
 mod finish;
 mod format;
 pub(crate) mod inspect;
+mod layout;
 pub(crate) mod newest;
 mod pace;
 mod prepare;
@@ -123,6 +157,7 @@ mod removal;
 mod roll;
 mod scan;
 mod segment;
+mod spare;
 mod thread;
 mod worker;
 
@@ -153,8 +188,9 @@ pub use worker::{LogCounters, LogEvent, LogWorker};
 
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
-use direct::Direct;
-use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, PADDING, batch_bytes, checksum_append};
+use direct::Aligned;
+use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, batch_bytes, checksum_append};
+use layout::{Layout, PADDING};
 use prepare::Preparer;
 use segment::{Point, Segment, Shared, Tail, collect_points};
 
@@ -225,20 +261,25 @@ struct Active {
     file: Arc<dyn DiskFile>,
     first: Index,
     salt: u64,
+    layout: Layout,
     tail: Tail,
+    /// Whether a write that found no space may have left a part of a batch at the tail.
+    is_torn: bool,
     /// The file for direct writes. It is opened for the first batch, and is `None` inside if it cannot be used.
-    direct: Option<Option<Direct>>,
+    direct: Option<Option<Arc<dyn DiskFile>>>,
 }
 
 impl Active {
     fn new(segment: &Segment) -> Self {
-        let Segment { path, file, first, salt, tail, .. } = segment;
+        let Segment { path, file, first, salt, layout, tail, .. } = segment;
         Self {
             path: path.clone(),
             file: Arc::clone(file),
             first: *first,
             salt: *salt,
+            layout: *layout,
             tail: *tail,
+            is_torn: false,
             direct: None,
         }
     }
@@ -261,6 +302,8 @@ pub struct Log {
     noted: Index,
     stopped: bool,
     preparer: Option<Preparer>,
+    /// Dropped segments whose files will be used again.
+    spares: Vec<Segment>,
     /// A damaged segment and all older ones, and segments without a usable header. This log no longer uses
     /// them, because checkpoints contain their entries.
     cut_off: Vec<Segment>,
@@ -274,9 +317,10 @@ pub struct Log {
     is_ending: Arc<AtomicBool>,
     /// The first error of a thread that removes or prepares segments.
     failure: Arc<Failure>,
-    /// The batch that is being written, and the positions of some of its entries. Both are kept to reuse
-    /// their memory.
+    /// The batch that is being written, the same as it lies in the file, and the positions of some of its entries.
+    /// They are kept to reuse their memory.
     buffer: Vec<u8>,
+    sectors: Aligned,
     points: Vec<Point>,
 }
 
@@ -396,7 +440,7 @@ impl Log {
             return Err(LogError::Entries { first, last, end: self.last, what });
         }
         self.commit = self.commit.max(commit.min(last));
-        self.roll_if_full(batch_bytes(payload_bytes))?;
+        self.roll_if_full(payload_bytes)?;
         let start = self.active.tail.offset;
         let count = (last - first + 1) as u32;
         self.write_batch(BatchKind::Entries, first, count, self.settings.durability == Durability::Fsync)?;
@@ -404,14 +448,10 @@ impl Log {
         if self.settings.durability == Durability::Fsync {
             self.mark = last;
         }
-        for point in &mut self.points {
-            point.offset += start;
-            point.payload_end += start;
-        }
         let mut segments = self.shared.lock();
         segments.last = last;
         let segment = segments.list.back_mut().expect("an open log has a segment");
-        segment.add(&self.points, last, self.active.tail.offset);
+        segment.add(&self.points, last, start, self.active.tail.offset);
         Ok(())
     }
 
@@ -424,7 +464,7 @@ impl Log {
         if !self.needs_mark() {
             return Ok(());
         }
-        match self.roll_if_full(batch_bytes(0)) {
+        match self.roll_if_full(0) {
             // The disk may be too full for a new segment. But the current segment can often grow by one
             // block, which is enough for this batch.
             Err(error) if error.is_no_room() && self.has_room_for_mark() => {}
@@ -472,7 +512,7 @@ impl Log {
         // where this segment ends only from the next segment's header, so the next segment is begun now. If
         // the disk has no room for it, the next append tries again.
         if !self.has_room_for_mark()
-            && let Err(error) = self.roll_if_full(batch_bytes(0))
+            && let Err(error) = self.roll_if_full(0)
             && !error.is_no_room()
         {
             return Err(error);
@@ -489,13 +529,16 @@ impl Log {
     }
 
     /// Stops the log after a failure, because the content of the disk is then unknown. A lack of space does
-    /// not stop the log, because the operation had no effect. Instead, the file that is being prepared for
-    /// the next segment is removed, so that the next attempt can use its space.
+    /// not stop the log, because the operation had no effect. Instead, the files that wait for future segments
+    /// are removed, so that the next attempt can use their space.
     fn or_stop<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
-        match (&result, &self.preparer) {
-            (Err(error), Some(preparer)) if error.is_no_room() => preparer.give_up(),
-            (Err(error), _) => self.stopped |= !error.is_no_room(),
-            (Ok(_), _) => {}
+        match &result {
+            Err(error) if error.is_no_room() => {
+                self.preparer.iter().for_each(Preparer::give_up);
+                self.give_up_spares();
+            }
+            Err(_) => self.stopped = true,
+            Ok(_) => {}
         }
         result
     }
@@ -513,19 +556,24 @@ impl Log {
             .map_err(|_| "the given bytes do not contain exactly these entries")
     }
 
-    /// Begins the next segment if the current one has no room for a batch of `batch_bytes`. This may succeed
-    /// on a full disk, because the next segment's file may have been prepared earlier. A segment without
-    /// entries remains in use, because the next segment would have the same name.
-    fn roll_if_full(&mut self, batch_bytes: u64) -> Result<(), LogError> {
-        let is_full = self.active.tail.offset + batch_bytes > self.active.tail.size;
-        if is_full && self.last >= self.active.first { self.roll(batch_bytes) } else { Ok(()) }
+    /// Begins the next segment if the current one has no room for a batch with `payload_bytes`, or is packed
+    /// without need. This may succeed on a full disk, because the next segment's file may exist already. A segment
+    /// without entries remains in use, because the next segment would have the same name.
+    fn roll_if_full(&mut self, payload_bytes: usize) -> Result<(), LogError> {
+        let Active { first, layout, tail, is_torn, .. } = self.active;
+        let is_full = tail.offset + batch_bytes(layout, payload_bytes) > tail.size;
+        let is_outdated = layout == Layout::Packed
+            && !is_torn
+            && self.begins_stamped()
+            && !self.shared.lock().is_short_of_space;
+        if (is_full || is_outdated) && self.last >= first { self.roll(payload_bytes) } else { Ok(()) }
     }
 
     /// Whether the current segment has room for a mark, a batch that only records which entries are durable.
     /// Usually there is room even if the segment is full, because its file can grow.
     fn has_room_for_mark(&self) -> bool {
         let Tail { size, is_shortened, offset, .. } = self.active.tail;
-        !is_shortened || offset + batch_bytes(0) <= size
+        !is_shortened || offset + batch_bytes(self.active.layout, 0) <= size
     }
 
     /// Writes a batch. Its payload is already in the buffer, after the space for the header.
@@ -549,37 +597,47 @@ impl Log {
             payload_bytes: payload.len() as u32,
             payload_checksum: checksum_append(0, payload),
         };
-        let bytes = header.batch_bytes();
-        self.buffer.resize(bytes as usize, PADDING);
+        let bytes = header.batch_bytes(self.active.layout);
+        self.buffer.resize(self.active.layout.content_offset(bytes) as usize, PADDING);
         let chain = header.encode(&mut self.buffer);
         let done = self.write_buffer(sync && !is_on(Mutant::AckBeforeSync));
+        self.active.is_torn = done.is_err();
         self.or_stop(done)?;
         self.active.tail.chain = chain;
         self.active.tail.sequence += 1;
         self.active.tail.offset += bytes;
         self.mark_written = self.mark;
-        if let Some(preparer) = &self.preparer {
-            preparer.reach(self.active.tail.offset);
+        if let Some(preparer) = &self.preparer
+            && self.spares.is_empty()
+        {
+            preparer.count(count, bytes);
         }
         Ok(())
     }
 
     /// Writes the buffer at the end of the log, directly if possible.
     fn write_buffer(&mut self, sync: bool) -> Result<(), LogError> {
-        let Active { file, path, tail: Tail { offset, size, .. }, direct, .. } = &mut self.active;
+        let Active { file, path, layout, tail: Tail { offset, size, .. }, direct, .. } = &mut self.active;
+        let bytes = if *layout == Layout::Packed {
+            &self.buffer[..]
+        } else {
+            let sectors = self.sectors.bytes(layout.file_offset(self.buffer.len() as u64) as usize);
+            layout.encode(&self.buffer, sectors, *offset);
+            sectors
+        };
         // A direct write makes only its own bytes durable, so all earlier ones must be durable already.
         let are_all_synced = sync && self.settings.durability == Durability::Fsync;
         // In some kernels before 6.7, ext4 does not sync the new length of a file that such a write has extended.
-        let is_direct = are_all_synced && *offset + self.buffer.len() as u64 <= *size;
-        let open = || Direct::open(&*self.disk, path, &**file, *offset);
+        let is_direct = are_all_synced && *layout != Layout::Packed && *offset + bytes.len() as u64 <= *size;
+        let open = || self.disk.open_direct(path).ok();
         if is_direct && let Some(its) = direct.get_or_insert_with(open) {
-            match its.append(&self.buffer, *offset) {
+            match its.write_all_at(bytes, *offset) {
                 // The usual way tells a write without space, which may be repeated, from a failed sync.
                 Err(error) if direct::is_declined(&error) => *direct = Some(None),
                 done => return done.map_err(LogError::io("write and sync", path)),
             }
         }
-        file.write_all_at(&self.buffer, *offset).map_err(LogError::room("write", path))?;
+        file.write_all_at(bytes, *offset).map_err(LogError::room("write", path))?;
         if sync { file.sync_data().map_err(LogError::io("sync", path)) } else { Ok(()) }
     }
 

@@ -1,8 +1,8 @@
 //! The file `newest`, which names the newest segment of the log. Without this file, a log that has lost its
 //! newest segments would look like a shorter, intact log.
 //!
-//! `newest` is a [small file](crate::directory::small_file) with the magic number "QRTLOGNW", the version of
-//! the log format, and this payload:
+//! `newest` is a [small file](crate::directory::small_file) with the magic number "QRTLOGNW", the version 3,
+//! and this payload:
 //!
 //! ```text
 //! first         u64 varint     a segment exists that begins at this index or later; 0: maybe none
@@ -38,7 +38,7 @@ const TEMPORARY_NAME: &str = "newest.tmp";
 
 const FILE: SmallFile = SmallFile {
     magic: *b"QRTLOGNW",
-    version: format::VERSION as u32,
+    version: format::PACKED_VERSION as u32,
     payload_bytes_max: 10,
     name: NAME,
     temporary: TEMPORARY_NAME,

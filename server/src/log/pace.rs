@@ -1,31 +1,26 @@
-//! Decides how large the next segment is, and how much of its file must already be filled with zeros. The
-//! next file is filled at the pace of the current segment: when the segment is half full, half of the file is
-//! ready. So the zeros rarely disturb a log with few writes. A log with many writes gets its next segment in
-//! time. A log that hardly grows uses little disk space.
+//! Decides how large the next segment is, and how much of a new file for it must already be filled with zeros.
 //!
-//! The first segments are small, and a busy log fills them within moments. Syncs are slower while zeros are
-//! written, and with small segments a busy log would need new zeros all the time. So it soon gets a segment
-//! of the configured size, whose file is filled quickly. After that, no zeros disturb the log for a while.
+//! A batch that is written into reserved space costs one more disk operation, as the file system must record that
+//! the blocks are in use. Zeros save this, but the disk gets the bytes twice. That pays only under a light load,
+//! where the time of one sync is all that matters. So only small batches count: when they have filled half of the
+//! current segment, half of the next file has zeros. A busy log writes no zeros, and one that hardly grows uses little
+//! disk space.
 
 use super::format::SEGMENT_HEADER_BYTES;
+use super::layout::BLOCK_BYTES;
 use super::segment::Tail;
 
-/// A log is busy if its batches have at least this many bytes on average. The file of its next segment is
-/// then filled with zeros faster.
-const BUSY_BATCH_BYTES: u64 = 4 << 10;
-
-/// The number of batches after which their average size is meaningful.
-const BUSY_BATCHES_MIN: u64 = 8;
-
-/// The block size of common file systems in bytes.
-pub(super) const BLOCK_BYTES: u64 = 4096;
+/// The largest batch for which zeros pay.
+const SMALL_BATCH_ENTRIES_MAX: u32 = 4;
+const SMALL_BATCH_BYTES_MAX: u64 = 16 << 10;
 
 /// The next segment's file is filled with zeros in pieces, and each piece is synced. This is the usual size
 /// of a piece in bytes. If the log syncs its current segment at the same time, it has to wait for the piece.
-const PIECE_BYTES: u64 = 64 << 10;
+/// With this size, that happens to less than one batch in a hundred.
+const PIECE_BYTES: u64 = 512 << 10;
 
 /// The next segment's file is filled with zeros in pieces, and each piece is synced. This is the maximum size
-/// of a piece in bytes. Only a busy log needs such large pieces.
+/// of a piece in bytes. Pieces grow only if the zeros have fallen behind.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 
 /// The maximum size of a log's first segment in bytes. A small segment is quickly filled with zeros, so it
@@ -49,47 +44,35 @@ pub(super) fn next_bytes(bytes: u64, bytes_max: u64) -> u64 {
     (2 * bytes).next_multiple_of(BLOCK_BYTES).clamp(first_bytes(bytes_max), bytes_max)
 }
 
-/// Measures how far the log has filled its current segment: from the offset `from`, where the measurement
-/// began, to the offset `to`, where the next segment must be ready.
+/// Measures how far small batches have filled the current segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
-    from: u64,
-    /// The offset at which the next segment must be ready. It is slightly before the end of the current
-    /// segment, so that the log does not have to wait for the next one.
-    to: u64,
-    /// The offset at which the log's last batch ends.
-    at: u64,
-    /// The number of batches that the log has written after the offset `from`.
-    batches: u64,
+    /// The bytes of small batches since the measurement began.
+    done: u64,
+    /// The value of `done` at which the next file must be complete, slightly before the current segment is full.
+    all: u64,
     /// The size in bytes that the next segment should have. It is about twice the space that was left in the
     /// current segment when the measurement began. A much larger file could not be filled with zeros in time
-    /// without slowing the log down. But a log with large batches gets the full size, `bytes_max`.
+    /// without slowing the log down.
     pub(super) bytes: u64,
-    /// The configured size of segments in bytes.
-    bytes_max: u64,
 }
 
 impl Pace {
     /// Begins to measure the log's progress at `tail`, the end of the current segment's last batch.
     pub(super) fn new(tail: &Tail, bytes_max: u64) -> Self {
         let left = tail.size.saturating_sub(tail.offset);
-        let bytes = next_bytes(left + SEGMENT_HEADER_BYTES as u64, bytes_max);
-        let (from, to) = (tail.offset, tail.offset + left - left / 8);
-        Self { from, to, at: from, batches: 0, bytes, bytes_max }
-    }
-
-    /// Records that the log has written a batch that ends at `offset`.
-    pub(super) fn reach(&mut self, offset: u64) {
-        self.at = offset;
-        self.batches += 1;
-        if self.is_busy() {
-            self.bytes = self.bytes_max;
+        Self {
+            done: 0,
+            all: left - left / 8,
+            bytes: next_bytes(left + SEGMENT_HEADER_BYTES as u64, bytes_max),
         }
     }
 
-    fn is_busy(&self) -> bool {
-        self.batches >= BUSY_BATCHES_MIN
-            && self.at.saturating_sub(self.from) >= self.batches * BUSY_BATCH_BYTES
+    /// Records that the log has written a batch with this many entries and bytes.
+    pub(super) fn count(&mut self, entries: u32, bytes: u64) {
+        if entries <= SMALL_BATCH_ENTRIES_MAX && bytes <= SMALL_BATCH_BYTES_MAX {
+            self.done += bytes;
+        }
     }
 
     /// The offset up to which the next segment's file should now be filled with zeros; `None` if the file has
@@ -109,16 +92,7 @@ impl Pace {
     /// The number of zero bytes that the next segment's file should contain by now. The complete file will
     /// have `bytes` bytes.
     fn due(&self, bytes: u64) -> u64 {
-        if self.at >= self.to {
-            return bytes;
-        }
-        if self.is_busy() {
-            // For each batch that a busy log writes, the next segment's file gets at most one piece of zeros.
-            // More zeros would delay the syncs of the log.
-            return bytes.min(self.batches * PIECE_BYTES_MAX);
-        }
-        let (done, all) = (self.at.saturating_sub(self.from), self.to - self.from);
-        (u128::from(bytes) * u128::from(done) / u128::from(all)) as u64
+        if self.done >= self.all { bytes } else { bytes * self.done / self.all }
     }
 }
 
@@ -134,10 +108,11 @@ mod tests {
 
     /// Fills the log's current segment with batches of `batch` bytes. Returns the sizes of the pieces of
     /// zeros that the next segment's file gets meanwhile, and whether that file is ready at the end.
-    fn fill(mut pace: Pace, size: u64, batch: u64) -> (Vec<u64>, bool) {
+    fn fill(tail: Tail, entries: u32, batch: u64) -> (Vec<u64>, bool) {
+        let mut pace = Pace::new(&tail, BYTES_MAX);
         let (mut pieces, mut zeros, bytes) = (Vec::new(), 0, pace.bytes);
-        while pace.at + batch <= size {
-            pace.reach(pace.at + batch);
+        for _ in 0..(tail.size - tail.offset) / batch {
+            pace.count(entries, batch);
             while let Some(end) = pace.piece_end(bytes, zeros) {
                 assert!(end > zeros);
                 pieces.push(end - zeros);
@@ -162,7 +137,7 @@ mod tests {
     fn the_next_file_is_ready_before_the_segment_is_full_and_comes_in_small_pieces() {
         for size in [1 << 20, 8 << 20, BYTES_MAX, BYTES_MAX - 4096] {
             for from in [SEGMENT_HEADER_BYTES as u64, size / 2, size - size / 10] {
-                let (pieces, is_ready) = fill(Pace::new(&tail(size, from), BYTES_MAX), size, 512);
+                let (pieces, is_ready) = fill(tail(size, from), 1, BLOCK_BYTES);
                 assert!(is_ready, "{size} from {from}");
                 assert!(pieces.iter().all(|piece| *piece <= PIECE_BYTES), "{pieces:?}");
             }
@@ -170,36 +145,22 @@ mod tests {
     }
 
     #[test]
+    fn large_batches_cause_no_zeros() {
+        let tail = tail(BYTES_MAX, SEGMENT_HEADER_BYTES as u64);
+        assert_eq!(fill(tail, 1, SMALL_BATCH_BYTES_MAX + BLOCK_BYTES), (vec![], false));
+        assert_eq!(fill(tail, SMALL_BATCH_ENTRIES_MAX + 1, BLOCK_BYTES), (vec![], false));
+    }
+
+    #[test]
     fn few_writes_of_a_log_with_full_grown_segments_meet_a_piece() {
-        let pace = Pace::new(&tail(BYTES_MAX, SEGMENT_HEADER_BYTES as u64), BYTES_MAX);
-        let pieces = fill(pace, BYTES_MAX, 512).0.len() as u64;
-        assert!(pieces * 100 < BYTES_MAX / 512, "{pieces}");
-    }
-
-    #[test]
-    fn a_busy_log_causes_one_large_piece_for_each_batch_until_the_next_file_is_ready() {
-        let pace = Pace::new(&tail(BYTES_MAX, SEGMENT_HEADER_BYTES as u64), BYTES_MAX);
-        for batch in [BUSY_BATCH_BYTES, 1 << 20] {
-            let (pieces, is_ready) = fill(pace, BYTES_MAX, batch);
-            assert!(is_ready && pieces.len() <= 64 + BUSY_BATCHES_MIN as usize, "{pieces:?}");
-            assert!(pieces.iter().all(|piece| *piece <= PIECE_BYTES_MAX), "{pieces:?}");
-        }
-    }
-
-    #[test]
-    fn a_log_that_is_busy_from_the_start_gets_a_full_grown_segment_next() {
-        let mut pace = Pace::new(&tail(1 << 20, SEGMENT_HEADER_BYTES as u64), BYTES_MAX);
-        for batch in 1..=BUSY_BATCHES_MIN {
-            assert_eq!(pace.bytes, 2 << 20, "batch {batch}");
-            pace.reach(SEGMENT_HEADER_BYTES as u64 + batch * BUSY_BATCH_BYTES);
-        }
-        assert_eq!((pace.bytes, pace.piece_end(BYTES_MAX, 0)), (BYTES_MAX, Some(PIECE_BYTES_MAX)));
+        let pieces = fill(tail(BYTES_MAX, SEGMENT_HEADER_BYTES as u64), 1, BLOCK_BYTES).0.len() as u64;
+        assert!(pieces * 100 < BYTES_MAX / BLOCK_BYTES, "{pieces}");
     }
 
     #[test]
     fn a_log_of_a_few_entries_causes_no_zeros() {
         let mut pace = Pace::new(&tail(1 << 20, SEGMENT_HEADER_BYTES as u64), BYTES_MAX);
-        pace.reach(20 << 10);
+        (0..4).for_each(|_| pace.count(1, BLOCK_BYTES));
         assert_eq!(pace.piece_end(pace.bytes, 0), None);
     }
 

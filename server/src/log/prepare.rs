@@ -1,9 +1,6 @@
-//! Prepares the next segment's file ahead of time. A separate thread fills it with zeros, at the
-//! [pace](super::pace) at which the log grows.
-//!
-//! A sync takes a third less time if the file's blocks were written before than if they were only allocated.
-//! So each segment is filled with zeros before it is used. The zeros are written and synced in small pieces,
-//! because large pieces would delay the log's own syncs.
+//! Prepares a new file for the next segment, for a log that has no [spare](super::spare). A separate thread fills
+//! it with zeros, as far as they [pay](super::pace). The zeros are written and synced in small pieces, because large
+//! pieces would delay the log's own syncs.
 //!
 //! The preparer never changes a segment that is in use. The file that it fills is called [`FILE_NAME`] until
 //! the log takes it. The preparer creates another file only after the log has renamed or removed the previous
@@ -12,9 +9,6 @@
 //! With durability `os`, the same thread also syncs each segment that is full. Otherwise half a minute of
 //! writes might still be unsynced when the log is closed. Syncing all of them could exceed the time limit for
 //! closing.
-//!
-//! Old segments are not reused as new ones. Recovery tells a torn batch from a damaged one by the zeros that it
-//! has left, so they would have to be overwritten first. Even without that, reuse gained only 3 % more writes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -45,17 +39,17 @@ const UNPOISONED: &str = "nothing panics while it holds this lock";
 /// A file of zeros that can become a segment.
 pub(super) struct Prepared {
     pub(super) file: Arc<dyn DiskFile>,
-    /// The length of the file in bytes.
+    /// The planned length of the file in bytes.
     pub(super) bytes: u64,
+    /// The number of zeros that the file has so far.
+    pub(super) zeros: u64,
 }
 
 /// The state of the next segment's file.
 enum NextFile {
     /// There is no file, or a thread is working on the file.
     Absent,
-    /// The file contains zeros up to this offset.
-    Begun(Prepared, u64),
-    Ready(Prepared),
+    Begun(Prepared),
     /// The log has taken the file, or the file could not be created. No other file is prepared until the log
     /// begins another segment.
     Gone,
@@ -80,7 +74,6 @@ enum Work {
     Begin(u64),
     Fill {
         file: Prepared,
-        from: u64,
         to: u64,
     },
 }
@@ -137,17 +130,16 @@ impl Preparer {
         self.thread.is_some()
     }
 
-    /// Takes the prepared file if it is ready and has at least `bytes` bytes.
-    pub(super) fn take(&self, bytes: u64) -> Option<Prepared> {
+    /// Takes the file with the zeros that it has, unless the thread is working on it.
+    pub(super) fn take(&self) -> Option<Prepared> {
         let mut state = self.job.lock();
         match std::mem::replace(&mut state.next, NextFile::Gone) {
-            NextFile::Ready(file) if file.bytes >= bytes => {
+            NextFile::Begun(file) => {
                 if is_on(Mutant::PreparedFilledInUse) {
-                    state.next = NextFile::Begun(Prepared { file: Arc::clone(&file.file), ..file }, 0);
+                    state.next = NextFile::Begun(Prepared { file: Arc::clone(&file.file), zeros: 0, ..file });
                 }
                 Some(file)
             }
-            NextFile::Ready(_) => None, // This file is too small. The next preparation removes it.
             unready => {
                 state.next = unready;
                 None
@@ -162,8 +154,12 @@ impl Preparer {
         let mut state = self.job.lock();
         state.pace = Pace::new(tail, self.job.settings.segment_bytes);
         state.is_given_up = false;
-        if matches!(state.next, NextFile::Gone) {
-            state.next = NextFile::Absent;
+        let bytes = state.pace.bytes;
+        match &mut state.next {
+            NextFile::Absent => {}
+            // The log may now need a larger segment than when this file was created.
+            NextFile::Begun(file) => file.bytes = file.bytes.max(bytes),
+            NextFile::Gone => state.next = NextFile::Absent,
         }
         self.wake(&state);
     }
@@ -178,10 +174,10 @@ impl Preparer {
         }
     }
 
-    /// Records that the log has filled its current segment up to `offset`.
-    pub(super) fn reach(&self, offset: u64) {
+    /// Records that the log has written a batch with this many entries and bytes.
+    pub(super) fn count(&self, entries: u32, bytes: u64) {
         let mut state = self.job.lock();
-        state.pace.reach(offset);
+        state.pace.count(entries, bytes);
         self.wake(&state);
     }
 
@@ -214,7 +210,7 @@ impl Preparer {
         while state.is_working || state.has_work() {
             state = self.job.changed.wait(state).unwrap();
         }
-        matches!(state.next, NextFile::Ready(_))
+        matches!(&state.next, NextFile::Begun(file) if file.zeros == file.bytes)
     }
 }
 
@@ -241,8 +237,8 @@ impl State {
     fn piece_end(&self) -> Option<u64> {
         match &self.next {
             NextFile::Absent => Some(0),
-            NextFile::Begun(file, zeros) => self.pace.piece_end(file.bytes.max(self.pace.bytes), *zeros),
-            NextFile::Ready(_) | NextFile::Gone => None,
+            NextFile::Begun(file) => self.pace.piece_end(file.bytes, file.zeros),
+            NextFile::Gone => None,
         }
     }
 
@@ -258,11 +254,7 @@ impl State {
         }
         let to = self.piece_end()?;
         Some(match std::mem::replace(&mut self.next, NextFile::Absent) {
-            NextFile::Begun(file, from) => {
-                // The log may now need a larger segment than when this file was created.
-                let bytes = file.bytes.max(self.pace.bytes);
-                Work::Fill { file: Prepared { bytes, ..file }, from, to }
-            }
+            NextFile::Begun(file) => Work::Fill { file, to },
             _ => Work::Begin(self.pace.bytes),
         })
     }
@@ -301,12 +293,11 @@ impl Job {
                 None
             }
             Work::Begin(bytes) => Some(self.begin(bytes)),
-            Work::Fill { file, from, to } => Some(self.fill(&*file.file, from, to).map(|()| {
-                match to == file.bytes || is_on(Mutant::PreparedTakenEarly) {
-                    true => NextFile::Ready(file),
-                    false => NextFile::Begun(file, to),
-                }
-            })),
+            Work::Fill { file, to } => {
+                let filled = self.fill(&*file.file, file.zeros, to);
+                let zeros = if is_on(Mutant::PreparedTakenEarly) { file.bytes } else { to };
+                Some(filled.map(|()| NextFile::Begun(Prepared { zeros, ..file })))
+            }
         };
         let next = done.map(|next| {
             next.unwrap_or_else(|error| {
@@ -353,7 +344,7 @@ impl Job {
         // This sync fails if the disk accepts no new files. So the problem is found before the log's current
         // segment is nearly full.
         file.sync_data()?;
-        Ok(NextFile::Begun(Prepared { file, bytes }, 0))
+        Ok(NextFile::Begun(Prepared { file, bytes, zeros: 0 }))
     }
 
     /// Durably writes zeros from the offset `from` to the offset `to`.

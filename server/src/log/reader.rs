@@ -11,7 +11,8 @@ use quorate_protocol::limits::ENTRY_BYTES_MAX;
 use thiserror::Error;
 
 use super::error::unreadable;
-use super::format::{ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, BatchKind, entry_claim};
+use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, entry_claim};
+use super::layout::Layout;
 use super::segment::{POINT_SPACING_BYTES, Point, Shared};
 use crate::disk::{DiskFile, read_readable_at};
 
@@ -65,8 +66,10 @@ struct FilePosition {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     salt: u64,
+    layout: Layout,
     point: Point,
     last: Index,
+    /// The offset in the content at which the extent ends.
     end: u64,
 }
 
@@ -84,29 +87,12 @@ impl LogReader {
     pub fn read_through(&self, from: Index, through: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
         let mut position = self.find(from)?;
         position.last = position.last.min(through.max(from));
-        let mut walk =
-            Walk { position: &position, index: position.point.index, entries: Vec::new(), bytes_max, from };
-        // One read of the file is usually enough. If the first entry is large, a second read follows.
-        let window = bytes_max.saturating_add(POINT_SPACING_BYTES as usize + BATCH_HEADER_BYTES);
-        let mut window = window.min(WINDOW_BYTES_MAX) as u64;
-        let mut offset = position.point.offset;
-        let mut payload_end = position.point.payload_end;
-        loop {
-            let mut raw = vec![0; window.min(position.end - offset) as usize];
-            let (readable, lost) = read_readable_at(&*position.file, &mut raw, offset)
-                .map_err(|source| ReadError::Io { file: position.path.clone(), source })?;
-            let end = offset + readable as u64;
-            let walked = walk.entries(&raw[..readable], &mut offset, &mut payload_end);
-            // Intact entries before any damage are returned. The next call begins at the damage and reports
-            // it.
-            if !walk.entries.is_empty() || !walked? {
-                return Ok(walk.entries.into());
+        position.read(from, bytes_max).inspect_err(|_| {
+            let mut segments = self.shared.lock();
+            if let Some(segment) = segments.list.iter_mut().find(|segment| segment.path == position.path) {
+                segment.is_suspect = true;
             }
-            if let Some(error) = lost {
-                return Err(walk.damaged(end, unreadable(&error)));
-            }
-            window = window.max((ENTRY_BYTES_MAX + BATCH_HEADER_BYTES) as u64);
-        }
+        })
     }
 
     /// The index of the first entry. If the log is empty, this is the index that the next entry will have.
@@ -145,6 +131,17 @@ impl LogReader {
         segments.list.get(below - kept).map_or(index, |segment| segment.first)
     }
 
+    /// Lets the log begin segments that releases before 0.1.3 cannot read.
+    pub(crate) fn allow_stamped_segments(&self) {
+        self.shared.lock().stays_packed = false;
+    }
+
+    /// Tells the log whether the disk lacks space, and returns whether that is news. If so, the log removes its
+    /// spare files with the next [`drop_before`](super::Log::drop_before).
+    pub(crate) fn set_short_of_space(&self, is_short: bool) -> bool {
+        std::mem::replace(&mut self.shared.lock().is_short_of_space, is_short) != is_short
+    }
+
     fn find(&self, index: Index) -> Result<FilePosition, ReadError> {
         let segments = self.shared.lock();
         let (first, last) = (segments.first(), segments.last);
@@ -163,10 +160,43 @@ impl LogReader {
             path: segment.path.clone(),
             file: Arc::clone(&segment.file),
             salt: segment.salt,
+            layout: segment.layout,
             point,
             last: extent.last,
-            end: extent.end,
+            end: segment.layout.content_offset(extent.end),
         })
+    }
+}
+
+impl FilePosition {
+    fn read(&self, from: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
+        let mut walk = Walk { position: self, index: self.point.index, entries: Vec::new(), bytes_max, from };
+        // One read of the file is usually enough. If the first entry is large, a second read follows.
+        let window = bytes_max.saturating_add(POINT_SPACING_BYTES as usize + BATCH_HEADER_BYTES);
+        let mut window = window.min(WINDOW_BYTES_MAX) as u64;
+        let mut offset = self.point.offset;
+        let mut payload_end = self.point.payload_end;
+        loop {
+            let sectors = self.layout.sectors_of(offset..self.end.min(offset + window));
+            let mut raw = vec![0; (sectors.end - sectors.start) as usize];
+            let (readable, lost) = read_readable_at(&*self.file, &mut raw, sectors.start)
+                .map_err(|source| ReadError::Io { file: self.path.clone(), source })?;
+            raw.truncate(readable);
+            self.layout.decode(&mut raw, sectors.start);
+            let content =
+                raw.get((offset - self.layout.content_offset(sectors.start)) as usize..).unwrap_or_default();
+            let end = offset + content.len() as u64;
+            let walked = walk.entries(content, &mut offset, &mut payload_end);
+            // Intact entries before any damage are returned. The next call begins at the damage and reports
+            // it.
+            if !walk.entries.is_empty() || !walked? {
+                return Ok(walk.entries.into());
+            }
+            if let Some(error) = lost {
+                return Err(walk.damaged(end, unreadable(&error)));
+            }
+            window = window.max((ENTRY_BYTES_MAX + BATCH_HEADER_BYTES) as u64);
+        }
     }
 }
 
@@ -184,7 +214,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Collects entries from `raw`, which was read from the file at `offset`. Returns true if `raw` ends too
+    /// Collects entries from `raw`, the content from `offset` on. Returns true if `raw` ends too
     /// early, so that more of the file must be read.
     fn entries(&mut self, raw: &[u8], offset: &mut u64, payload_end: &mut u64) -> Result<bool, ReadError> {
         let start = *offset;
@@ -194,9 +224,9 @@ impl Walk<'_> {
                 return Ok(false);
             }
             if *offset == *payload_end {
-                // All entries of this batch have been read. Padding fills the rest of the sector, and the
-                // next batch begins with the next sector.
-                let next = (*payload_end + 1).next_multiple_of(ALIGNMENT);
+                // All entries of this batch have been read. The next batch begins after the padding.
+                let layout = self.position.layout;
+                let next = layout.content_offset(layout.batch_end(*payload_end));
                 let Some(bytes) = raw.get((next - start) as usize..) else { return Ok(true) };
                 if bytes.len() < BATCH_HEADER_BYTES {
                     return if next + BATCH_HEADER_BYTES as u64 > self.position.end {
@@ -265,6 +295,7 @@ impl Walk<'_> {
     }
 
     fn damaged(&self, offset: u64, what: String) -> ReadError {
+        let offset = self.position.layout.file_offset(offset);
         ReadError::Damaged { file: self.position.path.clone(), offset, what }
     }
 }

@@ -16,12 +16,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::Index;
+use quorate_protocol::{Durability, Index};
 
+use super::direct::Aligned;
 use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::layout::Layout;
 use super::newest;
 use super::pace::first_bytes;
-use super::roll::NewSegment;
+use super::roll::{NewFile, NewSegment};
 use super::scan::{BreakReason, Run, Scan, SegmentFile, SegmentFiles, TornTail, damaged};
 use super::segment::{Segment, Segments, Shared};
 use super::{Active, Log, LogError, LogSettings, ROLL_FILE_NAME};
@@ -85,13 +87,16 @@ pub(super) fn recover(
     }
     recovery.segments_removed = obsolete.len();
     if scan.segments.is_empty() {
+        // A log whose segments are all gone may have been packed, so it waits until the node allows stamps.
+        let was_packed = kept.last().map_or(noted.is_some(), |(_, header)| header.layout == Layout::Packed);
         // The file `newest` is created before the first segment. Otherwise a crash could leave a segment
         // without this file, and the next start would report that as damage.
         if noted.is_none() {
             newest::store(&*disk, &directory, 0)?;
             noted = Some(0);
         }
-        scan.segments.push_back(first_segment(&*disk, &directory, settings, base + 1)?);
+        let is_stamped = settings.durability == Durability::Fsync && !was_packed;
+        scan.segments.push_back(first_segment(&*disk, &directory, settings, base + 1, is_stamped)?);
     }
     recovery.torn = scan.cut_torn()?;
     recovery.rewritten_bytes = scan.write_again()?;
@@ -230,7 +235,7 @@ impl Log {
         let active = Active::new(scan.segments.back().expect("an open log has a segment"));
         let (last, mark_written) = (scan.last, scan.mark);
         let commit = scan.commit.max(base).min(last);
-        let shared = Arc::new(Shared::new(Segments { begins: 0, list: scan.segments, last }));
+        let shared = Arc::new(Shared::new(Segments::new(scan.segments, last)));
         Self {
             disk,
             directory,
@@ -244,12 +249,14 @@ impl Log {
             noted,
             stopped: false,
             preparer: None,
+            spares: Vec::new(),
             cut_off,
             base,
             removers: Vec::new(),
             is_ending: Arc::default(),
             failure: Arc::default(),
             buffer: Vec::new(),
+            sectors: Aligned::default(),
             points: Vec::new(),
         }
     }
@@ -257,8 +264,6 @@ impl Log {
     /// Writes a batch that records which entries are durable. It is synced even with [`Durability::Os`]. If
     /// the current segment has no room for this batch, nothing is written, and the log [still needs
     /// it](Log::needs_mark).
-    ///
-    /// [`Durability::Os`]: quorate_protocol::Durability::Os
     pub(super) fn write_durable_mark(&mut self) -> Result<(), LogError> {
         if self.mark_written == self.mark || !self.has_room_for_mark() {
             return Ok(());
@@ -304,12 +309,14 @@ fn first_segment(
     directory: &Path,
     settings: LogSettings,
     first: Index,
+    is_stamped: bool,
 ) -> Result<Segment, LogError> {
     let path = directory.join(ROLL_FILE_NAME);
     let size = first_bytes(settings.segment_bytes);
     let file = disk.create(&path).map_err(LogError::io("create", &path))?;
     file.write_all_at(&vec![0; size as usize], 0).map_err(LogError::io("write", &path))?;
-    let segment = NewSegment { file, name: ROLL_FILE_NAME, size, first, chain: 0 };
+    let segment =
+        NewSegment { file: NewFile { file, path, bytes: size, stamp: None }, first, chain: 0, is_stamped };
     segment.start(disk, directory, settings.salt_seed)
 }
 

@@ -44,7 +44,8 @@ pub(super) fn remove(
 }
 
 impl Log {
-    /// Removes the segments that contain only entries before `index`, but never the newest segment.
+    /// Removes the segments that contain only entries before `index`, but never the newest segment. Some of
+    /// their files are kept for future segments.
     ///
     /// The log may have had a damaged segment when it was opened. That segment and all older ones stay until
     /// there are newer checkpoints, because the damage may be a temporary read error. If they cannot be
@@ -60,7 +61,8 @@ impl Log {
             let count = segments.below(index);
             segments.list.drain(..count).collect()
         };
-        self.remove_later(removed);
+        let needless = self.keep_spares(removed);
+        self.remove_later(needless);
         Ok(())
     }
 

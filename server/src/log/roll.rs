@@ -1,12 +1,13 @@
 //! Begins the next segment of the log.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::{Durability, Index};
 
-use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, batch_bytes};
+use super::layout::{Layout, Stamp};
 use super::pace::{least_bytes, next_bytes};
 use super::prepare::{self, Prepared};
 use super::segment::Segment;
@@ -15,9 +16,15 @@ use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
 
 impl Log {
-    /// Begins the next segment, with room for a batch of `batch_bytes`.
-    pub(super) fn roll(&mut self, batch_bytes: u64) -> Result<(), LogError> {
-        let segment = self.begin_segment(self.last + 1, self.active.tail.chain, batch_bytes)?;
+    /// Whether the next segment will be stamped. Without a sync for each batch, whole blocks would protect nothing,
+    /// and multiply the bytes that the disk gets.
+    pub(super) fn begins_stamped(&self) -> bool {
+        self.settings.durability == Durability::Fsync && !self.shared.lock().stays_packed
+    }
+
+    /// Begins the next segment, with room for a batch with `payload_bytes`.
+    pub(super) fn roll(&mut self, payload_bytes: usize) -> Result<(), LogError> {
+        let segment = self.begin_segment(self.last + 1, self.active.tail.chain, payload_bytes)?;
         let full = self.go_on_in(Active::new(&segment));
         if let (Durability::Os, Some(preparer)) = (self.settings.durability, &self.preparer) {
             preparer.sync(full.path, full.file);
@@ -36,37 +43,54 @@ impl Log {
         std::mem::replace(&mut self.active, active)
     }
 
-    /// Creates a segment whose header and name are durable. It has room for a batch of `batch_bytes`, unless
+    /// Creates a segment whose header and name are durable. It has room for a batch with `payload_bytes`, unless
     /// this exceeds the configured size of segments.
     pub(super) fn begin_segment(
         &mut self,
         first: Index,
         chain: u32,
-        batch_bytes: u64,
+        payload_bytes: usize,
     ) -> Result<Segment, LogError> {
-        let bytes_max = self.settings.segment_bytes;
-        let needed = bytes_max.min(SEGMENT_HEADER_BYTES as u64 + batch_bytes);
-        let prepared = self.preparer.as_ref().and_then(|preparer| preparer.take(needed));
-        let (name, file) = match prepared {
-            Some(file) => (prepare::FILE_NAME, Ok(file)),
-            None => (ROLL_FILE_NAME, self.empty_segment_file(needed)),
-        };
-        let begun = file.and_then(|Prepared { file, bytes }| {
-            let segment = NewSegment { file, name, size: bytes, first, chain };
-            segment.start(&*self.disk, &self.directory, self.settings.salt_seed)
+        let begun = self.next_file(payload_bytes).and_then(|file| {
+            let path = file.path.clone();
+            let segment = NewSegment { file, first, chain, is_stamped: self.begins_stamped() };
+            let begun = segment.start(&*self.disk, &self.directory, self.settings.salt_seed);
+            if begun.as_ref().is_err_and(LogError::is_no_room) {
+                // Other programs may need the space. The next attempt takes another file anyway.
+                let _ = self.disk.remove(&path);
+            }
+            begun
         });
-        if begun.as_ref().is_err_and(LogError::is_no_room) {
-            // This frees the space that the file has used so far, because other programs may need it. The
-            // next attempt creates a new file anyway.
-            let _ = self.disk.remove(&self.directory.join(name));
-        }
         self.or_stop(begun)
+    }
+
+    /// The file for the next segment: a spare, or else the prepared file, or else a new one.
+    fn next_file(&mut self, payload_bytes: usize) -> Result<NewFile, LogError> {
+        if let Some(spare) = self.take_spare()? {
+            return Ok(spare);
+        }
+        let needed = SEGMENT_HEADER_BYTES as u64 + batch_bytes(self.active.layout, payload_bytes);
+        let needed = needed.min(self.settings.segment_bytes);
+        if let Some(preparer) = &self.preparer
+            && let Some(Prepared { file, bytes, zeros }) = preparer.take()
+        {
+            let bytes = bytes.max(least_bytes(needed, self.settings.segment_bytes));
+            let file = NewFile { file, path: self.directory.join(prepare::FILE_NAME), bytes, stamp: None };
+            if zeros == bytes {
+                return Ok(file);
+            }
+            match self.allocate(file) {
+                Err(error) if error.is_no_room() => {}
+                allocated => return allocated,
+            }
+        }
+        self.empty_segment_file(needed)
     }
 
     /// Creates a file with room for at least `needed` bytes. Normally the file has the planned size of the
     /// next segment. If the disk is too full for that, this removes the file that is being prepared, and
     /// creates a file of the smallest possible size.
-    fn empty_segment_file(&self, needed: u64) -> Result<Prepared, LogError> {
+    fn empty_segment_file(&self, needed: u64) -> Result<NewFile, LogError> {
         let bytes_max = self.settings.segment_bytes;
         match self.allocated_file(next_bytes(self.active.tail.size.max(needed), bytes_max)) {
             Err(error) if error.is_no_room() => {
@@ -79,38 +103,48 @@ impl Log {
         }
     }
 
-    fn allocated_file(&self, bytes: u64) -> Result<Prepared, LogError> {
+    fn allocated_file(&self, bytes: u64) -> Result<NewFile, LogError> {
         let path = self.directory.join(ROLL_FILE_NAME);
         let file = self.disk.create(&path).map_err(LogError::room("create", &path))?;
-        let allocated = file.allocate(bytes).map_err(LogError::room("allocate", &path));
+        self.allocate(NewFile { file, path, bytes, stamp: None })
+    }
+
+    /// Reserves all the space of a file, so that no batch runs out of room half-way.
+    fn allocate(&self, new: NewFile) -> Result<NewFile, LogError> {
+        let allocated = new.file.allocate(new.bytes).map_err(LogError::room("allocate", &new.path));
         if allocated.as_ref().is_err_and(LogError::is_no_room) {
-            // This frees the space that the file has used so far, because other programs may need it. The
-            // next attempt creates a new file anyway.
-            let _ = self.disk.remove(&path);
+            // Other programs may need the space. The next attempt creates a new file anyway.
+            let _ = self.disk.remove(&new.path);
         }
-        allocated.map(|()| Prepared { file, bytes })
+        allocated.map(|()| new)
     }
 }
 
-/// A file of zeros that becomes a segment.
-pub(super) struct NewSegment<'a> {
+/// A file with a temporary name that becomes a segment.
+pub(super) struct NewFile {
     pub(super) file: Arc<dyn DiskFile>,
-    /// The file's temporary name.
-    pub(super) name: &'a str,
-    pub(super) size: u64,
-    pub(super) first: Index,
-    pub(super) chain: u32,
+    pub(super) path: PathBuf,
+    pub(super) bytes: u64,
+    /// The stamp that the segment must have, if the file has held another one. Otherwise the file has only zeros.
+    pub(super) stamp: Option<Stamp>,
 }
 
-impl NewSegment<'_> {
+/// A segment that is about to begin.
+pub(super) struct NewSegment {
+    pub(super) file: NewFile,
+    pub(super) first: Index,
+    pub(super) chain: u32,
+    pub(super) is_stamped: bool,
+}
+
+impl NewSegment {
     pub(super) fn start(
         self,
         disk: &dyn Disk,
         directory: &Path,
         salt_seed: Option<u64>,
     ) -> Result<Segment, LogError> {
-        let Self { file, name, size, first, chain } = self;
-        let from = directory.join(name);
+        let Self { file: NewFile { file, path: from, bytes: size, stamp }, first, chain, is_stamped } = self;
         let path = directory.join(segment_name(first));
         let salt = match salt_seed {
             Some(seed) => salt_from(seed, first, chain),
@@ -118,7 +152,9 @@ impl NewSegment<'_> {
                 LogError::io("generate a random number for", &path)(io::Error::other(error))
             })?,
         };
-        let header = SegmentHeader { size, first, salt, chain };
+        let stamp = stamp.or(is_stamped.then_some(Stamp { file: salt as u32, generation: 0 }));
+        let layout = stamp.map_or(Layout::Packed, Layout::Stamped);
+        let header = SegmentHeader { size, first, salt, chain, layout };
         file.write_all_at(&header.encode(), 0).map_err(LogError::room("write", &from))?;
         file.sync_data().map_err(LogError::io("sync", &from))?;
         disk.rename(&from, &path).map_err(LogError::room("rename", &from))?;

@@ -13,19 +13,23 @@ use std::sync::Arc;
 
 use quorate_protocol::Index;
 
-use super::bad_sector::{FILE_BYTES_MAX, Unreadable, is_zero_after, read_file, read_rest};
+use super::bad_sector::{FILE_BYTES_MAX, Unreadable, is_blank_after, read_file, read_rest};
 use super::error::unreadable;
 use super::format::{
-    ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, BatchKind, PADDING, SECTOR_BYTES, SEGMENT_HEADER_BYTES,
-    SegmentHeader, SegmentHeaderError, checksum_append,
+    BATCH_HEADER_BYTES, BatchHeader, BatchKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError,
+    batch_bytes, checksum_append,
 };
-use super::pace::BLOCK_BYTES;
+use super::layout::{BLOCK_BYTES, Layout, PADDING, SECTOR_BYTES, Stamp};
 use super::segment::{Point, Segment, Tail, collect_points};
+use super::spare::is_spare;
 use super::{BATCH_BYTES_MAX, LogError, ROLL_FILE_NAME, prepare, segment_name};
 use crate::disk::{Disk, DiskFile, is_unreadable};
 use crate::mutant::{Mutant, is_on};
 
 use zeros::{has_unwritten, last_written};
+
+/// The longest padding. A comparison with it takes much less time than a look at each byte.
+static FULL_PADDING: [u8; BLOCK_BYTES as usize] = [PADDING; BLOCK_BYTES as usize];
 
 /// The torn batch at the end of a log, whose write a crash has interrupted.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,7 +53,7 @@ pub(super) struct SegmentFiles {
     pub(super) headless: Vec<PathBuf>,
     /// The index in the name of the newest segment, whether or not this segment has a readable header.
     pub(super) newest: Option<Index>,
-    /// Files that were prepared as segments, but never used.
+    /// Files that were prepared or kept for future segments.
     pub(super) temporary: Vec<PathBuf>,
 }
 
@@ -89,7 +93,7 @@ impl SegmentFiles {
             Self { segments: Vec::new(), headless: Vec::new(), newest: None, temporary: Vec::new() };
         for name in disk.list(directory).map_err(LogError::io("list", directory))? {
             let path = directory.join(&name);
-            if [prepare::FILE_NAME, ROLL_FILE_NAME].contains(&name.as_str()) {
+            if [prepare::FILE_NAME, ROLL_FILE_NAME].contains(&name.as_str()) || is_spare(&name) {
                 found.temporary.push(path);
             } else if name.ends_with(".log") {
                 found.newest = found.newest.max(segment_first(&name));
@@ -174,6 +178,11 @@ fn read_named_header(disk: &dyn Disk, path: &Path, name: &str) -> Result<Segment
     Ok(header)
 }
 
+/// Opens a segment of a node that may be running. The lock, if there is one, keeps the node from reusing the file.
+pub(super) fn open_shared(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, LogError> {
+    disk.lock_shared(path).or_else(|_| disk.open_read(path)).map_err(LogError::io("open", path))
+}
+
 /// Reads a segment's header.
 pub(super) fn read_header(file: &dyn DiskFile, path: &Path) -> Result<SegmentHeader, LogError> {
     let mut block = [0; SEGMENT_HEADER_BYTES];
@@ -199,11 +208,21 @@ pub(super) fn read_header(file: &dyn DiskFile, path: &Path) -> Result<SegmentHea
 fn guess_header(disk: &dyn Disk, path: &Path, name: &str) -> Option<SegmentHeader> {
     let first = segment_first(name)?;
     let file = disk.open_read(path).ok()?;
-    let mut bytes = [0; BATCH_HEADER_BYTES];
+    let mut bytes = [0; SECTOR_BYTES as usize];
     file.read_exact_at(&mut bytes, SEGMENT_HEADER_BYTES as u64).ok()?;
-    let (BatchHeader { salt, chain, .. }, _) =
-        BatchHeader::decode(&bytes).filter(|(batch, _)| batch.sequence == 0)?;
-    Some(SegmentHeader { size: file.length().ok()?, first, salt, chain })
+    let (batch, _) = BatchHeader::decode(&bytes).filter(|(batch, _)| batch.sequence == 0)?;
+    // In a reused file, the batch may be of the earlier segment.
+    if batch.index != if batch.kind == BatchKind::Entries { first } else { first - 1 } {
+        return None;
+    }
+    let (size, BatchHeader { salt, chain, .. }) = (file.length().ok()?, batch);
+    // In a packed segment, the end of a sector may look like a stamp. But the next sector does not repeat it.
+    let stamp = Stamp::decode(&bytes, SEGMENT_HEADER_BYTES as u64);
+    let second = SEGMENT_HEADER_BYTES as u64 + SECTOR_BYTES;
+    file.read_exact_at(&mut bytes, second).ok()?;
+    let layout =
+        stamp.filter(|_| Stamp::decode(&bytes, second) == stamp).map_or(Layout::Packed, Layout::Stamped);
+    Some(SegmentHeader { size, first, salt, chain, layout })
 }
 
 /// The index of a segment's first entry, taken from its name.
@@ -236,8 +255,10 @@ pub(super) struct Scan {
     pub(super) unproven: Option<Unproven>,
     /// The torn batch at the end of the newest segment, if any.
     pub(super) torn: Option<TornTail>,
-    /// The content of the segment that is being read.
+    /// The file of the segment that is being read, with zeros in place of its stale sectors.
     bytes: Vec<u8>,
+    /// The header and payload of the batch that was read last.
+    batch: Vec<u8>,
     /// The first sector of this segment that the disk cannot read, if any.
     lost: Option<Unreadable>,
 }
@@ -247,6 +268,14 @@ pub(super) struct Batch {
     pub(super) header: BatchHeader,
     /// The offset of the batch in its segment.
     pub(super) offset: u64,
+    pub(super) layout: Layout,
+}
+
+impl Batch {
+    /// The offset in the file of a byte of the payload.
+    pub(super) fn offset_of(&self, byte: usize) -> u64 {
+        self.offset + self.layout.file_offset((BATCH_HEADER_BYTES + byte) as u64)
+    }
 }
 
 impl Scan {
@@ -260,6 +289,7 @@ impl Scan {
             unproven: None,
             torn: None,
             bytes: Vec::new(),
+            batch: Vec::new(),
             lost: None,
         }
     }
@@ -296,6 +326,7 @@ impl Scan {
             let what = format!("the file ends here, but its header says {} bytes", header.size);
             return Err(damaged(&path, length, what));
         }
+        header.layout.clear_stale(&mut self.bytes, 0);
         self.segments.push_back(Segment::new(path, file, header, length));
         Ok(())
     }
@@ -304,15 +335,14 @@ impl Scan {
     /// of the segment.
     pub(super) fn next(&mut self) -> Result<Option<Batch>, LogError> {
         let Some((header, checksum)) = self.next_batch() else { return Ok(None) };
-        let offset = self.tail().offset;
+        let &Segment { layout, tail: Tail { offset, .. }, .. } = self.segments.back().expect("it was begun");
         self.apply(header, checksum)?;
-        Ok(Some(Batch { header, offset }))
+        Ok(Some(Batch { header, offset, layout }))
     }
 
-    /// The payload of a batch, without header and padding.
-    pub(super) fn payload(&self, batch: &Batch) -> &[u8] {
-        let start = batch.offset as usize + BATCH_HEADER_BYTES;
-        &self.bytes[start..start + batch.header.payload_bytes as usize]
+    /// The payload of the batch that [`next`](Self::next) has just returned.
+    pub(super) fn payload(&self) -> &[u8] {
+        &self.batch[BATCH_HEADER_BYTES..]
     }
 
     /// Checks the bytes that follow the segment's last valid batch in the file. `next` is the header of the
@@ -352,21 +382,22 @@ impl Scan {
     }
 
     /// If the segment has an unreadable sector, shortens the segment so that it ends before that sector's
-    /// block. The log must not write to this block, because the system would have to read it first. At least
-    /// one sector before the unreadable one stays free, so that recovery can see where the log ends.
+    /// block. The log must not write to this block, because the system would have to read it first. Room for
+    /// some truncations stays free before it, so that recovery can see where the log ends.
     fn end_before_bad_sector(&mut self) {
         let Some((lost, _)) = self.lost else { return };
-        let tail = &mut self.segments.back_mut().expect("it was begun").tail;
+        let Segment { tail, layout, is_suspect, .. } = self.segments.back_mut().expect("it was begun");
+        *is_suspect = true;
         (tail.size, tail.is_shortened) =
-            (lost.saturating_sub(SECTOR_BYTES) / BLOCK_BYTES * BLOCK_BYTES, true);
+            (lost.saturating_sub(8 * batch_bytes(*layout, 0)) / BLOCK_BYTES * BLOCK_BYTES, true);
     }
 
     /// Whether the unreadable sector at `lost` is still unused. This requires that the last batch, even a
     /// torn one, ends before the sector, and that only zeros follow the sector.
     fn has_not_reached(&self, lost: u64) -> bool {
         let (end, _) = self.extent_of_bad();
-        let Segment { file, .. } = self.segments.back().expect("it was begun");
-        end as u64 <= lost && is_zero_after(&**file, lost, self.bytes.len() as u64)
+        let Segment { file, layout, .. } = self.segments.back().expect("it was begun");
+        end as u64 <= lost && is_blank_after(&**file, *layout, lost, self.bytes.len() as u64)
     }
 
     /// Whether only zeros follow the segment's last valid batch in the file.
@@ -388,11 +419,12 @@ impl Scan {
 
     /// Reads again the bytes that follow the last valid batch, because a running node may be writing there.
     pub(super) fn read_again(&mut self) -> Result<(), LogError> {
-        let Segment { file, path, tail, .. } = self.segments.back().expect("it was begun");
+        let Segment { file, path, tail, layout, .. } = self.segments.back().expect("it was begun");
         let length = file.length().map_err(LogError::io("read", path))?.max(tail.offset);
         self.bytes.resize(length.min(FILE_BYTES_MAX as u64) as usize, 0);
         self.lost =
             read_rest(&**file, &mut self.bytes, tail.offset as usize).map_err(LogError::io("read", path))?;
+        layout.clear_stale(&mut self.bytes[tail.offset as usize..], tail.offset);
         Ok(())
     }
 
@@ -414,16 +446,19 @@ impl Scan {
 
     /// The segment's next batch; `None` if the batch is incomplete or damaged, or does not continue the
     /// previous one.
-    fn next_batch(&self) -> Option<(BatchHeader, u32)> {
-        let Segment { tail, salt, .. } = self.segments.back()?;
+    fn next_batch(&mut self) -> Option<(BatchHeader, u32)> {
+        let Segment { tail, salt, layout, .. } = self.segments.back()?;
         let bytes = self.bytes.get(tail.offset as usize..)?;
         let (header, checksum) = BatchHeader::decode(bytes)?;
         let chained = header.salt == *salt && header.sequence == tail.sequence && header.chain == tail.chain;
-        let batch = bytes.get(..usize::try_from(header.batch_bytes()).ok()?)?;
+        bytes.get(..usize::try_from(header.batch_bytes(*layout)).ok()?)?.clone_into(&mut self.batch);
+        let is_stamped = layout.decode(&mut self.batch, tail.offset);
         let (payload, padding) =
-            batch[BATCH_HEADER_BYTES..].split_at_checked(header.payload_bytes as usize)?;
-        let whole = checksum_append(0, payload) == header.payload_checksum
-            && padding.iter().all(|byte| *byte == PADDING);
+            self.batch[BATCH_HEADER_BYTES..].split_at_checked(header.payload_bytes as usize)?;
+        let whole = is_stamped
+            && checksum_append(0, payload) == header.payload_checksum
+            && FULL_PADDING.starts_with(padding);
+        self.batch.truncate(BATCH_HEADER_BYTES + header.payload_bytes as usize);
         (chained && whole).then_some((header, checksum))
     }
 
@@ -431,7 +466,7 @@ impl Scan {
         let place = self.segments.len() - 1;
         let segment = self.segments.back_mut().expect("batches are read from a segment");
         let offset = segment.tail.offset;
-        let end = offset + batch.batch_bytes();
+        let end = offset + batch.batch_bytes(segment.layout);
         // If this batch records all earlier entries as durable, recovery has to write only this batch and
         // later ones again.
         if self.unproven.is_none() || batch.mark >= self.last {
@@ -447,13 +482,14 @@ impl Scan {
                     return Err(damaged(&segment.path, offset, what));
                 }
                 let last = self.last + u64::from(batch.count);
-                let start = offset as usize + BATCH_HEADER_BYTES;
-                let payload = &self.bytes[..start + batch.payload_bytes as usize];
                 let mut points: Vec<Point> = Vec::new();
-                collect_points(payload, start, batch.index, last, &mut points).map_err(|at| {
-                    damaged(&segment.path, at as u64, "a batch's entries do not match its header".to_owned())
-                })?;
-                segment.add(&points, last, end);
+                collect_points(&self.batch, BATCH_HEADER_BYTES, batch.index, last, &mut points).map_err(
+                    |at| {
+                        let at = offset + segment.layout.file_offset(at as u64);
+                        damaged(&segment.path, at, "a batch's entries do not match its header".to_owned())
+                    },
+                )?;
+                segment.add(&points, last, offset, end);
                 self.last = last;
             }
             BatchKind::Truncate => {
@@ -517,7 +553,7 @@ impl Scan {
     /// - The header is unreadable, so the length of the batch is unknown. The end is that of the header, and
     ///   the search begins at the start of the batch.
     fn extent_of_bad(&self) -> (usize, usize) {
-        let Segment { tail, salt, .. } = self.segments.back().expect("its end was reached");
+        let Segment { tail, salt, layout, .. } = self.segments.back().expect("its end was reached");
         let start = tail.offset as usize;
         let header =
             self.bytes.get(start..).and_then(BatchHeader::decode).filter(|(header, _)| {
@@ -525,7 +561,7 @@ impl Scan {
             });
         match header {
             Some((header, _)) if header.sequence == tail.sequence && header.chain == tail.chain => {
-                let end = start + header.batch_bytes() as usize;
+                let end = start + header.batch_bytes(*layout) as usize;
                 (end, end)
             }
             Some(_) => (start, start),
@@ -537,7 +573,7 @@ impl Scan {
     /// reading has stopped. Returns its offset. Only the header of this batch is checked.
     fn later_batch(&self, from: usize) -> Option<usize> {
         let Segment { tail, salt, .. } = self.segments.back()?;
-        (from..self.bytes.len()).step_by(ALIGNMENT as usize).find(|at| {
+        (from..self.bytes.len()).step_by(SECTOR_BYTES as usize).find(|at| {
             // The salt, which is the segment's random number, is compared first. This is cheaper than a
             // checksum, and excludes nearly all other data.
             self.bytes.get(at + 8..at + 16) == Some(&salt.to_le_bytes())

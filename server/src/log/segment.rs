@@ -12,13 +12,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use quorate_protocol::Index;
 
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, entry_claim};
+use super::layout::{Layout, Stamp};
 use crate::disk::DiskFile;
 
 /// The table in memory has the positions of only some entries. This is the minimum distance between two of
 /// them in bytes.
 pub(super) const POINT_SPACING_BYTES: u64 = 64 << 10;
 
-/// The position of an entry in a segment's file. A reader can begin here and read the following entries.
+/// The position of an entry in a segment's [content](super::layout). A reader can begin here and read the
+/// following entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Point {
     /// The index of the entry.
@@ -36,7 +38,7 @@ pub(super) struct Extent {
     pub(super) points: Vec<Point>,
     /// The index of the last entry. Any later entries in the file were truncated.
     pub(super) last: Index,
-    /// The offset at which the last batch ends.
+    /// The offset in the file at which the last batch ends.
     pub(super) end: u64,
 }
 
@@ -70,6 +72,9 @@ pub(super) struct Segment {
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) first: Index,
     pub(super) salt: u64,
+    pub(super) layout: Layout,
+    /// Whether a read has found damage in the file, which must then not be used for another segment.
+    pub(super) is_suspect: bool,
     /// The size of the file in bytes.
     pub(super) bytes: u64,
     pub(super) extents: Vec<Extent>,
@@ -84,12 +89,14 @@ pub(super) struct Segment {
 impl Segment {
     /// Creates a segment without entries; `bytes` is the length of its file.
     pub(super) fn new(path: PathBuf, file: Arc<dyn DiskFile>, header: SegmentHeader, bytes: u64) -> Self {
-        let SegmentHeader { first, salt, .. } = header;
+        let SegmentHeader { first, salt, layout, .. } = header;
         Self {
             path,
             file,
             first,
             salt,
+            layout,
+            is_suspect: false,
             bytes,
             extents: Vec::new(),
             tail: Tail::new(header),
@@ -97,9 +104,15 @@ impl Segment {
         }
     }
 
-    /// Adds a batch with entries up to `last`, which ends at offset `end`. `points` contains the positions of
-    /// its first entry and of some later ones. Positions that are too close to the previous one are left out.
-    pub(super) fn add(&mut self, points: &[Point], last: Index, end: u64) {
+    /// The stamp that the file would have as another segment; `None` if it cannot become one.
+    pub(super) fn next_stamp(&self) -> Option<Stamp> {
+        self.layout.stamp()?.next()
+    }
+
+    /// Adds a batch with entries up to `last`, which lies between the offsets `start` and `end` of the file. `points`
+    /// contains the positions of its first entry and of some later ones, relative to the batch. Positions that are
+    /// too close to the previous one are left out.
+    pub(super) fn add(&mut self, points: &[Point], last: Index, start: u64, end: u64) {
         if !self.continues {
             self.extents.push(Extent { points: Vec::new(), last, end });
             self.continues = true;
@@ -108,9 +121,11 @@ impl Segment {
         extent.last = last;
         extent.end = end;
         self.bytes = self.bytes.max(end);
-        for point in points {
+        let start = self.layout.content_offset(start);
+        for &Point { index, offset, payload_end } in points {
+            let point = Point { index, offset: start + offset, payload_end: start + payload_end };
             if extent.points.last().is_none_or(|p| point.offset - p.offset >= POINT_SPACING_BYTES) {
-                extent.points.push(*point);
+                extent.points.push(point);
             }
         }
     }
@@ -147,9 +162,18 @@ pub(super) struct Segments {
     pub(super) begins: Index,
     /// The index of the last entry. If the log is empty, it is one less than the index of the next entry.
     pub(super) last: Index,
+    /// Whether new segments must be packed, so that earlier releases can still read the log.
+    pub(super) stays_packed: bool,
+    /// Whether the disk was full since the last checkpoint. The log then keeps no [spares](super::spare).
+    pub(super) is_short_of_space: bool,
 }
 
 impl Segments {
+    pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
+        let stays_packed = list.iter().all(|segment| segment.layout == Layout::Packed);
+        Self { list, begins: 0, last, stays_packed, is_short_of_space: false }
+    }
+
     pub(super) fn first(&self) -> Index {
         self.list.front().map_or(self.last + 1, |segment| segment.first).max(self.begins)
     }

@@ -16,7 +16,7 @@ use crate::disk::simulated::{Kept, Replay, SimDisk};
 /// Appends batches, drops old segments, and prepares the next segment's file as far as the log wants.
 fn go_on(log: &mut Log, batches: u64) {
     for _ in 0..batches {
-        append(log, 1, log.last() + 1..=log.last() + 10);
+        append(log, 1, log.last() + 1..=log.last() + 4);
         log.drop_before(log.last().saturating_sub(100)).unwrap();
         while log.prepare() {}
     }
@@ -55,10 +55,11 @@ fn no_setting_makes_segments_too_long_for_the_next_start() {
 }
 
 #[test]
-fn the_next_segment_is_ready_when_one_is_full() {
+fn without_spares_the_next_segment_is_ready_when_one_is_full() {
     let (directory, disk) = (tempfile::tempdir().unwrap(), TraceDisk::default());
     let (mut log, _) = Log::open(Arc::new(disk.clone()), directory.path().to_owned(), SETTINGS, 0).unwrap();
     log.prepare_in_steps();
+    log.reader().set_short_of_space(true);
     go_on(&mut log, 200);
     let operations = disk.take_operations();
     let count = |what: &str| operations.iter().filter(|operation| *operation == what).count();
@@ -83,7 +84,7 @@ fn a_log_whose_next_segment_does_not_get_ready_goes_on_without() {
         }
         while log.last() < last + 1000 {
             let next = log.last() + 1;
-            append(&mut log, 1, next..=next + 9);
+            append(&mut log, 1, next..=next + 3);
         }
         log.drop_before(last).unwrap();
         let (first, last) = (log.reader().first(), log.last());
@@ -112,6 +113,7 @@ fn whatever_a_crash_keeps_of_a_segment_that_is_prepared_and_taken_the_log_is_who
     let disk = SimDisk::default();
     let (mut log, _) = Log::open(Arc::new(disk.clone()), "/log".into(), SETTINGS, 0).unwrap();
     log.prepare_in_steps();
+    log.reader().set_short_of_space(true); // A spare would take the place of the prepared file.
     go_on(&mut log, 30);
     for round in 0..60 {
         let (before, last) = (disk.images(), log.last());
@@ -141,16 +143,16 @@ fn the_room_of_a_segment_that_is_being_prepared_is_there_for_the_log() {
     let (mut log, _) = Log::open(disk, directory.path().to_owned(), SETTINGS, 0).unwrap();
     log.prepare_in_steps();
     while log.prepare() {}
-    for first in (1..=100).step_by(10) {
-        append(&mut log, 1, first..=first + 9);
+    for first in (1..=20).step_by(4) {
+        append(&mut log, 1, first..=first + 3);
         while log.prepare() {}
     }
     // The batch does not fit into the current segment, and the file of the next segment is less than half
     // ready.
-    let batch = entries(1, 101..=220);
+    let batch = entries(1, 21..=220);
     let mut attempt = || {
         while log.prepare() {}
-        log.append([&batch], 101, 220, 0)
+        log.append([&batch], 21, 220, 0)
     };
     let waits_for_ever = (0..10).all(|_| attempt().is_err_and(|error| error.is_no_room()));
     assert!(!waits_for_ever, "there is room for one more segment");
@@ -172,7 +174,7 @@ fn the_room_of_a_prepared_segment_that_is_too_small_is_there_for_the_log() {
     log.prepare_in_steps();
     while log.active.tail.offset < log.active.tail.size - (8 << 10) {
         let last = log.last();
-        append(&mut log, 1, last + 1..=last + 10);
+        append(&mut log, 1, last + 1..=last + 4);
         while log.prepare() {}
     }
     let (first, last) = (log.last() + 1, log.last() + 6000);
@@ -235,14 +237,14 @@ fn a_mark_does_not_wait_for_room_while_the_next_segment_has_some() {
 fn a_truncation_does_not_wait_for_the_room_that_the_next_segment_has() {
     let directory = tempfile::tempdir().unwrap();
     let mut worker = full_beside_a_ready_segment(directory.path());
-    worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 100 });
+    worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 10 });
     let is_done = (0..10).any(|_| {
         while worker.prepare() {}
-        matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Truncated { after: 100, .. }))
+        matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Truncated { after: 10, .. }))
     });
     assert!(is_done, "it waits for ever");
     drop(worker);
-    assert_eq!(open(directory.path()).1.last, 100);
+    assert_eq!(open(directory.path()).1.last, 10);
 }
 
 #[test]
@@ -259,12 +261,12 @@ fn a_mark_that_finds_no_room_for_another_segment_keeps_no_truncation_waiting() {
     let mut worker = LogWorker::new(log, 1 << 20);
     worker.push_mark();
     // This frees the space of a whole segment.
-    worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 100 });
+    worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 10 });
     let is_done = (0..10)
-        .any(|_| matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Truncated { after: 100, .. })));
+        .any(|_| matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Truncated { after: 10, .. })));
     assert!(is_done, "it waits for ever");
     drop(worker);
-    assert_eq!(open(directory.path()).1.last, 100);
+    assert_eq!(open(directory.path()).1.last, 10);
 }
 
 #[test]
@@ -283,10 +285,10 @@ fn a_truncation_that_finds_no_room_for_its_note_has_that_of_the_next_segment() {
     fs::write(directory.path().join("newest.tmp"), []).unwrap();
     fs::write(directory.path().join("other"), [1]).unwrap();
     let mut worker = LogWorker::new(log, 1 << 20);
-    worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 100 });
+    worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 10 });
     let is_done = (0..10).any(|_| {
         while worker.prepare() {}
-        matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Truncated { after: 100, .. }))
+        matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Truncated { after: 10, .. }))
     });
     assert!(is_done, "it waits for ever");
 }
@@ -306,10 +308,10 @@ fn a_mark_that_finds_no_room_at_all_keeps_no_truncation_waiting() {
     worker.push_mark();
     assert!(matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Blocked(_))), "the disk is full");
     // This frees the second segment.
-    worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 100 });
+    worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 10 });
     let is_done = (0..10)
-        .any(|_| matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Truncated { after: 100, .. })));
+        .any(|_| matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Truncated { after: 10, .. })));
     assert!(is_done, "it waits for ever");
     drop(worker);
-    assert_eq!(open(directory.path()).1.last, 100);
+    assert_eq!(open(directory.path()).1.last, 10);
 }

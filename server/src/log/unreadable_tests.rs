@@ -3,13 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::format::{BatchHeader, SEGMENT_HEADER_BYTES};
+use super::format::{BatchHeader, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::tests::{SETTINGS, append, contents, entries, indexes};
 use super::*;
 use crate::disk::simulated::{Call, Failure, Fault, SimDisk};
 
 fn open(disk: &SimDisk) -> Result<(Log, Recovery), LogError> {
-    Log::open(Arc::new(disk.clone()), PathBuf::from("/log"), SETTINGS, 0)
+    Log::open(
+        Arc::new(disk.clone()),
+        PathBuf::from("/log"),
+        LogSettings { segment_bytes: 72 << 10, ..SETTINGS },
+        0,
+    )
 }
 
 /// A log with several segments, and the paths of these.
@@ -117,7 +122,7 @@ fn a_log_that_goes_on_after_zeros_and_a_sector_that_cannot_be_read_is_damaged() 
     let newest = segments.last().unwrap();
     let mut bytes = disk.images().contents(newest).unwrap().to_vec();
     let (first, _) = BatchHeader::decode(&bytes[SEGMENT_HEADER_BYTES..]).unwrap();
-    let batch_bytes = first.batch_bytes() as usize;
+    let batch_bytes = first.batch_bytes(SegmentHeader::decode(&bytes).unwrap().layout) as usize;
     // The second of five batches has become zeros. The beginning of the third, which would show that, cannot
     // be read.
     let (second, third) = (SEGMENT_HEADER_BYTES + batch_bytes, SEGMENT_HEADER_BYTES + 2 * batch_bytes);
@@ -136,20 +141,20 @@ fn the_entries_before_a_sector_that_cannot_be_read_are_served() {
     disk.lose_sector(&segments[0], SEGMENT_HEADER_BYTES + 4096);
     let reader = log.reader();
     let before = reader.read(1, 1 << 20).unwrap();
-    assert_eq!(before, entries(1, 1..=12));
-    let error = reader.read(13, 1 << 20).unwrap_err();
+    assert_eq!(before, entries(1, 1..=11));
+    let error = reader.read(12, 1 << 20).unwrap_err();
     assert!(matches!(error, ReadError::Damaged { offset: 8192, .. }), "{error}");
 }
 
 #[test]
-fn a_start_leaves_the_last_sector_before_one_that_cannot_be_read_free() {
+fn a_start_leaves_the_last_block_before_one_that_cannot_be_read_free() {
     let disk = SimDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     append(&mut log, 1, 1..=11);
     let end = log.active.tail.offset;
     drop(log);
-    assert_eq!(end + 512, 8192, "one sector of the block is free");
-    disk.lose_sector(&Path::new("/log").join(segment_name(1)), 8192);
+    assert_eq!(end, 8192);
+    disk.lose_sector(&Path::new("/log").join(segment_name(1)), 12_288);
     for _ in 0..2 {
         let (mut log, _) = open(&disk).unwrap_or_else(|error| panic!("{error}"));
         assert!(log.needs_mark());
@@ -164,11 +169,11 @@ fn a_start_leaves_the_last_sector_before_one_that_cannot_be_read_free() {
 }
 
 #[test]
-fn a_truncation_may_fill_the_last_sector_before_one_that_cannot_be_read() {
+fn a_truncation_may_fill_the_last_block_before_one_that_cannot_be_read() {
     for has_next_segment in [false, true] {
         let disk = SimDisk::default();
         append(&mut open(&disk).unwrap().0, 1, 1..=11);
-        disk.lose_sector(&Path::new("/log").join(segment_name(1)), 8192);
+        disk.lose_sector(&Path::new("/log").join(segment_name(1)), 12_288);
         if has_next_segment {
             open(&disk).unwrap().0.mark(0).unwrap();
         }

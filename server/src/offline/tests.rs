@@ -107,6 +107,11 @@ impl Disk for RacingDisk {
     fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         panic!("{} is locked", path.display());
     }
+
+    fn lock_shared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        assert!(!path.ends_with("LOCK"), "the directory is locked");
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 impl DiskFile for RacingFile {
@@ -181,7 +186,7 @@ pub(super) fn node_of(incarnation: Incarnation, fill: impl FnOnce(&mut Log)) -> 
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     drop(DataDirectory::open(&RealDisk, &data, &settings(), incarnation, None).unwrap());
-    let log = LogSettings { segment_bytes: 16 << 10, ..LogSettings::default() };
+    let log = LogSettings { segment_bytes: 64 << 10, ..LogSettings::default() };
     let (mut log, _) = Log::open(Arc::new(RealDisk), data.join("log"), log, 0).unwrap();
     fill(&mut log);
     directory

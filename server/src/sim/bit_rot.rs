@@ -46,6 +46,8 @@ struct OneSegment {
     /// All entries, one after the other.
     entries: Vec<u8>,
     mark: Index,
+    /// The offset of the last batch.
+    last_offset: usize,
 }
 
 impl OneSegment {
@@ -56,7 +58,7 @@ impl OneSegment {
         let mut last = 0;
         // The segment has a header of 4096 bytes, and needs room for one more batch, so that no second
         // segment is created.
-        let mut used = 4096;
+        let (mut used, mut last_offset) = (4096, 0);
         while used + 8192 < LOG_BYTES {
             let mut batch = Vec::new();
             let first = last + 1;
@@ -67,7 +69,8 @@ impl OneSegment {
                 entry::encode(1, last, &Payload::Write { session: None, write }, &mut batch);
             }
             entries.extend_from_slice(&batch);
-            used += (batch.len() as u64 + 65).next_multiple_of(512);
+            last_offset = used as usize;
+            used += (batch.len() as u64 + 65).div_ceil(8 * 504) * 4096;
             log.append([batch], first, last, first - 1).unwrap();
         }
         drop(log);
@@ -76,7 +79,7 @@ impl OneSegment {
         let bytes = images.contents(&path).unwrap().to_vec();
         let mark = open_log(images.clone()).unwrap().1.mark;
         assert!(mark < last && bytes.len() as u64 == LOG_BYTES && images.names().count() == 3);
-        Self { images, path, bytes, entries, mark }
+        Self { images, path, bytes, entries, mark, last_offset }
     }
 
     fn with(&self, bytes: Vec<u8>) -> Images {
@@ -87,6 +90,7 @@ impl OneSegment {
 
     /// Opens the damaged log. Returns whether damage was reported.
     fn judge(&self, bytes: Vec<u8>, what: &dyn Fn() -> String) -> bool {
+        let is_traceless = bytes.iter().skip(self.last_offset).all(|byte| *byte == 0);
         match open_log(self.with(bytes)) {
             Err(LogError::Damaged { file, .. }) => assert_eq!(file, self.path),
             Err(error) => panic!("{}: not called damage: {error}", what()),
@@ -96,7 +100,12 @@ impl OneSegment {
                 let last = log.last();
                 assert!(last >= self.mark, "{}: ends at {last}, below the mark", what());
                 let is_whole = found.len() == self.entries.len();
-                assert!(is_whole || recovery.torn.is_some(), "{}: shorter without a word", what());
+                // A last batch of one block leaves no trace if this block is lost.
+                assert!(
+                    is_whole || recovery.torn.is_some() || is_traceless,
+                    "{}: shorter without a word",
+                    what()
+                );
                 return false;
             }
         }
@@ -381,7 +390,11 @@ fn a_vote_that_is_older_than_the_log_is_refused() {
 fn a_missing_segment_or_one_that_is_there_twice_is_refused() {
     let directory = Directory::new();
     let segments = directory.segments();
-    for segment in &segments[1..] {
+    // Segments before the older checkpoint are not needed.
+    let older = directory.files("checkpoint").remove(0);
+    let needed = segments.partition_point(|segment| segment.file_stem() <= older.file_stem());
+    assert!(needed < segments.len());
+    for segment in &segments[needed..] {
         let mut images = directory.images.clone();
         images.lose(segment);
         let error = recover(&SimDisk::with(images), ALONE).unwrap_err();

@@ -17,6 +17,7 @@
 //! same files, so the test remembers that. It still judges each crash, because the expectations change.
 
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 use std::{fmt, thread};
 
 use crate::disk::simulated::{Change, Images, Kept, Replay, SimDisk};
@@ -415,6 +416,13 @@ fn whatever_a_crash_keeps_a_node_finds_everything_durable_and_nothing_else() {
             history.promises,
             recording.script.acknowledged(),
         );
+        let is_spare = |path: &Path| {
+            path.to_string_lossy().contains("log/0") && path.extension().is_some_and(|its| its == "tmp")
+        };
+        let reuses = changes
+            .iter()
+            .filter(|change| matches!(change, Change::Name { from: Some(from), .. } if is_spare(from)));
+        assert!(reuses.count() >= 3, "old files are used again");
         assert!(*rolls >= 3 && history.checkpoints.len() >= 3);
         assert!(recording.shape.id == 1 || history.truncations >= 3 && history.promises >= 3);
         println!("{}", try_crashes_in_parallel(&recording, effort));

@@ -117,3 +117,8 @@ fn crash_points_find_a_segment_that_is_taken_into_use_before_it_is_whole() {
 fn crash_points_find_a_segment_that_is_filled_with_zeros_while_it_is_in_use() {
     finds(Mutant::PreparedFilledInUse, crash_points_with_prepared_segments);
 }
+
+#[test]
+fn crash_points_find_a_file_that_is_used_again_with_the_same_stamp() {
+    finds(Mutant::GenerationKept, crash_points);
+}

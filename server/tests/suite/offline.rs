@@ -232,8 +232,12 @@ fn what_a_crash_leaves_is_noted_and_not_wrong() {
     let directory = stopped();
     let data = directory.path().join("data");
     let newest = files(&data, "log", ".log").pop().unwrap();
-    let bytes = fs::read(&newest).unwrap();
-    let end = (bytes.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1).next_multiple_of(8);
+    let mut bytes = fs::read(&newest).unwrap();
+    // The file may have held another segment before. Those of its sectors have another generation in their stamps.
+    let is_written = |sector: &[u8]| sector[511] != 0 && sector[508..510] == bytes[48..50];
+    let end = (bytes.chunks(512).rposition(is_written).unwrap() as u64 + 1) * 512;
+    bytes[end as usize..].fill(0);
+    fs::write(&newest, bytes).unwrap();
     let file = OpenOptions::new().write(true).open(&newest).unwrap();
     file.write_all_at(b"the beginning of a batch", end).unwrap();
     fs::write(data.join("log/roll.tmp"), "x").unwrap();

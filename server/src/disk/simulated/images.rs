@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::contents::Contents;
-use super::{Inode, SECTOR_BYTES};
+use super::{BLOCK_BYTES, Inode, SECTOR_BYTES};
 
 /// A change to the disk.
 #[derive(Clone, Debug)]
@@ -145,7 +145,8 @@ pub(crate) enum Kept {
     Everything,
     /// One of the states that a crash can leave, selected by a number from 0 to [`Images::combinations`] − 1.
     Combination(u64),
-    /// A random combination that this seed determines.
+    /// A random combination that this seed determines. With an even seed, the sectors of each block share their fate,
+    /// as on a disk with sectors of 4096 bytes.
     Random(u64),
 }
 
@@ -254,8 +255,11 @@ impl Images {
                     combination /= versions;
                     version
                 }
-                Kept::Random(_) => {
-                    random = next_random(random);
+                Kept::Random(seed) => {
+                    let is_inner = matches!(unit, Unit::Sector { sector, .. } if sector * SECTOR_BYTES % BLOCK_BYTES != 0);
+                    if seed % 2 == 1 || !is_inner {
+                        random = next_random(random);
+                    }
                     (random >> 20) % versions
                 }
             };

@@ -1,7 +1,7 @@
 //! Records all changes to a disk, and [replays](Replay) them up to any point, so that a test can try every
 //! possible crash.
 
-use super::{Change, Images, SimDisk};
+use super::{Change, Images, SECTOR_BYTES, SimDisk};
 
 impl SimDisk {
     /// Starts to record all changes to the disk.
@@ -43,10 +43,12 @@ impl<'a> Replay<'a> {
         &self.images
     }
 
-    /// The disk's content if a crash interrupts the next change after `bytes` bytes. Returns `None` if the
-    /// next change is not a write.
+    /// The disk's content if a crash interrupts the next change after `bytes` bytes. The last eight bytes of a
+    /// sector are written together, as the log assumes. Returns `None` if the next change is not a write.
     pub(crate) fn torn(&self, bytes: usize) -> Option<Images> {
         let Change::Write { inode, offset, bytes: all } = self.changes.get(self.next)? else { return None };
+        let in_last_word = ((*offset as usize + bytes) % SECTOR_BYTES).saturating_sub(SECTOR_BYTES - 8);
+        let bytes = bytes.saturating_sub(in_last_word);
         let mut images = self.images.clone();
         images.change(Change::Write { inode: *inode, offset: *offset, bytes: all[..bytes].into() });
         Some(images)

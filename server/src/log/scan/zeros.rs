@@ -1,6 +1,6 @@
-//! Finds out which part of a segment was written. A new segment contains only zeros.
+//! Finds out which part of a segment was written. The rest is zeros, once its stale sectors are cleared.
 
-use crate::log::format::SECTOR_BYTES;
+use crate::log::layout::SECTOR_BYTES;
 
 /// A block of zeros. Comparing a whole block with it takes much less time than looking at each byte.
 static ZEROS: [u8; 4096] = [0; 4096];

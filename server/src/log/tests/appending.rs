@@ -1,7 +1,5 @@
 //! Tests of appended entries across segments and restarts.
 
-use bytes::Bytes;
-
 use crate::log::format::SegmentHeader;
 
 use super::*;
@@ -29,8 +27,8 @@ fn a_log_with_prepared_segments_is_the_same() {
     let (mut log, _) = open(directory.path());
     log.prepare_ahead().unwrap();
     let mut ready = 0;
-    for first in (1..=1000).step_by(10) {
-        append(&mut log, 1, first..=first + 9);
+    for first in (1..=1000).step_by(4) {
+        append(&mut log, 1, first..=first + 3);
         ready += u64::from(log.preparer.as_ref().unwrap().settle());
     }
     assert!(ready > 0);
@@ -62,6 +60,9 @@ fn headers_are_drawn_as_they_are() {
     assert_eq!(bytes[starts[1] + 16..starts[1] + 20], bytes[starts[0]..starts[0] + 4], "the chain");
     assert_eq!(bytes[starts[0] + 8..starts[0] + 16], bytes[32..40], "the salt");
     assert_eq!(bytes[starts[1] + 40..starts[1] + 48], 3u64.to_le_bytes(), "the mark");
-    let payload = &bytes[starts[0] + BATCH_HEADER_BYTES..];
-    assert!(payload.starts_with(&Bytes::from(entries(1, 1..=3))), "the payload is the entries");
+    let (batch, payload) = (&bytes[starts[0]..], entries(1, 1..=3));
+    assert_eq!(batch[BATCH_HEADER_BYTES..504], payload[..440], "the payload is the entries");
+    let file = u32::from_le_bytes(bytes[44..48].try_into().unwrap());
+    assert_eq!(batch[504..512], [(file ^ 8).to_le_bytes(), [0, 0, 0xA5, 0xA5]].concat(), "the stamp");
+    assert!(batch[512..].starts_with(&payload[440..]));
 }

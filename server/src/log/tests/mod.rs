@@ -9,6 +9,7 @@ mod reading;
 mod recovery;
 mod removal;
 mod restart;
+mod reuse;
 mod thread;
 mod truncation;
 
@@ -21,7 +22,7 @@ use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Durability, Index, Term};
 
-use super::format::{BATCH_HEADER_BYTES, BatchHeader, SEGMENT_HEADER_BYTES};
+use super::format::{BATCH_HEADER_BYTES, BatchHeader, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::*;
 use crate::disk::RealDisk;
 use crate::disk::simulated::{Call, Failure, Fault, Kept, SimDisk};
@@ -89,7 +90,7 @@ fn batches(bytes: &[u8]) -> (Vec<usize>, usize) {
     let mut at = SEGMENT_HEADER_BYTES;
     while let Some((header, _)) = BatchHeader::decode(&bytes[at..]) {
         found.push(at);
-        at += header.batch_bytes() as usize;
+        at += header.batch_bytes(SegmentHeader::decode(bytes).unwrap().layout) as usize;
     }
     (found, at)
 }

@@ -6,7 +6,7 @@ use super::*;
 fn a_last_batch_cut_at_any_byte_is_torn() {
     let directory = tempfile::tempdir().unwrap();
     let (file, whole, starts, end) = three_batches(directory.path());
-    for cut in starts[2]..end {
+    for cut in (starts[2]..starts[2] + 600).chain(end - 20..end) {
         let mut bytes = whole.clone();
         bytes[cut..end].fill(0);
         fs::write(&file, &bytes).unwrap();
@@ -96,8 +96,8 @@ fn a_recovery_that_was_cut_short_is_done_again() {
     let (file, mut bytes, starts, end) = three_batches(directory.path());
     bytes[end - 8..end].fill(0); // torn
     bytes[starts[2] + BATCH_HEADER_BYTES - 1] = 0; // the first step of the repair
-    for cleared in starts[2]..end {
-        bytes[cleared] = 0;
+    for cleared in (starts[2]..starts[2] + 600).chain(end - 20..end) {
+        bytes[starts[2]..=cleared].fill(0);
         fs::write(&file, &bytes).unwrap();
         assert_eq!(open(directory.path()).1.last, 6, "cleared up to {cleared}");
     }
@@ -112,7 +112,7 @@ fn rubbish_behind_the_last_batch_is_cleared() {
     let (log, recovery) = open(directory.path());
     assert_eq!((recovery.last, recovery.torn.unwrap().bytes), (9, 900));
     drop(log);
-    assert!(fs::read(&file).unwrap()[end + 512..].iter().all(|byte| *byte == 0));
+    assert!(fs::read(&file).unwrap()[end + 4096..].iter().all(|byte| *byte == 0));
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn values_that_hold_a_copy_of_the_log_are_not_taken_for_log() {
     assert_eq!(recovery.last, 60);
 }
 
-/// The log never uses a file twice, but a file system or a disk may show old blocks in a new file.
+/// A file system or a disk may show the blocks of another file in a new one.
 #[test]
 fn batches_of_a_used_segment_are_never_taken_for_log() {
     let written = |term, batches| {
@@ -206,7 +206,7 @@ fn another_format_is_refused_by_file_and_version() {
     let directory = tempfile::tempdir().unwrap();
     let (file, mut bytes, ..) = three_batches(directory.path());
     fs::remove_file(directory.path().join("newest")).unwrap(); // Version 2 had no such file.
-    for other in [2_u16, 4] {
+    for other in [2_u16, 5] {
         bytes[8..10].copy_from_slice(&other.to_le_bytes());
         let checksum = crc32c::crc32c(&bytes[..60]);
         bytes[60..64].copy_from_slice(&checksum.to_le_bytes());

@@ -305,7 +305,7 @@ pub(super) fn log_first(world: &mut World) -> Index {
 
 #[test]
 fn log_is_kept_for_an_absent_follower_up_to_the_setting_and_always_what_the_checkpoints_need() {
-    let retention = 4 * SEGMENT_BYTES_MIN;
+    let retention = 16 * SEGMENT_BYTES_MIN;
     let mut world = retaining(retention);
     world.isolate(3);
     let mut previous = 0;

@@ -170,9 +170,11 @@ fn catch_up_with_new_checkpoints(world: &mut World) {
 /// Flips a bit in an entry of a node's log.
 fn damage_entry(world: &mut World, id: u8, index: Index) {
     let entry = world.machine(id).log.reader().read(index, 1).unwrap();
-    let start = |bytes: &[u8]| bytes.windows(entry.len()).position(|window| window == entry);
-    let middle = |bytes: &[u8]| Some(start(bytes)? + entry.len() / 2);
-    assert!(world.files(id, "log").iter().any(|file| world.flip(id, file, middle)), "it is in no file");
+    // Stamps interrupt a long entry in the file, so only its header is looked for.
+    let header = &entry[..quorate_protocol::entry::HEADER_BYTES];
+    let payload =
+        |bytes: &[u8]| Some(bytes.windows(header.len()).position(|window| window == header)? + header.len());
+    assert!(world.files(id, "log").iter().any(|file| world.flip(id, file, payload)), "it is in no file");
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn open_with(
     boot: Option<BootId>,
 ) -> Result<Opened, RecoveryError> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let log = LogSettings { segment_bytes: 16 << 10, salt_seed: Some(1), ..LogSettings::default() };
+    let log = LogSettings { segment_bytes: 100 << 10, salt_seed: Some(1), ..LogSettings::default() };
     let node = NodeSettings::new((1..=3u8).map(|id| NodeId::try_from(id).unwrap()).collect());
     open(&disk, Path::new("/data"), settings, Incarnation(1), log, &node, boot)
 }

@@ -18,7 +18,7 @@ fn with_lost_entries() -> SimDisk {
     (1..=10).for_each(|index| append(&mut opened.log, index));
     drop(opened);
     let mut bytes = disk.images().contents(Path::new(SEGMENT)).unwrap().to_vec();
-    bytes[4096 + 4 * 512..].fill(0); // Each entry has its own batch of one sector.
+    bytes[4096 + 4 * 4096..].fill(0); // Each entry has its own batch of one block.
     disk.replace(Path::new(SEGMENT), bytes);
     disk
 }

@@ -21,7 +21,7 @@ fn with_lost_entries() -> SimDisk {
     vote(&disk).store_led(Promise { term: 1, voted_for: NodeId::try_from(1).ok() }).unwrap();
     let log = Path::new("/data/log/00000000000000000001.log");
     let mut bytes = disk.images().contents(log).unwrap().to_vec();
-    bytes[4096 + 4 * 512..].fill(0); // Each entry has its own batch of one sector.
+    bytes[4096 + 4 * 4096..].fill(0); // Each entry has its own batch of one block.
     disk.replace(log, bytes);
     disk
 }

@@ -1,0 +1,85 @@
+//! Keeps the files of dropped segments, and uses them for new ones. Their blocks were written before, so they
+//! sync fast without being filled with zeros.
+//!
+//! # Invariants
+//!
+//! - Only a stamped segment becomes a spare, and only if no damage was found in it.
+//! - A file's old name is durably gone before its header is overwritten. The new header is durable before the file
+//!   gets its new name. In between the file is temporary, and a start removes it.
+//! - No reader has the file. A [`LogReader`](super::LogReader) holds the file's `Arc` while it reads, and a
+//!   [copy](super::copy) holds a shared lock. Such a file is removed instead, which its reader does not notice.
+//! - Spares give way to everything else that needs disk space.
+
+use std::mem;
+use std::sync::Arc;
+
+use super::roll::NewFile;
+use super::segment::Segment;
+use super::{Log, LogError};
+use crate::mutant::{Mutant, is_on};
+
+/// The end of a spare's name. It follows the index in the name of the dropped segment.
+const EXTENSION: &str = "tmp";
+
+/// The maximum number of spares. Each has a file descriptor, and its removal delays the next start.
+const SPARES_MAX: usize = 16;
+
+/// Whether a file in the log's directory is a spare.
+pub(super) fn is_spare(name: &str) -> bool {
+    name.split_once('.')
+        .is_some_and(|(index, extension)| extension == EXTENSION && index.parse::<u64>().is_ok())
+}
+
+impl Log {
+    /// Keeps some of the `dropped` segments as spares, and returns the files to remove. Until the next checkpoint,
+    /// the log will need about as many segments as it has kept since the last one.
+    pub(super) fn keep_spares(&mut self, dropped: Vec<Segment>) -> Vec<Segment> {
+        let wanted = match &*self.shared.lock() {
+            segments if segments.is_short_of_space => 0,
+            segments => SPARES_MAX.min(segments.list.len() + 1),
+        };
+        let mut needless = self.spares.split_off(wanted.min(self.spares.len()));
+        for mut segment in dropped {
+            let is_kept = self.spares.len() < wanted && self.set_aside(&mut segment);
+            if is_kept { self.spares.push(segment) } else { needless.push(segment) }
+        }
+        needless
+    }
+
+    /// Gives a dropped segment the name of a spare. Returns whether it can be used again.
+    fn set_aside(&self, segment: &mut Segment) -> bool {
+        let is_fit = self.begins_stamped()
+            && segment.next_stamp().is_some()
+            && segment.bytes == self.settings.segment_bytes
+            && !segment.is_suspect
+            && Arc::get_mut(&mut segment.file).is_some();
+        let path = segment.path.with_extension(EXTENSION);
+        if !is_fit || self.disk.rename(&segment.path, &path).is_err() {
+            return false;
+        }
+        (segment.path, segment.extents) = (path, Vec::new());
+        self.disk.lock(&segment.path).is_ok()
+    }
+
+    /// Takes a spare for the next segment, if there is one.
+    pub(super) fn take_spare(&mut self) -> Result<Option<NewFile>, LogError> {
+        while let Some(spare) = self.spares.pop() {
+            // An operator may have removed the file.
+            let Ok(file) = self.disk.open(&spare.path) else {
+                self.remove_later(vec![spare]);
+                continue;
+            };
+            self.sync_directory()?;
+            let stamp = if is_on(Mutant::GenerationKept) { spare.layout.stamp() } else { spare.next_stamp() };
+            return Ok(Some(NewFile { file, path: spare.path, bytes: spare.bytes, stamp }));
+        }
+        Ok(None)
+    }
+
+    /// Removes the spares, and keeps no others until the node says that there is space again.
+    pub(super) fn give_up_spares(&mut self) {
+        self.shared.lock().is_short_of_space = true;
+        let spares = mem::take(&mut self.spares);
+        self.remove_later(spares);
+    }
+}
