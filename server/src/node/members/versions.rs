@@ -11,20 +11,26 @@ use crate::replica::Time;
 /// The pause after the disk had no room for the versions.
 const RETRY_AFTER: Time = Time::from_secs(10);
 
+/// The protocol version of the first release that reads stamped log segments.
+const STAMPS_VERSION: u16 = 10;
+
 #[derive(Debug, Default)]
 pub(crate) struct Versions {
     known: BTreeMap<NodeId, u16>,
     stored: BTreeMap<NodeId, u16>,
+    /// The replicas that have connected since the start. The others may have gone back to an earlier release.
+    heard: NodeSet,
     retry_at: Time,
 }
 
 impl Versions {
     pub(super) fn new(stored: BTreeMap<NodeId, u16>) -> Self {
-        Self { known: stored.clone(), stored, retry_at: Time::ZERO }
+        Self { known: stored.clone(), stored, heard: NodeSet::default(), retry_at: Time::ZERO }
     }
 
     pub(crate) fn note(&mut self, node: NodeId, version: u16) {
         self.known.insert(node, version);
+        self.heard.insert(node);
     }
 
     pub(crate) fn is_known(&self, node: NodeId) -> bool {
@@ -34,6 +40,12 @@ impl Versions {
     /// Whether a replica is known to speak an earlier protocol version than this one.
     pub(crate) fn is_older(&self, node: NodeId, version: u16) -> bool {
         self.known.get(&node).is_some_and(|its| *its < version)
+    }
+
+    /// Whether all `others` have a release with stamped log segments. Until then, an upgrade is under way, and this
+    /// node must be able to go back.
+    pub(crate) fn all_know_stamps(&self, others: NodeSet) -> bool {
+        others.iter().all(|node| self.heard.contains(node) && !self.is_older(node, STAMPS_VERSION))
     }
 
     /// Stores the versions of the `members`, if one is new.
@@ -54,4 +66,15 @@ impl Versions {
         }
         Ok(())
     }
+}
+
+#[test]
+fn a_stored_version_does_not_end_the_way_back() {
+    let node = NodeId::try_from(2_u8).unwrap();
+    let mut versions = Versions::new(BTreeMap::from([(node, STAMPS_VERSION)]));
+    for version in [STAMPS_VERSION - 1, STAMPS_VERSION] {
+        assert!(!versions.all_know_stamps([node].into_iter().collect()));
+        versions.note(node, version);
+    }
+    assert!(versions.all_know_stamps([node].into_iter().collect()));
 }

@@ -335,6 +335,9 @@ impl Running {
             false => self.reads.freshness.behind(now, &self.replica, base.settings.heartbeat).is_some(),
         };
         self.moves.progress.notice(base, now, has_caught_up);
+        if base.members.links.versions.all_know_stamps(base.members.others(self.replica.nodes())) {
+            base.storage.reader.allow_stamped_segments();
+        }
         base.storage.drop_log(&self.replica, effects);
         let turn = &mut Turn { now, replica: &mut self.replica, base };
         administration::admit_caught_up(turn);

@@ -24,8 +24,14 @@ const BEHIND_BYTES_MAX: u64 = 4 << 20;
 /// A checkpoint that is short of memory grows by at least this many bytes in a turn.
 const HURRIED_BYTES: u64 = 1 << 20;
 
-/// Decides when a checkpoint is due. The decision depends only on the log. So all replicas take checkpoints
-/// at the same indexes, and the checkpoint files can be compared.
+/// Each batch fills whole blocks, so single small writes take far more space in the log's files than their entries
+/// have. The files may grow by this many times the bytes of entries after which a checkpoint is due, and at least
+/// by the minimum.
+const FILE_BYTES_FACTOR: u64 = 4;
+const FILE_BYTES_MIN: u64 = 8 << 20;
+
+/// Decides when a checkpoint is due. The decision usually depends only on the entries. So all replicas take
+/// checkpoints at the same indexes, and the checkpoint files can be compared.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
     interval_bytes: u64,
@@ -33,6 +39,10 @@ pub(crate) struct Checkpoints {
     bytes_since: u64,
     /// The size of the store in bytes when the last checkpoint was due.
     store_bytes_then: u64,
+    /// The entry at which this node last began a checkpoint.
+    begun_at: Index,
+    /// Whether the log's files have grown so much since then that an early checkpoint is due.
+    is_log_long: bool,
     /// The bytes that the checkpoint under way must get to keep up with the log.
     behind_bytes: u64,
     taking: Option<Index>,
@@ -61,6 +71,8 @@ impl Checkpoints {
             interval_bytes,
             bytes_since: 0,
             store_bytes_then: store_bytes,
+            begun_at: 0,
+            is_log_long: false,
             behind_bytes: 0,
             taking: None,
             is_held: false,
@@ -91,7 +103,7 @@ impl Checkpoints {
         self.bytes_since += entry_bytes as u64;
         self.behind_bytes = BEHIND_BYTES_MAX.min(self.behind_bytes + BYTES_PER_LOG_BYTE * entry_bytes as u64);
         if self.bytes_since < self.interval_bytes.max(store_bytes.min(self.store_bytes_then)) {
-            return false;
+            return self.is_log_long && index > self.newest && self.begin_early(index);
         }
         // The count restarts even while an earlier checkpoint is being written. Otherwise the index of the
         // next checkpoint would depend on the speed of the disk.
@@ -106,7 +118,16 @@ impl Checkpoints {
         true
     }
 
+    /// Makes a checkpoint due at the next entry if the log's files have grown too much. `file_bytes_after` returns
+    /// the size of the files between an entry and the last applied one.
+    pub(super) fn limit_files(&mut self, file_bytes_after: impl FnOnce(Index) -> u64) {
+        let due_bytes = self.interval_bytes.max(self.store_bytes_then);
+        let bytes_max = due_bytes.saturating_mul(FILE_BYTES_FACTOR).max(FILE_BYTES_MIN);
+        self.is_log_long = file_bytes_after(self.newest.max(self.begun_at)) >= bytes_max;
+    }
+
     fn begin(&mut self, index: Index) {
+        (self.begun_at, self.is_log_long) = (index, false);
         self.taking = Some(index);
         self.behind_bytes = 0;
     }
@@ -245,13 +266,16 @@ pub(crate) fn members_at(header: &CheckpointHeader, identity: &Identity) -> Memb
 }
 
 impl Storage {
-    /// Removes all checkpoints but the newest, because the disk is full. Log entries that only the older
-    /// checkpoints needed are dropped afterwards.
+    /// Removes the log's spare files and all checkpoints but the newest, because the disk is full. Log entries that
+    /// only the older checkpoints needed are dropped afterwards.
     ///
     /// Partly received checkpoints are also removed if this node has already applied all their entries. Such
     /// files are not in use, because a replica receives a checkpoint only for entries that it lacks. Nothing
     /// is removed while a received checkpoint is being installed.
     pub(super) fn make_room(&mut self, applied: Index, effects: &mut impl Effects) {
+        if self.reader.set_short_of_space(true) {
+            effects.log(LogCommand::DropBefore(self.dropped_before));
+        }
         if let Some(newest) = self.checkpoints.begin_to_make_room(applied) {
             effects.transfer(TransferCommand::RemoveOlder { newest, applied });
         }
@@ -346,6 +370,7 @@ impl Storage {
                     "checkpoint written"
                 );
                 self.checkpoints.written(info.index);
+                self.reader.set_short_of_space(false);
                 self.pressure = Pressure::None;
                 self.drop_log(replica, effects);
             }
@@ -401,6 +426,18 @@ mod tests {
         };
         assert_eq!(due(false), [10, 20, 30, 40, 50, 60, 70, 80, 90, 100]);
         assert_eq!(due(true), [10, 30, 60, 80], "a subset of the same indexes");
+    }
+
+    #[test]
+    fn small_entries_that_fill_large_files_cause_a_checkpoint_and_one_that_fails_is_not_repeated_at_once() {
+        let mut checkpoints = Checkpoints::new(256 << 20, 0, 0, 0);
+        let due = (1..=40).filter(|index| {
+            let is_due = checkpoints.applied(*index, 10, 0);
+            checkpoints.failed();
+            checkpoints.limit_files(|from| (index - from) * (64 << 20));
+            is_due
+        });
+        assert_eq!(due.collect::<Vec<_>>(), [17, 34]);
     }
 
     #[test]

@@ -20,6 +20,8 @@ impl Storage {
     /// Drops the entries that all checkpoints contain and every follower holds. Drops further entries if
     /// those that are kept for followers exceed the limit.
     pub(crate) fn drop_log(&mut self, replica: &Replica, effects: &mut impl Effects) {
+        let applied_bytes = self.reader.bytes_below(replica.applied());
+        self.checkpoints.limit_files(|index| applied_bytes.saturating_sub(self.reader.bytes_below(index)));
         let covered = self.checkpoints.covered();
         let within = self.reader.first_within(covered, self.retention_bytes);
         let before = covered.min(self.lowest_needed_by_followers(replica)).max(within);
