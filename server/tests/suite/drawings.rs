@@ -1,4 +1,4 @@
-//! Each format is drawn once, in its module. `docs/internals/files.md` names the version of each, and links to the
+//! Each format is drawn once, in its module. `docs/internals/formats.md` names the version of each, and links to the
 //! drawing.
 
 use std::fs;
@@ -22,13 +22,13 @@ const FORMATS: [(&str, &str); 12] = [
 
 #[test]
 fn the_page_on_files_has_the_version_of_each_format_and_a_link_to_its_drawing() {
-    let page = read("docs/internals/files.md");
+    let page = read("docs/internals/formats.md");
     for (module, drawing) in FORMATS {
         let version = version(&read(module)).unwrap_or_else(|| panic!("{module} has no version"));
         assert!(read(drawing).contains("\n//! ```text\n"), "{drawing} draws nothing");
         let link = format!("](../../{drawing})");
         let row = page.lines().find(|line| line.starts_with('|') && line.contains(&link));
-        let row = row.unwrap_or_else(|| panic!("no table of docs/internals/files.md links to {drawing}"));
+        let row = row.unwrap_or_else(|| panic!("no table of docs/internals/formats.md links to {drawing}"));
         assert!(row.contains(&format!("| {version} |")), "{module} has version {version}, the page: {row}");
     }
 }

@@ -4,6 +4,12 @@
 //! Entries that are known to be committed are applied at once. Later entries may be uncommitted. They wait
 //! until a leader commits them (R17).
 //!
+//! If no checkpoint is whole, a log that begins with entry 1 and has their entries as committed takes their place.
+//! The log must reach back to the older checkpoint. If only entries before the newest one are damaged, the older
+//! one is removed instead. After a crash during a transfer, the log may end before the checkpoint or differ from
+//! it, and then begins again after it. The vote, and all of the log that no mark covers, are written again before
+//! they count (R18). A vote that is older than the last entry is refused (R5).
+//!
 //! - `base`: loads the checkpoint from which the node starts.
 //! - `expected_log`: what the log must contain.
 //! - `log_opener`: opens the log so that it continues the checkpoint.
