@@ -20,6 +20,7 @@ pub(crate) enum Quantity {
     Median,
     P99,
     Reads,
+    Disk,
     Memory,
     Restart,
 }
@@ -38,6 +39,8 @@ pub(crate) struct Line<'a> {
     pub(crate) quantity: Quantity,
     /// Quorate's case.
     pub(crate) case: &'a Case,
+    /// Whether the values have another size than in the first case.
+    pub(crate) has_other_values: bool,
     /// The runs of Quorate and of Redis in each repeat.
     pub(crate) runs: Vec<[&'a Run; 2]>,
     /// The medians of Quorate and of Redis: calls per second, microseconds or bytes.
@@ -59,7 +62,9 @@ pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
     for (number, case) in cases.iter().enumerate().filter(|(_, case)| case.system == System::Quorate) {
         let with_redis = |ours| Some([ours, beside(report, ours)?]);
         let runs: Vec<_> = report.repeats_of(number).filter_map(with_redis).collect();
-        lines.extend(Quantity::of(case).iter().filter_map(|quantity| Line::of(*quantity, case, &runs)));
+        let has_other_values = case.load.value_bytes != cases[0].load.value_bytes;
+        let line = |quantity: &Quantity| Line::of(*quantity, case, has_other_values, &runs);
+        lines.extend(Quantity::of(case).iter().filter_map(line));
     }
     lines.sort_by_key(|line| line.quantity);
     lines
@@ -72,15 +77,15 @@ fn beside<'a>(report: &'a Report, ours: &Run) -> Option<&'a Run> {
 }
 
 impl Quantity {
-    /// What a case is measured for. The rate of one client only repeats its latency, and the latency of a
+    /// What a case is measured for. The rate of one client only repeats its latency, and the median of a
     /// pipeline only repeats its rate.
     fn of(case: &Case) -> &'static [Self] {
         match &case.load {
             _ if case.preparation == Some(Preparation::Restart) => &[Self::Memory, Self::Restart],
             load if load.reads >= 1.0 => &[Self::Reads],
-            load if load.in_flight > 1 => &[Self::Writes],
+            load if load.in_flight > 1 => &[Self::Writes, Self::P99, Self::Disk],
             load if load.clients == 1 => &[Self::Median, Self::P99],
-            _ => &[Self::Writes, Self::Median, Self::P99],
+            _ => &[Self::Writes, Self::Median, Self::P99, Self::Disk],
         }
     }
 
@@ -91,6 +96,7 @@ impl Quantity {
             Self::Writes | Self::Reads => turns.map(|turn| Some(turn.per_second)).collect(),
             Self::Median => turns.map(|turn| turn.p50_us).collect(),
             Self::P99 => turns.map(|turn| turn.p99_us).collect(),
+            Self::Disk => vec![run.leader().and_then(|leader| leader.disk_bytes_per_write)],
             Self::Memory => {
                 let added = run.restart.map(|its| its.rss_filled_bytes.saturating_sub(its.rss_empty_bytes));
                 vec![added.map(|bytes| bytes as f64 / run.case.load.keys as f64)]
@@ -112,7 +118,7 @@ impl Quantity {
 
 impl<'a> Line<'a> {
     /// None if there is no pair.
-    fn of(quantity: Quantity, case: &'a Case, runs: &[[&'a Run; 2]]) -> Option<Self> {
+    fn of(quantity: Quantity, case: &'a Case, has_other_values: bool, runs: &[[&'a Run; 2]]) -> Option<Self> {
         let samples =
             runs.iter().flat_map(|[ours, its]| quantity.samples(ours).into_iter().zip(quantity.samples(its)));
         let pairs = samples.filter_map(|(ours, its)| ours.zip(its.filter(|its| *its > 0.0)));
@@ -121,6 +127,7 @@ impl<'a> Line<'a> {
         Some(Self {
             quantity,
             case,
+            has_other_values,
             runs: runs.to_vec(),
             medians: [median(&quorate)?, median(&redis)?],
             ratio: median(&ratios)?,
@@ -205,7 +212,24 @@ pub(crate) mod tests {
         ];
         let [memory, restart] =
             [(Quantity::Memory, 1.5, Standing::Behind), (Quantity::Restart, 0.5, Standing::Ahead)];
-        assert_eq!(found, [writes, writes, median, median, p99, p99, reads, reads, memory, restart]);
+        let disk = (Quantity::Disk, 1.0, Standing::Equal);
+        assert_eq!(
+            found,
+            [&[writes; 4][..], &[median; 4], &[p99; 5], &[reads; 2], &[disk; 4], &[memory, restart]].concat()
+        );
+    }
+
+    #[test]
+    fn fewer_disk_bytes_are_better_and_a_file_system_in_memory_gives_no_line() {
+        let standing = |bytes: [f64; 2]| {
+            let mut report = report();
+            report.runs.truncate(2);
+            for (run, bytes) in report.runs.iter_mut().zip(bytes) {
+                run.nodes.iter_mut().for_each(|node| node.disk_bytes_per_write = Some(bytes));
+            }
+            lines(&report).iter().find(|line| line.quantity == Quantity::Disk).map(Line::standing)
+        };
+        assert_eq!([[150.0, 200.0], [0.0, 0.0]].map(standing), [Some(Standing::Ahead), None]);
     }
 
     #[test]

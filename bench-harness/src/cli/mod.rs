@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 use quorate_command_line::message;
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::analysis::compare::{Comparison, EqualRuns};
 use crate::analysis::{costs, fail_if, merge};
@@ -220,13 +220,20 @@ fn say_kept(directory: &Path) {
     message::say("Report", format!("the earlier report is now in {}", directory.display()));
 }
 
+/// Allows as many open files as the system does, and returns that limit. The usual 1,024 are too few for the
+/// connections of `versus --figures`.
+fn raise_open_files() -> Option<u64> {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).map_or(current, |()| maximum)
+}
+
 fn run(
     mut plan: Plan,
     output_options: &OutputOptions,
     goal: Option<LatencyGoal>,
     access: &Access,
 ) -> Result<Report, Failure> {
-    check_open_files(&plan, getrlimit(Resource::Nofile).current).map_err(Failure::WrongUse)?;
+    check_open_files(&plan, raise_open_files()).map_err(Failure::WrongUse)?;
     systems::check(&plan, access)?;
     smol::block_on(meet_clusters(&mut plan, access))?;
     let interrupt = Interrupt::listen()?;

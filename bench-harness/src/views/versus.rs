@@ -4,12 +4,15 @@ use super::document::{Block, Document};
 use super::remarks::{conditions, times, warnings};
 use crate::analysis::versus::{Line, Quantity, Standing, lines};
 use crate::model::report::{Report, Run};
-use crate::model::units::{count, counted, listed, show_count, show_us};
+use crate::model::units::{count, counted, listed, show_bytes, show_count, show_us};
 use crate::systems::peers::survives;
 
 /// The load generator has one thread. If the harness uses more than this part of a core, that thread may limit
 /// the rate.
 const GENERATOR_BUSY: f64 = 0.9;
+
+/// The headline has the rates of the first loads only.
+const HEADLINE_RATES: usize = 2;
 
 /// The table, with each store's guarantee and the conditions. None if the report has no such figures.
 pub fn table(report: &Report) -> Option<Document> {
@@ -39,7 +42,8 @@ pub fn table(report: &Report) -> Option<Document> {
         ),
     ]));
     document.note(
-        "16 × 64 means 16 clients with 64 calls in flight each, for which Redis waits once. Figures are \
+        "16 × 64 means 16 clients with 64 calls in flight each, for which Redis waits once. Disk/write is what \
+                  the leader sends its disk for each write. Figures are \
                   medians, and the ratio is the median of Quorate ÷ Redis in pairs of runs. Within 5 % the \
                   stores count as equal.",
     );
@@ -74,7 +78,12 @@ pub(super) fn sentence(report: &Report) -> Option<String> {
             times(line.ratio)
         )
     };
-    let rates: String = lines.iter().filter(|line| line.quantity == Quantity::Writes).map(rate).collect();
+    let rates: String = lines
+        .iter()
+        .filter(|line| line.quantity == Quantity::Writes)
+        .take(HEADLINE_RATES)
+        .map(rate)
+        .collect();
     (!lines.is_empty()).then(|| rates + &behind(&lines))
 }
 
@@ -90,12 +99,16 @@ fn behind(lines: &[Line<'_>]) -> String {
 
 fn name(line: &Line<'_>) -> String {
     let load = &line.case.load;
-    let (calls, keys) = (format!("{} × {}", load.clients, load.in_flight), show_count(load.keys));
+    let values = line.has_other_values.then(|| format!(", {}", show_bytes(load.value_bytes.max)));
+    let calls =
+        format!("{} × {}{}", show_count(load.clients.into()), load.in_flight, values.unwrap_or_default());
+    let keys = show_count(load.keys);
     match line.quantity {
         Quantity::Writes => format!("writes/s at {calls}"),
         Quantity::Median => format!("write median at {calls}"),
         Quantity::P99 => format!("write p99 at {calls}"),
         Quantity::Reads => format!("reads/s at {calls}"),
+        Quantity::Disk => format!("disk/write at {calls}"),
         Quantity::Memory => "memory for a key".to_owned(),
         Quantity::Restart => format!("restart with {keys} keys"),
     }
@@ -105,7 +118,7 @@ fn shown(quantity: Quantity, figure: f64) -> String {
     match quantity {
         Quantity::Writes | Quantity::Reads => count(Some(figure)),
         Quantity::Median | Quantity::P99 | Quantity::Restart => show_us(figure.round() as u64),
-        Quantity::Memory => format!("{figure:.0} B"),
+        Quantity::Disk | Quantity::Memory => format!("{} B", show_count(figure.round() as u64)),
     }
 }
 
@@ -176,6 +189,8 @@ mod tests {
         for line in [
             "| writes/s at 16 × 64 | 30,000 | 15,000 | 2.00 × | 3 of 3 | ahead |",
             "| write p99 at 1 × 1 | 2.00 ms | 2.00 ms | 1.00 × | 0 of 3 | equal |",
+            "| writes/s at 1,000 × 1 | 30,000 | 15,000 | 2.00 × | 3 of 3 | ahead |",
+            "| disk/write at 64 × 1, 4 KiB | 212 B | 212 B | 1.00 × | 0 of 1 | equal |",
             "| memory for a key | 240 B | 160 B | 1.50 × | 0 of 1 | behind |",
             "| restart with 2,000,000 keys | 1.30 s | 2.60 s | 0.50 × | 1 of 1 | ahead |",
         ] {
@@ -205,7 +220,7 @@ mod tests {
         }
         let mut only_writes = report();
         only_writes.runs.truncate(2);
-        assert!(texts(&only_writes).iter().all(|text| text.contains("behind Redis in none of 3 figures.")));
+        assert!(texts(&only_writes).iter().all(|text| text.contains("behind Redis in none of 4 figures.")));
     }
 
     #[test]
@@ -226,7 +241,7 @@ mod tests {
     fn a_rate_that_the_load_generator_may_have_limited_is_named_with_its_store() {
         let mut report = report();
         assert!(!texts(&report)[0].contains("whole core"));
-        let redis = &mut report.runs[9];
+        let redis = &mut report.runs[13];
         redis.harness = sample::run(2).nodes[0].usage.clone();
         redis.harness.as_mut().unwrap().cpu_user_s = redis.duration_s;
         assert!(texts(&report)[0].contains("a whole core, so Redis may do more reads/s at 16 × 64."));

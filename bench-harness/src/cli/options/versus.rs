@@ -44,7 +44,7 @@ pub struct Versus {
     #[command(flatten)]
     pub cluster: ClusterOptions,
 
-    /// Measure writes, reads, memory and restart beside Redis, in about ten minutes; changes the default
+    /// Measure writes, reads, disk, memory and restart beside Redis, in about 15 minutes; changes the default
     /// of --keys to 2000000
     #[arg(long, help_heading = "Plan")]
     pub figures: bool,
@@ -199,6 +199,8 @@ mod tests {
                 (64, 1, 0.0, 100_000, [3, 3]),
                 (16, 64, 0.0, 100_000, [3, 3]),
                 (1, 1, 0.0, 100_000, [3, 3]),
+                (1_000, 1, 0.0, 100_000, [3, 3]),
+                (64, 1, 0.0, 10_000, [3, 3]),
                 (64, 1, 1.0, 100_000, [3, 1]),
                 (16, 64, 1.0, 100_000, [3, 1]),
                 (1, 1, 1.0, 2_000_000, [1, 1]),

@@ -4,10 +4,16 @@ use std::time::Duration;
 
 use quorate_protocol::Durability;
 
-use super::{Case, Load, PeerKind, Plan, Preparation, System, Turns};
+use super::{Case, Load, PeerKind, Plan, Preparation, System, Turns, ValueBytes};
 
 /// Highest number of keys for the rates and latencies.
 const LOAD_KEYS_MAX: u64 = 100_000;
+
+/// The size of large values.
+const LARGE_VALUE_BYTES: u64 = 4 << 10;
+
+/// Highest number of keys with large values, so that they need little memory.
+const LARGE_KEYS_MAX: u64 = 10_000;
 
 /// How long a restarted store is read. These reads only show that it serves again.
 const AFTER_RESTART: Duration = Duration::from_millis(500);
@@ -23,7 +29,11 @@ impl Plan {
         let mut restarted = Case { preparation: Some(Preparation::Restart), ..alone(cluster(1, 1, 1.0)) };
         restarted.load =
             Load { keys: load.keys, duration: AFTER_RESTART, warmup: Duration::ZERO, ..restarted.load };
-        let writes = [cluster(64, 1, 0.0), cluster(16, 64, 0.0), cluster(1, 1, 0.0)];
+        let mut large = cluster(64, 1, 0.0);
+        large.load.value_bytes = ValueBytes::fixed(LARGE_VALUE_BYTES);
+        large.load.keys = load.keys.min(LARGE_KEYS_MAX);
+        let writes =
+            [cluster(64, 1, 0.0), cluster(16, 64, 0.0), cluster(1, 1, 0.0), cluster(1_000, 1, 0.0), large];
         let with_redis = |case: Case| {
             let redis = Case { system: System::Peer(PeerKind::Redis), ..case.clone() };
             // Replicas add nothing to a read of Redis, so it is spared their cost.
