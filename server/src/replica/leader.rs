@@ -45,7 +45,7 @@ pub(super) struct Leader {
     pub(super) groups: GroupSet,
     /// The number of the current heartbeat round, from 1.
     pub(super) round: u64,
-    round_began: Option<Time>,
+    pub(super) round_began: Option<Time>,
     /// The time of the first tick after this node became leader.
     since: Option<Time>,
     pub(super) confirmations: Confirmations,

@@ -45,6 +45,7 @@ mod progress;
 mod reads;
 mod receiving;
 mod repair;
+mod rest;
 mod roster;
 mod sending;
 mod settings;
