@@ -78,15 +78,15 @@ pub(crate) use inbox::Inbox;
 pub(crate) use pulse::Pulse;
 pub(crate) use stop_request::{StopRequest, stop_deadline};
 
-/// The node is told the time at this interval, so its timeouts are no more precise than that.
+/// The node is told the time at this interval, so its timeouts are no more precise than that. While it
+/// [rests](Node::rest), a tick waits until the loop wakes for another reason.
 pub(crate) const TICK: Duration = Duration::from_millis(5);
 
-/// Each time this number of ticks has passed, the loop closes the connections that have missed a deadline.
-const SWEEP_TICKS: u64 = 50;
+/// At this interval, the loop closes the connections that have missed a deadline.
+const SWEEP_EVERY: Duration = Duration::from_millis(250);
 
-/// The number of ticks in a minute. At this interval, the loop looks for connected clients whose certificates
-/// expire soon.
-const CERTIFICATE_TICKS: u64 = 12_000;
+/// At this interval, the loop looks for connected clients whose certificates expire soon.
+const CERTIFICATES_EVERY: Duration = Duration::from_secs(60);
 
 /// What the event loop does after it has finished a turn.
 #[derive(PartialEq, Eq, Debug)]
@@ -182,6 +182,7 @@ impl EventLoop {
         if matches!(finished, Err(NodeError::DiskTimeout(_))) {
             effects.writer.abandon();
         }
+        self.reactor.rest(self.node.borrow().rest(now, &*effects));
         drop(effects);
         self.pulse.beat();
         finished?;
@@ -197,19 +198,21 @@ impl EventLoop {
 
     /// Tells the node the time at every tick. Never returns.
     pub(crate) async fn tick(&self) {
-        let mut ticks: u64 = 0;
+        let (mut swept, mut checked) = (self.now(), self.now());
         loop {
             self.reactor.sleep(TICK).await;
-            ticks += 1;
-            self.handle(self.now(), Event::Tick);
+            let now = self.now();
+            self.handle(now, Event::Tick);
             self.inbox.wake();
-            if ticks.is_multiple_of(SWEEP_TICKS) {
-                self.guard.sweep(self.now());
+            if now >= swept + SWEEP_EVERY {
+                swept = now;
+                self.guard.sweep(now);
                 self.close_links_to_older_replicas();
                 let misled = self.node.borrow().misled_links();
                 misled.into_iter().for_each(|node| self.remove_peer(node));
             }
-            if ticks.is_multiple_of(CERTIFICATE_TICKS) {
+            if now >= checked + CERTIFICATES_EVERY {
+                checked = now;
                 self.check_certificates();
             }
         }

@@ -9,6 +9,7 @@
 //!
 //! - if no events have come lately: polling before every tick would cost an idle loop a few percent of a
 //!   core.
+//! - if the node rests, and has had only a few events since a pause. Those are a heartbeat and its answers.
 //! - if another program computes on the same core. After a sleep, the loop gets the core back at once. After
 //!   a yield, it waits until the program's time slice ends, which takes milliseconds. On two cores with two
 //!   computing programs, polling made writes take twice as long.
@@ -30,10 +31,17 @@ const YIELDED_MAX: Duration = Duration::from_millis(2);
 /// How long the loop does not poll after it has found another program on its core.
 const CROWDED: Duration = Duration::from_secs(1);
 
+/// A wait of this length is a pause in the traffic.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The messages of an idle cluster cause fewer waits than this between two pauses.
+const TRAFFIC_WAITS_MIN: u32 = 32;
+
 pub(super) struct BusyPoll {
     at_most: Duration,
     /// The number of consecutive waits that were too long for polling to help.
     long_waits: Cell<u32>,
+    waits_since_pause: Cell<u32>,
     /// Until this time the loop assumes that another program wants the core.
     crowded_until: Cell<Option<Instant>>,
 }
@@ -41,7 +49,12 @@ pub(super) struct BusyPoll {
 impl BusyPoll {
     /// Allows the loop to poll for `at_most` in each wait. Zero disables polling.
     pub(super) fn new(at_most: Duration) -> Self {
-        Self { at_most, long_waits: Cell::new(0), crowded_until: Cell::new(None) }
+        Self {
+            at_most,
+            long_waits: Cell::new(0),
+            waits_since_pause: Cell::new(0),
+            crowded_until: Cell::new(None),
+        }
     }
 
     /// How long to poll at the beginning of the next wait.
@@ -67,6 +80,12 @@ impl BusyPoll {
     pub(super) fn note(&self, waited: Duration) {
         let long_waits = if waited < 2 * self.at_most { 0 } else { self.long_waits.get().saturating_add(1) };
         self.long_waits.set(long_waits);
+        self.waits_since_pause.update(|waits| if waited < PAUSE { waits.saturating_add(1) } else { 0 });
+    }
+
+    /// Whether events keep coming. A node also rests between the reads of a client, for which polling pays.
+    pub(super) fn has_traffic(&self) -> bool {
+        self.waits_since_pause.get() >= TRAFFIC_WAITS_MIN
     }
 }
 
@@ -93,6 +112,17 @@ mod tests {
         }
         busy_poll.note(AT_MOST * 3 / 2);
         assert_eq!(busy_poll.patience(now), AT_MOST);
+    }
+
+    #[test]
+    fn heartbeats_and_their_answers_are_no_traffic() {
+        let busy_poll = BusyPoll::new(AT_MOST);
+        for waited in [PAUSE, AT_MOST, AT_MOST].repeat(100) {
+            busy_poll.note(waited);
+            assert!(!busy_poll.has_traffic());
+        }
+        (0..TRAFFIC_WAITS_MIN).for_each(|_| busy_poll.note(AT_MOST));
+        assert!(busy_poll.has_traffic());
     }
 
     #[test]

@@ -65,6 +65,8 @@ pub(crate) struct Reactor {
     /// The sleeping tasks, by the time at which to wake them.
     sleepers: RefCell<BTreeMap<(Instant, u64), Waker>>,
     next_sleeper: Cell<u64>,
+    /// No timer wakes the loop before this time.
+    rests_until: Cell<Option<Instant>>,
     busy_poll: BusyPoll,
     /// The time of the last poll.
     looked: Cell<Instant>,
@@ -136,6 +138,7 @@ impl Reactor {
             next_token: Cell::new(0),
             sleepers: RefCell::default(),
             next_sleeper: Cell::new(0),
+            rests_until: Cell::new(None),
             busy_poll: BusyPoll::new(busy_poll),
             looked: Cell::new(Instant::now()),
         }))
@@ -190,7 +193,7 @@ impl Reactor {
     /// Polls for events as long as [`BusyPoll`] allows. Returns whether there are any.
     fn look_busily(&self, events: &mut Events, begin: Instant) -> io::Result<bool> {
         let patience = self.busy_poll.patience(begin);
-        if patience.is_zero() {
+        if patience.is_zero() || self.rests_until.get().is_some() && !self.busy_poll.has_traffic() {
             return Ok(false);
         }
         let patience = self.until_next_sleeper().map_or(patience, |left| left.min(patience));
@@ -237,6 +240,7 @@ impl Reactor {
     fn until_next_sleeper(&self) -> Option<Duration> {
         let sleepers = self.sleepers.borrow();
         let ((at, _), _) = sleepers.first_key_value()?;
+        let at = self.rests_until.get().map_or(*at, |until| until.max(*at));
         Some(at.saturating_duration_since(Instant::now()))
     }
 
@@ -251,6 +255,12 @@ impl Reactor {
         {
             first.remove().wake();
         }
+    }
+
+    /// Lets no timer wake the loop for `duration`, or ends such a rest. Timers that are due still run whenever the
+    /// loop wakes for another reason, so they share its wake-ups.
+    pub(crate) fn rest(&self, duration: Option<Duration>) {
+        self.rests_until.set(duration.map(|duration| Instant::now() + duration));
     }
 
     /// Wakes `waker` after `duration`. A loop that sleeps by then does so up to a millisecond later.
@@ -497,6 +507,20 @@ mod tests {
         let writer = thread::spawn(move || other.write_all(b"late").unwrap());
         block_on(&reactor, socket.readable());
         writer.join().unwrap();
+    }
+
+    #[test]
+    fn a_timer_does_not_wake_a_loop_that_rests_but_runs_when_an_event_does() {
+        let (reactor, hour) = (Reactor::new(Duration::ZERO).unwrap(), Duration::from_secs(3600));
+        reactor.wake_after(Duration::ZERO, Waker::noop().clone());
+        reactor.rest(Some(hour));
+        assert!(reactor.until_next_sleeper() > Some(hour / 2));
+        reactor.rest(None);
+        assert_eq!(reactor.until_next_sleeper(), Some(Duration::ZERO));
+        reactor.rest(Some(hour));
+        let (_other, socket) = pair(&reactor);
+        block_on(&reactor, socket.writable());
+        assert_eq!(reactor.until_next_sleeper(), None);
     }
 
     fn event_listener_pair() -> (Arc<event_listener::Event>, event_listener::EventListener) {

@@ -184,6 +184,11 @@ impl Node {
         self.phase.running().is_some_and(|running| running.has_more_to_do(&self.base))
     }
 
+    /// For how long after this turn the node needs no tick, unless an event comes. `None` if it is not idle.
+    pub(crate) fn rest(&self, now: Time, effects: &impl Effects) -> Option<Time> {
+        self.phase.running()?.rest(&self.base, now, effects)
+    }
+
     pub(crate) fn status(&self, now: Time, histograms: bool, report: impl FnOnce(Status<'_>)) {
         match &self.phase {
             Phase::Forming(_) => status::of_forming(&self.base, histograms, report),

@@ -3,10 +3,11 @@
 
 mod outputs;
 mod requests;
+mod rest;
 mod waiting;
 
 use quorate_protocol::peer::{PeerMessage, Postscript};
-use quorate_protocol::{Member, Term};
+use quorate_protocol::{Index, Member, Term};
 
 use super::administration::{self, Administration};
 use super::base::{Base, Turn};
@@ -42,6 +43,8 @@ pub(super) struct Running {
     promised: Option<Time>,
     /// This node was the leader when it was told to stop, and it has begun a leadership transfer.
     hands_over_to_stop: bool,
+    /// The last entry that was applied at the last tick.
+    applied_at_tick: Index,
     outputs: Vec<Output>,
     work: outputs::Work,
     /// The last sync of the log, until the replica is told of it.
@@ -96,6 +99,7 @@ impl Running {
             led: None,
             promised: None,
             hands_over_to_stop: false,
+            applied_at_tick: 0,
             outputs: Vec::new(),
             work: outputs::Work::default(),
             durable: None,
@@ -315,6 +319,7 @@ impl Running {
     fn tick(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         self.compare_clocks(base, now, effects);
         self.step(base, now, Input::Tick);
+        self.applied_at_tick = self.replica.applied();
         if self.replica.leader().is_some_and(|leader| base.members.links.is_gone(leader)) {
             self.replica.lose_leader(now);
         }

@@ -21,6 +21,7 @@ mod holds;
 mod pressure;
 mod removal;
 mod repair;
+mod rest;
 mod rights;
 mod session_ends;
 mod sessions;

@@ -43,7 +43,7 @@ mod table;
 use quorate_protocol::request::{Range, Token};
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::Slots;
-use quorate_protocol::{limits, reason};
+use quorate_protocol::{Index, limits, reason};
 
 use super::freshness::Freshness;
 use super::range;
@@ -52,10 +52,11 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::health::ShardWait;
 use crate::node::operation::Operation;
 use crate::node::requester::Requester;
+use crate::replica::Time;
 use crate::store::Store;
 use reader::Reader;
 use round::Round;
-use table::{Table, Watch};
+use table::{Stage, Table, Watch};
 
 #[cfg(test)]
 pub(crate) use table::WORK;
@@ -73,15 +74,24 @@ const _: () = assert!(RANGES_BYTES_MAX > limits::WATCHES_MAX * 3 * (limits::KEY_
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
     table: Table,
-    /// Reads for the watches that are [live](table::Stage::Live).
+    /// Reads for the watches that are [live](Stage::Live).
     live: Reader,
-    /// Reads for the watches that are [catching up](table::Stage::CatchingUp). It never passes `live`.
+    /// Reads for the watches that are [catching up](Stage::CatchingUp). It never passes `live`.
     catching_up: Reader,
 }
 
 impl Watches {
     pub(crate) fn count(&self) -> usize {
         self.table.len()
+    }
+
+    /// Whether a watch needs a turn by this time, even if no entry follows `applied`.
+    pub(crate) fn is_due(&self, at: Time, applied: Index) -> bool {
+        self.live.through() < applied
+            || [Stage::Parked, Stage::CatchingUp]
+                .into_iter()
+                .any(|stage| self.table.clients(stage).next().is_some())
+            || self.table.next_alarm(at).is_some()
     }
 
     /// Drops the watches of a client that has disconnected.
