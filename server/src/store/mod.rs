@@ -221,6 +221,12 @@ impl Store {
         self.map.look_ahead(changes.iter().copied());
     }
 
+    /// Prefetches the records of up to [`AHEAD`] keys that are about to be read.
+    pub(crate) fn look_ahead_of_reads<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let hashes: SmallVec<[_; AHEAD]> = keys.take(AHEAD).map(|key| self.map.hash(key)).collect();
+        self.map.look_ahead(hashes.iter().map(|hash| (*hash, Change::Other)));
+    }
+
     /// Prefetches for the key `at` of an entry with many keys, and for those after it. [`Self::look_ahead`] reaches
     /// only the first ones.
     #[inline]
