@@ -4,8 +4,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-
-use event_listener::Event as Signal;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 
 use crate::node::{Operation, Request};
 
@@ -14,7 +14,8 @@ pub(super) struct InFlight {
     count: Cell<u32>,
     /// The ids of the requests that have begun a watch, and how many have each id. The node refuses a second one.
     watches: RefCell<BTreeMap<u64, u32>>,
-    fallen: Signal,
+    /// The connection's task, while it waits for the count to fall.
+    waiting: Cell<Option<Waker>>,
 }
 
 impl InFlight {
@@ -33,7 +34,7 @@ impl InFlight {
     pub(super) fn answered(&self, request: u64) {
         if !self.end_watch(request) {
             self.count.set(self.count.get().saturating_sub(1));
-            self.fallen.notify(usize::MAX);
+            self.waiting.take().into_iter().for_each(Waker::wake);
         }
     }
 
@@ -42,10 +43,14 @@ impl InFlight {
     }
 
     pub(super) async fn wait_until_below(&self, limit: u32) {
-        // Only this thread counts, so no answer can come between the check and `listen`.
-        while !self.is_below(limit) {
-            self.fallen.listen().await;
-        }
+        poll_fn(|context| {
+            if self.is_below(limit) {
+                return Poll::Ready(());
+            }
+            self.waiting.set(Some(context.waker().clone()));
+            Poll::Pending
+        })
+        .await;
     }
 
     fn begin_watch(&self, request: u64) {

@@ -5,6 +5,7 @@ use quorate_protocol::request::{OwnedRange, Range, Token};
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::shard::{self, Slots};
 use quorate_protocol::{limits, reason, region};
+use smallvec::SmallVec;
 
 use super::range;
 use crate::mutant::{Mutant, is_on};
@@ -25,16 +26,20 @@ const PASSED_MAX: usize = if cfg!(test) { 4 } else { 8192 };
 /// A copy of a [`Query`], for a read that waits.
 #[derive(Debug)]
 pub(super) enum OwnedQuery {
-    Key(Vec<u8>),
+    /// A short key needs no allocation.
+    Key(SmallVec<[u8; 32]>),
     Version(Box<[u8]>),
-    Keys { keys: Vec<Box<[u8]>>, values: bool },
+    Keys {
+        keys: Vec<Box<[u8]>>,
+        values: bool,
+    },
     Range(OwnedRange, Paging, Option<Slots>),
 }
 
 impl OwnedQuery {
     pub(super) fn new(query: &Query<'_>) -> Self {
         match query {
-            Query::Key(key) => Self::Key(key.to_vec()),
+            Query::Key(key) => Self::Key(SmallVec::from_slice(key)),
             Query::Version(key) => Self::Version(key.clone()),
             Query::Keys { keys, values } => {
                 Self::Keys { keys: keys.iter().map(|key| Box::from(*key)).collect(), values: *values }
@@ -56,7 +61,12 @@ impl OwnedQuery {
         }
     }
 
-    /// The memory that this has allocated, in bytes.
+    /// The key, if this is the usual read of one.
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        if let Self::Key(key) = self { Some(key) } else { None }
+    }
+
+    /// The most memory that this has allocated, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Key(key) => key.len(),

@@ -24,6 +24,7 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::{Operation, Query};
 use crate::node::requester::Requester;
 use crate::replica::{ReadState, Time};
+use crate::store::AHEAD;
 
 /// Limit of memory for waiting reads. Further reads that would have to wait are refused as overloaded.
 const WAITING_BYTES_MAX: usize = 256 << 20;
@@ -112,7 +113,11 @@ impl WaitingReads {
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
         let source = Source { turn, freshness };
-        match source.check(&condition) {
+        // The end of the turn checks once for all reads that wait for the same confirmation.
+        let joins_others = matches!(condition, Condition::Confirmed(_))
+            && self.list.last().is_some_and(|last| last.condition == condition);
+        let state = if joins_others { ReadState::Waiting } else { source.check(&condition) };
+        match state {
             ReadState::Ready if self.has_time() => {
                 self.ready(turn, freshness, requester, condition, query, effects)
             }
@@ -185,8 +190,13 @@ impl WaitingReads {
         let is_over = |read: &mut WaitingRead| {
             read.requester.is_overdue(turn.now) || state_of(turn, read) != ReadState::Waiting
         };
-        let over: Vec<_> = self.list.extract_if(.., is_over).collect();
-        for read in over {
+        let mut over = self.list.extract_if(.., is_over).collect::<Vec<_>>().into_iter();
+        for at in 0.. {
+            if at % AHEAD == 0 && over.len() > 1 {
+                let next = over.as_slice().iter().take(AHEAD);
+                turn.base.storage.store.look_ahead_of_reads(next.filter_map(|read| read.query.key()));
+            }
+            let Some(read) = over.next() else { break };
             let client = read.requester.client;
             let is_first = !self.held.contains_key(&client);
             let state = state_of(turn, &read);
@@ -284,7 +294,7 @@ mod tests {
         };
         let requester = Requester::new(Time::ZERO, client, &request);
         let condition = Condition::Applied(Token { term: 1, index: 1 });
-        WaitingRead { requester, condition, query: OwnedQuery::Key(vec![0; key_bytes]) }
+        WaitingRead { requester, condition, query: OwnedQuery::Key(vec![0; key_bytes].into()) }
     }
 
     #[test]
