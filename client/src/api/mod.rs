@@ -21,6 +21,7 @@ pub(crate) mod steps;
 pub mod table;
 mod turns;
 mod update;
+mod usual;
 pub(crate) mod watch;
 pub(crate) mod write;
 

@@ -2,27 +2,29 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use quorate_protocol::request::{self, Operation, check_key};
+use quorate_protocol::request::{self, Operation, Token, check_key};
 use quorate_protocol::shard::{Slots, slot_of};
 use quorate_protocol::{extension, limits};
 
 use super::client::{Core, of_older_server};
-use super::{CallFuture, Data, Stage};
-use crate::cluster::call::{Call, Policy, Target};
+use super::usual::{Begun, Parameters, UsualCall};
+use super::{CallFuture, Data};
+use crate::cluster::call::{Call, FirstTry, Policy, Target};
 use crate::cluster::deadline::Deadline;
+use crate::cluster::in_flight::OpenCall;
 use crate::cluster::link::Outgoing;
 use crate::cluster::shared::Shared;
-use crate::model::reply::{Records, Reply};
+use crate::model::reply::{Answer, Records, Reply};
 use crate::{Client, Consistency, Entry, Error, Lookup, Lookups};
 
 impl Client {
     /// Reads the value of a key.
     pub fn get<'a>(&'a self, key: impl Into<Data<'a>>) -> GetCall<'a> {
         let (core, consistency, deadline) = (&*self.handle, self.consistency, self.deadline);
-        GetCall(Stage::Setup(GetParameters { core, key: key.into(), consistency, deadline }))
+        GetCall(UsualCall::new(GetParameters { core, key: key.into(), consistency, deadline }))
     }
 
     /// Reads several keys at one log position, so that it sees all of a batch or nothing of it. It takes up to
@@ -122,7 +124,7 @@ impl Consistency {
 /// # }
 /// ```
 #[must_use = "a read happens when it is awaited"]
-pub struct GetCall<'a>(Stage<GetParameters<'a>, CallFuture<'a, Lookup>>);
+pub struct GetCall<'a>(UsualCall<'a, GetParameters<'a>, Lookup>);
 
 struct GetParameters<'a> {
     core: &'a Core,
@@ -149,16 +151,49 @@ impl Future for GetCall<'_> {
     type Output = Result<Lookup, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.running(|parameters| Box::pin(async move { parameters.run().await })).as_mut().poll(cx)
+        self.0.poll(cx)
+    }
+}
+
+impl<'a> Parameters<'a, Lookup> for GetParameters<'a> {
+    fn core(&self) -> &'a Core {
+        self.core
+    }
+
+    #[inline]
+    fn open(&self) -> Result<OpenCall<'a>, Error> {
+        let open_call = self.core.shared.calls.enter(self.deadline)?;
+        check_key(&self.key.0)?;
+        Ok(open_call)
+    }
+
+    #[inline]
+    fn first_try(&self, deadline: Deadline, waker: &Waker) -> Result<FirstTry<'a>, Begun<'a>> {
+        if self.consistency != Consistency::Linearizable {
+            return Err(None);
+        }
+        let (consistency, to) = self.consistency.of(&self.core.shared);
+        let operation = |_| Operation::Get { consistency, key: &self.key.0 };
+        FirstTry::begin(&self.core.shared, deadline, Policy::Harmless(to), operation, waker).map_err(Some)
+    }
+
+    #[inline]
+    fn result(answer: Answer) -> Result<(Lookup, Token), Answer> {
+        match answer {
+            Answer::Reply(Reply::Lookup(lookup @ Lookup { token, .. })) => Ok((lookup, token.0)),
+            other => Err(other),
+        }
+    }
+
+    fn general_path(self, open_call: OpenCall<'a>, begun: Begun<'a>) -> CallFuture<'a, Lookup> {
+        Box::pin(async move { self.go_on(&open_call, begun).await })
     }
 }
 
 impl GetParameters<'_> {
-    async fn run(&self) -> Result<Lookup, Error> {
-        let open_call = self.core.shared.calls.enter(self.deadline)?;
-        check_key(&self.key.0)?;
-        if self.core.routing.router.is_plain() {
-            match self.run_at(&self.core.shared, self.consistency, open_call.deadline).await {
+    async fn go_on(&self, open_call: &OpenCall<'_>, begun: Begun<'_>) -> Result<Lookup, Error> {
+        if begun.is_some() || self.core.routing.router.is_plain() {
+            match self.run_at(&self.core.shared, self.consistency, open_call.deadline, begun).await {
                 Err(error) if error.is_moved() => {}
                 done => {
                     self.core.routing.after_plain_call(done.as_ref().map(|its| its.token.0.term));
@@ -172,7 +207,7 @@ impl GetParameters<'_> {
 
     async fn route(&self, deadline: Deadline) -> Result<Lookup, Error> {
         let attempt = |shared, _, consistency, deadline| async move {
-            self.run_at(&shared, consistency, deadline).await
+            self.run_at(&shared, consistency, deadline, None).await
         };
         let slot = slot_of(&self.key.0).into_iter().collect();
         let read = self.core.routing.read(&slot, self.consistency, deadline, attempt, |its| its.token.0);
@@ -185,9 +220,10 @@ impl GetParameters<'_> {
         shared: &Arc<Shared>,
         consistency: Consistency,
         deadline: Deadline,
+        begun: Begun<'_>,
     ) -> Result<Lookup, Error> {
         let (consistency, to) = consistency.of(shared);
-        let mut call = Call::new(shared, deadline, Policy::Harmless(to));
+        let mut call = begun.map_or_else(|| Call::new(shared, deadline, Policy::Harmless(to)), |call| *call);
         match call.run(&Operation::Get { consistency, key: &self.key.0 }).await? {
             Reply::Lookup(lookup) => {
                 shared.sessions.saw(lookup.token.0);

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use futures_lite::{Stream, StreamExt, future, stream};
@@ -14,13 +14,15 @@ use smol::channel::Sender;
 
 use super::client::{Core, of_older_server};
 use super::steps::{Action, Step, Steps, WriteTry};
-use super::{CallFuture, Data, Stage, expiry};
-use crate::cluster::call::{Call, Policy, ProgressCall};
+use super::usual::{Begun, Parameters, UsualCall};
+use super::{CallFuture, Data, expiry};
+use crate::cluster::call::{Call, FirstTry, Policy, ProgressCall};
 use crate::cluster::deadline::Deadline;
+use crate::cluster::in_flight::OpenCall;
 use crate::cluster::session::AckLevel;
 use crate::cluster::shared::Shared;
 use crate::model::error::Appended;
-use crate::model::reply::Reply;
+use crate::model::reply::{Answer, Reply};
 use crate::shards::HOME;
 use crate::{Client, Error, Written};
 
@@ -66,7 +68,7 @@ impl Client {
     #[inline]
     pub(super) fn write<'a>(&'a self, steps: Steps<'a>) -> WriteCall<'a> {
         let (core, deadline) = (&*self.handle, self.deadline);
-        WriteCall(Stage::Setup(WriteParameters { core, steps, acks: Acks::Quorum, deadline }))
+        WriteCall(UsualCall::new(WriteParameters { core, steps, acks: Acks::Quorum, deadline }))
     }
 }
 
@@ -90,7 +92,7 @@ impl Client {
 /// # }
 /// ```
 #[must_use = "a write happens when it is awaited"]
-pub struct WriteCall<'a>(Stage<WriteParameters<'a>, CallFuture<'a, Written>>);
+pub struct WriteCall<'a>(UsualCall<'a, WriteParameters<'a>, Written>);
 
 pub(super) struct WriteParameters<'a> {
     core: &'a Core,
@@ -164,10 +166,42 @@ impl Future for WriteCall<'_> {
     type Output = Result<Written, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0
-            .running(|parameters| Box::pin(async move { parameters.run(Reply::into_written).await }))
-            .as_mut()
-            .poll(cx)
+        self.0.poll(cx)
+    }
+}
+
+impl<'a> Parameters<'a, Written> for WriteParameters<'a> {
+    fn core(&self) -> &'a Core {
+        self.core
+    }
+
+    #[inline]
+    fn open(&self) -> Result<OpenCall<'a>, Error> {
+        let open_call = self.core.shared.calls.enter(self.deadline)?;
+        self.steps.check()?;
+        Ok(open_call)
+    }
+
+    #[inline]
+    fn first_try(&self, deadline: Deadline, waker: &Waker) -> Result<FirstTry<'a>, Begun<'a>> {
+        let shared = &self.core.shared;
+        let policy = Policy::of_write_now(shared, &deadline, self.ack_level()).ok_or(None)?;
+        FirstTry::begin(shared, deadline, policy, |session| self.operation(false, session), waker)
+            .map_err(Some)
+    }
+
+    #[inline]
+    fn result(answer: Answer) -> Result<(Written, Token), Answer> {
+        match answer {
+            Answer::Reply(Reply::Written(written)) if written.result.is_some() => {
+                Ok((written, written.token().0))
+            }
+            other => Err(other),
+        }
+    }
+
+    fn general_path(self, open_call: OpenCall<'a>, begun: Begun<'a>) -> CallFuture<'a, Written> {
+        Box::pin(async move { self.go_on(&open_call, begun, Reply::into_written).await })
     }
 }
 
@@ -178,11 +212,18 @@ impl WriteParameters<'_> {
     /// Takes `self` by reference to keep the future small: an async function stores an argument twice if it is
     /// passed by value.
     pub(super) async fn run<T>(&self, result: impl FnOnce(Reply) -> Option<T>) -> Result<T, Error> {
-        let open_call = self.core.shared.calls.enter(self.deadline)?;
-        self.steps.check()?;
+        self.go_on(&self.open()?, None, result).await
+    }
+
+    async fn go_on<T>(
+        &self,
+        open_call: &OpenCall<'_>,
+        begun: Begun<'_>,
+        result: impl FnOnce(Reply) -> Option<T>,
+    ) -> Result<T, Error> {
         let mut refused = false;
-        if self.core.routing.router.is_plain() {
-            match self.run_at(&self.core.shared, open_call.deadline).await {
+        if begun.is_some() || self.core.routing.router.is_plain() {
+            match self.run_at(&self.core.shared, open_call.deadline, begun).await {
                 Err(error) if error.is_moved() => refused = true,
                 reply => {
                     let term = |reply: &Reply| reply.receipt().map_or(0, |(receipt, _)| receipt.term);
@@ -202,18 +243,18 @@ impl WriteParameters<'_> {
         if refused {
             routing.router.find_owners(HOME, &self.slot().into_iter().collect(), 0, deadline.at).await?;
         }
-        let attempt = |shard| async move { self.run_at(&routing.at(shard), deadline.refreshed()).await };
+        let attempt =
+            |shard| async move { self.run_at(&routing.at(shard), deadline.refreshed(), None).await };
         routing.router.write(self.slot(), deadline.at, attempt).await.inspect_err(|error| routing.note(error))
     }
 
     /// Carries out a batch at a shard that probably has all its slots. It is not sent on.
     pub(super) async fn run_in_shard(mut self, shard: ShardId) -> Result<Written, Error> {
-        let (routing, open_call) = (&self.core.routing, self.core.shared.calls.enter(self.deadline)?);
-        self.steps.check()?;
+        let (routing, open_call) = (&self.core.routing, self.open()?);
         if let Steps::Batch(steps) = self.steps {
             self.steps = Steps::OfShard(steps);
         }
-        let reply = self.run_at(&routing.at(shard), open_call.deadline).await;
+        let reply = self.run_at(&routing.at(shard), open_call.deadline, None).await;
         // Slots may have left the shard and come back meanwhile.
         routing.router.doubt();
         reply
@@ -224,14 +265,27 @@ impl WriteParameters<'_> {
 
     /// Carries out the write in one cluster.
     #[inline]
-    async fn run_at(&self, shared: &Arc<Shared>, mut deadline: Deadline) -> Result<Reply, Error> {
-        let ack_level = if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies };
-        let policy = match Policy::of_write_now(shared, &deadline, ack_level) {
-            Some(policy) => policy,
-            None => Box::pin(Policy::of_write(shared, &mut deadline, ack_level)).await?,
+    async fn run_at(
+        &self,
+        shared: &Arc<Shared>,
+        mut deadline: Deadline,
+        begun: Begun<'_>,
+    ) -> Result<Reply, Error> {
+        let mut call = match begun {
+            Some(call) => *call,
+            None => {
+                let policy = match Policy::of_write_now(shared, &deadline, self.ack_level()) {
+                    Some(policy) => policy,
+                    None => Box::pin(Policy::of_write(shared, &mut deadline, self.ack_level())).await?,
+                };
+                Call::new(shared, deadline, policy)
+            }
         };
-        let mut call = Call::new(shared, deadline, policy);
         call.write(&|session| self.operation(false, session)).await.map_err(explained)
+    }
+
+    fn ack_level(&self) -> AckLevel {
+        if self.acks == Acks::Quorum { AckLevel::Commit } else { AckLevel::Copies }
     }
 
     /// The slot of the first key that has one. A shard refuses a write whose other keys have another.
@@ -312,8 +366,7 @@ fn receipts<'a>(parameters: WriteParameters<'a>) -> impl Stream<Item = ReceiptAn
     // `close` would wait for its number in the session.
     let call = async move {
         let (routing, report) = (&parameters.core.routing, &sender);
-        let open_call = parameters.core.shared.calls.enter(parameters.deadline)?;
-        parameters.steps.check()?;
+        let open_call = parameters.open()?;
         let (parameters, deadline) = (&parameters, open_call.deadline);
         let attempt = |shard| async move {
             parameters.report_at(&routing.at(shard), deadline.refreshed(), report).await

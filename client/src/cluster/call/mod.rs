@@ -5,6 +5,7 @@
 //! Neither has a clock or a connection: this module has both.
 
 mod failure;
+mod first;
 mod opening;
 mod progress;
 mod watch;
@@ -25,6 +26,7 @@ use crate::cluster::trace::CallTrace;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
 
+pub(crate) use first::FirstTry;
 pub(crate) use progress::ProgressCall;
 pub(crate) use watch::Detail;
 
@@ -87,6 +89,22 @@ impl Policy<'_> {
         }
     }
 
+    /// The deadline of a try that may take `max`.
+    #[inline]
+    fn deadline_of_try(&self, deadline: Deadline, max: Duration) -> Deadline {
+        if self.spares_time() { deadline.of_try(max) } else { deadline }
+    }
+
+    /// Lets later session reads of the client see this committed entry.
+    #[inline]
+    fn saw(&mut self, shared: &Shared, token: Token) {
+        match self {
+            // The slot tells `sessions` when it is dropped. It has to lock them then anyway.
+            Self::ExactlyOnce(slot) => slot.seen = token,
+            _ => shared.sessions.saw(token),
+        }
+    }
+
     /// The number in a session that the next try has to carry.
     fn stamp(&self) -> Option<SessionSequence> {
         match self {
@@ -118,6 +136,8 @@ pub(crate) struct Call<'a> {
     /// Only for a call that opens a session: where the call reports its errors to the writes that wait for
     /// the session.
     opening: Option<&'a Opening>,
+    /// How a [`FirstTry`] has ended, until the call has handled that.
+    first: Option<Box<(Arc<Link>, Answer)>>,
     trace: CallTrace,
 }
 
@@ -137,6 +157,7 @@ impl<'a> Call<'a> {
             waited_at: None,
             not_ready: None,
             opening: None,
+            first: None,
             trace: CallTrace::default(),
         }
     }
@@ -158,12 +179,7 @@ impl<'a> Call<'a> {
         // If the write is committed, later session reads of this client must see it. This does not apply to an
         // uncommitted write, because a failover may still drop it.
         if is_committed {
-            let token = Token { term: receipt.term, index: receipt.index };
-            match &mut self.policy {
-                // The slot tells `sessions` when it is dropped. It has to lock them then anyway.
-                Policy::ExactlyOnce(slot) => slot.seen = token,
-                _ => self.shared.sessions.saw(token),
-            }
+            self.policy.saw(self.shared, Token { term: receipt.term, index: receipt.index });
         }
         Ok(reply)
     }
@@ -173,13 +189,17 @@ impl<'a> Call<'a> {
         &mut self,
         operation: impl Fn(Option<SessionSequence>) -> B,
     ) -> Result<Reply, Error> {
+        match self.first.take().map(|first| *first) {
+            Some((_, Answer::Reply(reply))) => return Ok(reply),
+            Some((link, answer)) => Box::pin(self.after(&link, answer)).await?,
+            None => {}
+        }
         loop {
             let link = self.choose();
             let operation = operation(self.policy.stamp());
             self.trace.trying(operation.borrow(), &link.address);
             let began = (self.target == Target::Any).then(Instant::now);
-            let deadline =
-                if self.policy.spares_time() { self.deadline.of_try(self.try_max) } else { self.deadline };
+            let deadline = self.policy.deadline_of_try(self.deadline, self.try_max);
             // What is rare is boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
                 Policy::Brief => Box::pin(self.shared.ask_briefly(&link, operation.borrow(), deadline)).await,

@@ -19,6 +19,7 @@ mod upkeep;
 mod waiting;
 
 use std::future::Future;
+use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
@@ -240,15 +241,39 @@ impl Link {
         Ok(pending.await)
     }
 
-    /// Gives a call a slot, and queues its frame if there is a connection. `was_told` says whether a slot is
-    /// reserved for the call.
+    /// Sends one request if a slot is free now. Otherwise it does nothing. The answer wakes `waker`.
+    #[inline]
+    pub(crate) fn exchange_now(
+        self: Arc<Self>,
+        operation: &impl Outgoing,
+        deadline: Deadline,
+        waker: &Waker,
+    ) -> Option<PendingAnswer<Arc<Self>>> {
+        let id = self.take_slot(operation, deadline, Answers::One, false, Some(waker)).ok()?;
+        Some(PendingAnswer::new(self, id, operation))
+    }
+
     fn begin(
         &self,
         operation: &impl Outgoing,
         deadline: Deadline,
         answers: Answers,
         was_told: bool,
-    ) -> Result<PendingAnswer<'_>, BeginError> {
+    ) -> Result<PendingAnswer<&Self>, BeginError> {
+        let id = self.take_slot(operation, deadline, answers, was_told, None)?;
+        Ok(PendingAnswer::new(self, id, operation))
+    }
+
+    /// Gives a call a slot, and queues its frame if there is a connection. `was_told` says whether a slot is
+    /// reserved for the call. Returns the request's id.
+    fn take_slot(
+        &self,
+        operation: &impl Outgoing,
+        deadline: Deadline,
+        answers: Answers,
+        was_told: bool,
+        waker: Option<&Waker>,
+    ) -> Result<u64, BeginError> {
         let mut state = lock(&self.state);
         if was_told {
             state.release_slots(1);
@@ -294,6 +319,8 @@ impl Link {
             debug_assert!(nobody.is_none());
             return Err(BeginError::Failed(error));
         }
+        let earlier = waker.and_then(|waker| state.slots.wake_by(id, waker));
+        debug_assert!(earlier.is_none());
         let look_at = *state.look_at.get_or_insert_with(|| deadline.looked_at() + LOOK);
         let due = ends_at.map_or(look_at, |at| look_at.min(at + DEADLINE_GRAIN));
         if state.due.is_none_or(|present| due < present) {
@@ -302,7 +329,7 @@ impl Link {
         let waker = state.notify();
         drop(state);
         waker.into_iter().for_each(Waker::wake);
-        Ok(PendingAnswer { link: self, id, waits_for_copies, is_answered: false })
+        Ok(id)
     }
 
     fn remove(&self, id: u64) {
@@ -362,8 +389,8 @@ impl Link {
 }
 
 /// An open call, as a future of its answer. Dropping it gives up the call.
-struct PendingAnswer<'a> {
-    link: &'a Link,
+pub(crate) struct PendingAnswer<L: Deref<Target = Link>> {
+    pub(crate) link: L,
     id: u64,
     /// Whether the call is a write that waits until a given number of replicas hold it. While too few do, the
     /// server keeps the call open until its deadline. So the server has to be told if the call is given up.
@@ -372,7 +399,13 @@ struct PendingAnswer<'a> {
     is_answered: bool,
 }
 
-impl Future for PendingAnswer<'_> {
+impl<L: Deref<Target = Link>> PendingAnswer<L> {
+    fn new(link: L, id: u64, operation: &impl Outgoing) -> Self {
+        Self { link, id, waits_for_copies: operation.waits_for_copies(), is_answered: false }
+    }
+}
+
+impl<L: Deref<Target = Link> + Unpin> Future for PendingAnswer<L> {
     type Output = Answer;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
@@ -391,7 +424,7 @@ impl Future for PendingAnswer<'_> {
     }
 }
 
-impl Drop for PendingAnswer<'_> {
+impl<L: Deref<Target = Link>> Drop for PendingAnswer<L> {
     fn drop(&mut self) {
         if self.is_answered {
             return;

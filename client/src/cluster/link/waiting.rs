@@ -21,7 +21,7 @@ impl Link {
         operation: &impl Outgoing,
         mut deadline: Deadline,
         answers: Answers,
-    ) -> Result<Result<PendingAnswer<'_>, Answer>, Error> {
+    ) -> Result<Result<PendingAnswer<&Self>, Answer>, Error> {
         // While `waited` is set, this call counts as waiting for a slot. When the value is dropped, a slot
         // that is still reserved for this call goes to the next waiting call.
         let mut waited: Option<SlotWaiter<'_>> = None;

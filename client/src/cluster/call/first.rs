@@ -1,0 +1,69 @@
+//! The first try of a call at the leader, which is nearly always its only one.
+//!
+//! It has no state for retries, and decides nothing. If it does not succeed, it becomes a [`Call`] with the same
+//! number in the session, and that handles the answer.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use quorate_protocol::request::{SessionSequence, Token};
+
+use super::{Call, Policy, Target};
+use crate::cluster::deadline::Deadline;
+use crate::cluster::link::{Link, Outgoing, PendingAnswer};
+use crate::cluster::shared::Shared;
+use crate::cluster::trace::CallTrace;
+use crate::model::reply::Answer;
+
+pub(crate) struct FirstTry<'a> {
+    pending: PendingAnswer<Arc<Link>>,
+    policy: Policy<'a>,
+    trace: CallTrace,
+}
+
+impl<'a> FirstTry<'a> {
+    /// Begins the try, whose answer wakes `waker`. If that is not possible at once, returns a call that has sent
+    /// nothing.
+    #[inline]
+    pub(crate) fn begin<O: Outgoing>(
+        shared: &'a Arc<Shared>,
+        deadline: Deadline,
+        policy: Policy<'a>,
+        operation: impl FnOnce(Option<SessionSequence>) -> O,
+        waker: &Waker,
+    ) -> Result<Self, Box<Call<'a>>> {
+        debug_assert_eq!(policy.target(), Target::Leader);
+        let (link, operation, mut trace) =
+            (shared.leader_link(), operation(policy.stamp()), CallTrace::default());
+        trace.trying(&operation, &link.address);
+        match link.exchange_now(&operation, policy.deadline_of_try(deadline, Duration::MAX), waker) {
+            Some(pending) => Ok(Self { pending, policy, trace }),
+            None => Err(Box::new(Call { trace, ..Call::new(shared, deadline, policy) })),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
+        Pin::new(&mut self.pending).poll(cx)
+    }
+
+    /// Lets session reads see this committed entry, at the latest once the try is dropped.
+    #[inline]
+    pub(crate) fn saw(&mut self, shared: &Shared, token: Token) {
+        self.policy.saw(shared, token);
+    }
+
+    /// Returns the call that goes on after this answer.
+    #[cold]
+    pub(crate) fn into_call(
+        self,
+        shared: &'a Arc<Shared>,
+        deadline: Deadline,
+        answer: Answer,
+    ) -> Box<Call<'a>> {
+        let first = Some(Box::new((self.pending.link.clone(), answer)));
+        Box::new(Call { first, trace: self.trace, ..Call::new(shared, deadline, self.policy) })
+    }
+}
