@@ -62,7 +62,7 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
         self.open(path)
     }
 
-    /// Opens an existing file for writes that bypass the page cache, and that are durable when they return.
+    /// Opens an existing file for reads and writes that bypass the page cache. Writes are durable when they return.
     /// Their offset, length and address in memory must be multiples of 4096. Returns an error if this disk has no
     /// such writes: the caller then writes and syncs as usual.
     fn open_direct(&self, _path: &Path) -> io::Result<Arc<dyn DiskFile>> {

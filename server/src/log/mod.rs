@@ -8,8 +8,8 @@
 //! - `format`: encodes and decodes the headers. `layout`: spreads batches over sectors and blocks.
 //! - `segment`: a table in memory of where the entries are, for the writer and its readers.
 //! - `scan`, `bad_sector`: read the files, and decide which batches are valid, torn or damaged.
-//! - `recovery`: opens the log when a node starts. It removes a torn batch, and rewrites entries that may not
-//!   be durable yet.
+//! - `recovery`, `rewrite`: open the log when a node starts. They remove a torn batch, and rewrite entries that
+//!   may not be durable yet.
 //! - `inspect`, `copy`: read or copy the log of a running node from another process, without changing it.
 //! - [`Log`]: the writer. [`LogReader`]: reads from any thread.
 //! - `direct`: writes a batch with one system call, where the file system allows it.
@@ -114,8 +114,8 @@
 //!   mark follows a truncation, so its loss can bring the truncated entries back until the next append.
 //! - If the disk loses the last batches together with the mark that covers them, the log looks as if they had
 //!   never been written. That takes at least two blocks of a stamped segment, but only one of a packed segment.
-//! - After a crash, a start writes the last batch again, with the same bytes (R18). If the power fails during just
-//!   this write, and the disk blanks the block, the batch is lost in the same way.
+//! - On file systems other than ext4 and XFS, a start after a crash writes the last batch again (R18). If the file
+//!   system overwrites in place, the power fails during this write, and the disk blanks the block, the batch is lost.
 //! - With [`Durability::Os`], a power cut may lose many batches, in any order. Recovery may take the result
 //!   for damage or for a torn batch. Therefore a node with this durability refuses to start if its machine
 //!   stopped while the node was running (R30).
@@ -154,6 +154,7 @@ mod prepare;
 mod reader;
 mod recovery;
 mod removal;
+mod rewrite;
 mod roll;
 mod scan;
 mod segment;

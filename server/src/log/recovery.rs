@@ -6,13 +6,13 @@
 //!
 //! 1. It removes the segments that are no longer needed, oldest first.
 //! 2. It overwrites a torn batch with zeros.
-//! 3. It writes all entries again that the log does not record as durable (R18).
+//! 3. It writes all entries again that the log does not record as durable, unless the disk shows them (R18).
 //! 4. It records in the file `newest` which segment is the newest.
 //! 5. It writes a batch that records all entries as durable.
 //!
 //! If a crash interrupts recovery, the next recovery produces the same log.
 
-use std::io;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,15 +23,15 @@ use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES, Segment
 use super::layout::Layout;
 use super::newest;
 use super::pace::first_bytes;
+use super::rewrite::{REWRITE_BYTES, rewrite};
 use super::roll::{NewFile, NewSegment};
 use super::scan::{BreakReason, Run, Scan, SegmentFile, SegmentFiles, TornTail, damaged};
 use super::segment::{Segment, Segments, Shared};
 use super::{Active, Log, LogError, LogSettings, ROLL_FILE_NAME};
-use crate::disk::{Disk, DiskFile};
+use crate::disk::Disk;
 use crate::mutant::{Mutant, is_on};
 
-/// The maximum number of bytes that recovery writes at once.
-const REWRITE_BYTES: u64 = 1 << 20;
+
 
 /// What a recovery has found and changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -47,7 +47,8 @@ pub struct Recovery {
     pub mark: Index,
     /// The torn batch that was removed from the end of the log, if any.
     pub torn: Option<TornTail>,
-    /// The number of bytes that were written again because the log did not record them as durable (R18).
+        /// The number of bytes that the log did not record as durable. They were written again, or found on the disk
+    /// itself (R18).
     pub rewritten_bytes: u64,
     /// The number of segments that were removed because a checkpoint contains their entries.
     pub segments_removed: usize,
@@ -99,7 +100,7 @@ pub(super) fn recover(
         scan.segments.push_back(first_segment(&*disk, &directory, settings, base + 1, is_stamped)?);
     }
     recovery.torn = scan.cut_torn()?;
-    recovery.rewritten_bytes = scan.write_again()?;
+    recovery.rewritten_bytes = scan.write_again(&*disk)?;
     let noted = note_newest(&*disk, &directory, noted, &scan)?;
 
     let mut log = Log::from_scan(disk, directory, settings, scan, noted, cut_off, base);
@@ -346,28 +347,17 @@ impl Scan {
         Ok(Some(torn))
     }
 
-    /// Writes and syncs everything again that the log does not record as durable (R18). Returns the number of
-    /// bytes.
-    fn write_again(&mut self) -> Result<u64, LogError> {
+        /// Makes everything durable that the log does not record as durable (R18). Returns the number of bytes.
+    fn write_again(&mut self, disk: &dyn Disk) -> Result<u64, LogError> {
         let Some(from) = self.unproven.filter(|_| !is_on(Mutant::TailNotWrittenAgain)) else { return Ok(0) };
         let mut total = 0;
         for (place, segment) in self.segments.iter().enumerate().skip(from.segment) {
             let start = if place == from.segment { from.offset } else { SEGMENT_HEADER_BYTES as u64 };
-            rewrite(&*segment.file, start, segment.tail.offset)
+            let direct = disk.open_direct(&segment.path).ok();
+            rewrite(&*segment.file, direct.as_deref(), start..segment.tail.offset)
                 .map_err(LogError::io("rewrite", &segment.path))?;
             total += segment.tail.offset - start;
         }
         Ok(total)
     }
-}
-
-fn rewrite(file: &dyn DiskFile, mut from: u64, to: u64) -> io::Result<()> {
-    let mut piece = vec![0; (to - from).min(REWRITE_BYTES) as usize];
-    while from < to {
-        let bytes = (to - from).min(REWRITE_BYTES);
-        file.read_exact_at(&mut piece[..bytes as usize], from)?;
-        file.write_all_at(&piece[..bytes as usize], from)?;
-        from += bytes;
-    }
-    file.sync_data()
 }

@@ -120,6 +120,33 @@ fn an_append_writes_to_no_block_of_an_earlier_batch() {
 }
 
 #[test]
+fn a_start_writes_to_no_block_of_an_acknowledged_batch() {
+    let (disk, mut log) = wrapped(true);
+    append_next(&mut log, 20);
+    let acknowledged = SEGMENT_HEADER_BYTES as u64..log.active.tail.offset;
+    let disk = SimDisk::with(disk.images());
+    disk.record();
+    assert_eq!(open_simulated(&disk, log.active.first - 1).unwrap().1.last, log.last());
+    for change in disk.take_recorded() {
+        if let disk::simulated::Change::Write { offset, .. } = change {
+            assert!(!acknowledged.contains(&offset), "{offset}");
+        }
+    }
+}
+
+#[test]
+fn a_start_writes_a_batch_again_that_only_the_page_cache_has() {
+    let (disk, mut log) = wrapped(true);
+    let (base, next) = (log.active.first - 1, log.last() + 1);
+    disk.fail(Some(Fault { call: Call::Sync, number: 1, failure: Failure::Broken, for_ever: true }));
+    log.append([entries(1, next..=next)], next, next, 0).unwrap_err();
+    let disk = SimDisk::with(disk.images());
+    assert_eq!(open_simulated(&disk, base).unwrap().1.last, next);
+    let disk = SimDisk::with(disk.images().crashed(Kept::Nothing));
+    assert_eq!(open_simulated(&disk, base).unwrap().1.last, next);
+}
+
+#[test]
 fn whatever_a_crash_keeps_of_a_reuse_no_file_looks_damaged() {
     let (disk, mut log) = wrapped(true);
     fill_segment(&mut log);
