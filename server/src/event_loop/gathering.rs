@@ -10,6 +10,9 @@
 //! finds the disk idle for longer. If the writes do not come in time, the leader stops waiting for a while: they may
 //! arrive independently of the answers, or be so many that it is better to sync some while it reads the others.
 //!
+//! Even then, a sync for a few writes of a crowd is a waste, as it costs each replica CPU time and a disk operation. So
+//! with a fast disk, the leader always waits briefly for nearly half of a crowd.
+//!
 //! The node does not know of this. To it, the disk and the network are a little slower.
 
 use std::time::Duration;
@@ -33,18 +36,38 @@ const HELD_BYTES_MAX: usize = 32 << 10;
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// So many unanswered writes are a crowd.
+const CROWD_MIN: usize = 32;
+
+/// The share of a crowd for which the leader always waits, in percent. It is less than half, so that each batch may be
+/// smaller than the one before. Otherwise batches of writes that arrive independently could only grow.
+const CROWD_PERCENT: usize = 45;
+
+/// The wait for that share ends this long after the batch before. A slower disk fills its batches by itself.
+const CROWD_WAIT_MAX: Duration = Duration::from_millis(2);
+
+/// What a leader waits for before it passes entries on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    AllWrites,
+    ShareOfCrowd,
+}
+
 /// The commands for the log that are held back, and what decides for how long.
 #[derive(Default)]
 pub(super) struct Gathering {
     held: Vec<LogCommand>,
     held_bytes: usize,
-    is_holding: bool,
+    wait: Option<Wait>,
+
     /// The last entry that was passed on, and when.
     released: (Index, Time),
-    /// Until when the disk may rest; `None` while the entries that were passed on are not stored.
-    deadline: Option<Time>,
-    /// Whether the caller was told to begin a turn at the deadline.
-    is_deadline_told: bool,
+    /// Since when the disk rests; `None` while the entries that were passed on are not stored.
+    stored_at: Option<Time>,
+    /// How long it took to store entries the last time.
+    sync: Duration,
+    /// The last time at which the caller was told to begin a turn.
+    alarm: Option<Time>,
     /// The number of unanswered writes now, and its maximum since entries were last passed on.
     unanswered: usize,
     expected: usize,
@@ -60,38 +83,55 @@ impl Gathering {
 
     /// Whether entries are held back, on their way to the log and to the followers.
     pub(super) fn is_holding(&self) -> bool {
-        self.is_holding
+        self.wait.is_some()
     }
 
     /// Decides whether the turn that begins holds its entries back. `backlog` is `None` unless this node leads.
     pub(super) fn begin_turn(&mut self, now: Time, backlog: Option<Backlog>) {
-        let was_holding = std::mem::take(&mut self.is_holding);
+        let waited_for_all = self.wait.take() == Some(Wait::AllWrites);
         let Some(Backlog { stored, unanswered, new }) = backlog else { return };
-        let (released, released_at) = self.released;
-        if self.deadline.is_none() && stored >= released {
-            self.deadline = Some(now + now.saturating_sub(released_at).min(REST_MAX));
+        if self.stored_at.is_none() && stored >= self.released() {
+            (self.stored_at, self.sync) = (Some(now), now.saturating_sub(self.released.1));
         }
         (self.unanswered, self.expected) = (unanswered, self.expected.max(unanswered));
         let is_complete = new == 0 || new >= self.expected;
         // The loop may notice the deadline late. A wait that lasted longer has not paid, whatever came meanwhile.
-        let is_late = self.deadline.is_some_and(|deadline| now >= deadline);
-        self.is_holding = !is_complete && !is_late && now >= self.paused_until;
-        if was_holding && is_late {
+        if waited_for_all && self.is_over(Wait::AllWrites, now) {
             self.give_up(now);
-        } else if was_holding && is_complete {
+        } else if waited_for_all && is_complete {
             self.pause /= 2;
+        }
+        let is_crowd = self.expected >= CROWD_MIN && self.sync < CROWD_WAIT_MAX;
+        let is_early = self.stored_at.is_none() || 100 * new < CROWD_PERCENT * self.expected;
+        self.wait = match () {
+            () if is_complete => None,
+            () if now >= self.paused_until && !self.is_over(Wait::AllWrites, now) => Some(Wait::AllWrites),
+            () if is_crowd && is_early && !self.is_over(Wait::ShareOfCrowd, now) => Some(Wait::ShareOfCrowd),
+            () => None,
+        };
+    }
+
+    /// When a wait must end; `None` if that depends on a sync that is under way.
+    fn deadline(&self, wait: Wait) -> Option<Time> {
+        match wait {
+            Wait::AllWrites => Some(self.stored_at? + self.sync.min(REST_MAX)),
+            Wait::ShareOfCrowd => Some(self.released.1 + CROWD_WAIT_MAX),
         }
     }
 
-    /// Ends a wait that was in vain.
+    fn is_over(&self, wait: Wait, now: Time) -> bool {
+        self.deadline(wait).is_some_and(|deadline| now >= deadline)
+    }
+
+    /// Pauses the waits for all writes, because one was in vain.
     fn give_up(&mut self, now: Time) {
         self.pause = (4 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-        (self.is_holding, self.paused_until) = (false, now + self.pause);
+        self.paused_until = now + self.pause;
     }
 
     /// Ends the wait, because something must not wait that follows the entries.
     pub(super) fn interrupt(&mut self) {
-        self.is_holding = false;
+        self.wait = None;
     }
 
     /// Queues a command for the log.
@@ -105,15 +145,15 @@ impl Gathering {
 
     /// Takes the queued commands, unless they are held back or there are none.
     pub(super) fn release(&mut self, now: Time) -> Option<Drain<'_, LogCommand>> {
-        if self.is_holding && self.held_bytes > HELD_BYTES_MAX {
+        if self.held_bytes > HELD_BYTES_MAX && self.wait.take() == Some(Wait::AllWrites) {
             self.give_up(now);
         }
-        if self.is_holding || self.held.is_empty() {
+        if self.is_holding() || self.held.is_empty() {
             return None;
         }
         for command in &self.held {
             if let LogCommand::Append { last, .. } = command {
-                (self.released, self.deadline, self.is_deadline_told) = ((*last, now), None, false);
+                (self.released, self.stored_at) = ((*last, now), None);
                 (self.expected, self.held_bytes) = (self.unanswered, 0);
             }
         }
@@ -122,9 +162,8 @@ impl Gathering {
 
     /// The time at which the caller must begin a turn, to end the wait. Each time is returned once.
     pub(super) fn take_alarm(&mut self) -> Option<Time> {
-        let deadline = self.deadline.filter(|_| self.is_holding && !self.is_deadline_told)?;
-        self.is_deadline_told = true;
-        Some(deadline)
+        let deadline = self.deadline(self.wait?)?;
+        (self.alarm.replace(deadline) != Some(deadline)).then_some(deadline)
     }
 }
 

@@ -12,7 +12,6 @@
 //!
 //! If a crash interrupts recovery, the next recovery produces the same log.
 
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -31,8 +30,6 @@ use super::{Active, Log, LogError, LogSettings, ROLL_FILE_NAME};
 use crate::disk::Disk;
 use crate::mutant::{Mutant, is_on};
 
-
-
 /// What a recovery has found and changed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovery {
@@ -47,7 +44,7 @@ pub struct Recovery {
     pub mark: Index,
     /// The torn batch that was removed from the end of the log, if any.
     pub torn: Option<TornTail>,
-        /// The number of bytes that the log did not record as durable. They were written again, or found on the disk
+    /// The number of bytes that the log did not record as durable. They were written again, or found on the disk
     /// itself (R18).
     pub rewritten_bytes: u64,
     /// The number of segments that were removed because a checkpoint contains their entries.
@@ -347,7 +344,7 @@ impl Scan {
         Ok(Some(torn))
     }
 
-        /// Makes everything durable that the log does not record as durable (R18). Returns the number of bytes.
+    /// Makes everything durable that the log does not record as durable (R18). Returns the number of bytes.
     fn write_again(&mut self, disk: &dyn Disk) -> Result<u64, LogError> {
         let Some(from) = self.unproven.filter(|_| !is_on(Mutant::TailNotWrittenAgain)) else { return Ok(0) };
         let mut total = 0;

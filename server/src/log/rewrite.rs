@@ -15,7 +15,11 @@ use crate::disk::DiskFile;
 pub(super) const REWRITE_BYTES: u64 = 1 << 20;
 
 /// Makes a range of `file` durable. `direct` is the same file without the page cache.
-pub(super) fn rewrite(file: &dyn DiskFile, direct: Option<&dyn DiskFile>, range: Range<u64>) -> io::Result<()> {
+pub(super) fn rewrite(
+    file: &dyn DiskFile,
+    direct: Option<&dyn DiskFile>,
+    range: Range<u64>,
+) -> io::Result<()> {
     const BLOCK: usize = BLOCK_BYTES as usize;
     let (mut cached, mut stored) = (Vec::new(), Aligned::default());
     let start = if direct.is_some() { range.start - range.start % BLOCK_BYTES } else { range.start };

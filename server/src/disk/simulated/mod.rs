@@ -197,7 +197,7 @@ impl Disk for SimDisk {
 impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let (state, failure) = self.disk.call(Call::Read)?;
-                let image = if self.is_direct { &state.images.durable } else { &state.images.live };
+        let image = if self.is_direct { &state.images.durable } else { &state.images.live };
         let Some(file) = image.files.get(self.inode) else { return Ok(0) };
         let offset = offset as usize;
         let mut read = file.length().saturating_sub(offset).min(buffer.len());

@@ -97,10 +97,29 @@ fn clients_that_take_longer_than_a_sync_to_come_back_are_not_waited_for() {
 }
 
 #[test]
+fn a_leader_that_has_waited_in_vain_still_waits_briefly_for_nearly_half_of_a_crowd() {
+    for (now, new, holds) in [(10 * STEP, 28, true), (10 * STEP, 29, false), (CROWD_WAIT_MAX, 1, false)] {
+        let mut gathering = holding();
+        gathering.begin_turn(2 * STEP, Some(Backlog { stored: 1, unanswered: 64, new: 1 }));
+        gathering.begin_turn(now, Some(Backlog { stored: 1, unanswered: new, new }));
+        assert_eq!(gathering.is_holding(), holds, "{new} at {now:?}");
+        assert_eq!(gathering.take_alarm(), holds.then_some(CROWD_WAIT_MAX));
+    }
+}
+
+#[test]
 fn writes_that_arrive_independently_of_the_answers_hardly_wait() {
     for (distance, sync) in [(5000, 2000), (1000, 200), (1000, 2000), (100, 200), (100, 2000)] {
         let (latency, _) = shares(Load::Open(Duration::from_micros(distance)), sync);
         assert!(latency < 1.03, "every {distance} µs, {sync} µs: {latency}");
+    }
+}
+
+#[test]
+fn a_crowd_that_arrives_independently_pays_at_most_a_fifth_for_fewer_syncs() {
+    for (distance, sync) in [(20, 500), (50, 1000)] {
+        let (latency, syncs) = shares(Load::Open(Duration::from_micros(distance)), sync);
+        assert!(latency < 1.2 && syncs < 0.95, "every {distance} µs, {sync} µs: {latency}, {syncs}");
     }
 }
 
