@@ -73,6 +73,8 @@ pub(super) struct Life {
     pub(super) has_read_clock: bool,
     /// The node's last turn of the event loop lasts until this time.
     pub(super) busy_until: Moment,
+    /// Until this time of its own clock, no tick wakes the node.
+    pub(super) rests_until: Time,
     pub(super) inbox: VecDeque<Arrived>,
     pub(super) is_turn_due: bool,
     /// Commands that the log has not taken yet.
@@ -249,6 +251,7 @@ impl Machine {
             drift: random.below(20_001) as i64 - 10_000,
             has_read_clock: false,
             busy_until: now,
+            rests_until: Time::ZERO,
             inbox: VecDeque::new(),
             is_turn_due: false,
             asked: Vec::new(),
@@ -320,6 +323,7 @@ impl Machine {
             note_time(&life.process);
         }
         let done = life.process.finish_turn(time);
+        life.rests_until = time + life.process.node.rest(time, &life.process.effects).unwrap_or_default();
         let effects = life.take_effects();
         life.busy_until = now + effects.last().map_or(0, |(waited, _)| *waited);
         (effects, done)

@@ -307,10 +307,16 @@ impl Cluster {
         }
         match doing {
             Doing::Tick => {
-                life.inbox.push_back(Arrived::Tick);
+                // As in the event loop, the tick of a node that rests waits for its next turn.
+                let rests = life.time(now) < life.rests_until;
+                if !matches!(life.inbox.back(), Some(Arrived::Tick)) {
+                    life.inbox.push_back(Arrived::Tick);
+                }
                 let next = life.tick_after(self.plan.tick);
                 self.schedule.after(next, Happening::Node(place, number, Doing::Tick));
-                self.want_turn(place);
+                if !rests {
+                    self.want_turn(place);
+                }
             }
             Doing::Turn => self.turn(place),
             Doing::LogDone if member.stalled_until > now => {
