@@ -19,6 +19,10 @@ impl Running {
         if self.applied_at_tick != self.replica.last() || base.is_stopping || self.owes_answers(false) {
             return None;
         }
+        // All time until the next step counts as spent on storing the promise.
+        if self.promised.is_some() {
+            return None;
+        }
         let rest = self.replica.rests_until()?.checked_sub(now)?.min(REST_MAX);
         let (members, store) = (&base.members, &base.storage.store);
         // A lost link may be the first sign of a failover.
