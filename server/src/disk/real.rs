@@ -107,10 +107,24 @@ fn direct_file(path: &Path) -> io::Result<File> {
     // These numbers are from statfs(2).
     const EXT4: u32 = 0xEF53;
     const XFS: u32 = 0x5846_5342;
-    if ![EXT4, XFS].contains(&(rustix::fs::statfs(path)?.f_type as u32)) {
+    if ![EXT4, XFS].contains(&(rustix::fs::statfs(path)?.f_type as u32)) || !bypasses_cache(path)? {
         return Err(io::ErrorKind::Unsupported.into());
     }
     private_file().custom_flags(libc::O_DIRECT | libc::O_DSYNC).open(path)
+}
+
+/// Whether `O_DIRECT` has an effect on a file. ext4 accepts the flag, but silently uses the page cache for encrypted
+/// or journalled data. Linux tells this since 6.1 (statx(2)). Before, only encryption shows. That is enough, as a
+/// failed write to the journal stops the whole file system.
+#[cfg(target_os = "linux")]
+fn bypasses_cache(path: &Path) -> io::Result<bool> {
+    use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+    let file = statx(CWD, path, AtFlags::empty(), StatxFlags::DIOALIGN)?;
+    Ok(if file.stx_mask & StatxFlags::DIOALIGN.bits() == 0 {
+        !file.stx_attributes.contains(StatxAttributes::ENCRYPTED)
+    } else {
+        file.stx_dio_offset_align != 0
+    })
 }
 
 /// Whether every account has some access to a directory. Access for its group is taken to be intended.

@@ -114,8 +114,9 @@
 //!   mark follows a truncation, so its loss can bring the truncated entries back until the next append.
 //! - If the disk loses the last batches together with the mark that covers them, the log looks as if they had
 //!   never been written. That takes at least two blocks of a stamped segment, but only one of a packed segment.
-//! - On file systems other than ext4 and XFS, a start after a crash writes the last batch again (R18). If the file
+//! - Without direct reads, a start after a crash writes the last batch again (R18). If the file
 //!   system overwrites in place, the power fails during this write, and the disk blanks the block, the batch is lost.
+//!   XFS before Linux 6.6 has that risk for the neighbours of a torn batch, as it writes whole folios.
 //! - With [`Durability::Os`], a power cut may lose many batches, in any order. Recovery may take the result
 //!   for damage or for a torn batch. Therefore a node with this durability refuses to start if its machine
 //!   stopped while the node was running (R30).
@@ -385,7 +386,7 @@ impl Log {
     fn preparer(&self) -> Preparer {
         let (disk, directory, failure) =
             (Arc::clone(&self.disk), self.directory.clone(), Arc::clone(&self.failure));
-        Preparer::new(disk, directory, self.settings, &self.active.tail, failure)
+        Preparer::new(disk, directory, self.settings, Arc::clone(&self.shared), &self.active.tail, failure)
     }
 
     /// Does one step of preparing the next segment's file. Returns false if there is nothing to do.

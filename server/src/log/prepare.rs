@@ -22,7 +22,7 @@ use super::LogSettings;
 use super::direct::{Aligned, is_declined};
 use super::error::{Failure, LogError};
 use super::pace::Pace;
-use super::segment::Tail;
+use super::segment::{Shared, Tail};
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
 
@@ -82,6 +82,7 @@ struct Job {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     settings: LogSettings,
+    segments: Arc<Shared>,
     /// Receives the errors of the thread that prepares segments. The log must stop after such an error,
     /// because no later sync would report it again.
     failure: Arc<Failure>,
@@ -102,6 +103,7 @@ impl Preparer {
         disk: Arc<dyn Disk>,
         directory: PathBuf,
         settings: LogSettings,
+        segments: Arc<Shared>,
         tail: &Tail,
         failure: Arc<Failure>,
     ) -> Self {
@@ -114,7 +116,10 @@ impl Preparer {
             is_stopped: false,
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
-        Self { job: Arc::new(Job { disk, directory, settings, failure, state, changed }), thread: None }
+        Self {
+            job: Arc::new(Job { disk, directory, settings, segments, failure, state, changed }),
+            thread: None,
+        }
     }
 
     /// Starts the thread.
@@ -351,6 +356,7 @@ impl Job {
     fn fill(&self, file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
         // A log that writes through the page cache needs the zeros there, or it would have to read them first.
         if self.settings.durability == Durability::Fsync
+            && !self.segments.lock().stays_packed
             && let Ok(direct) = self.disk.open_direct(&self.directory.join(FILE_NAME))
         {
             match direct.write_all_at(Aligned::default().bytes((to - from) as usize), from) {
