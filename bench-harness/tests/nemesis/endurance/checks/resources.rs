@@ -155,14 +155,17 @@ fn resident_mib_peak(process: u32) -> u64 {
     kib.map_or(0, |kib| kib.trim().parse::<u64>().unwrap().div_ceil(1024))
 }
 
-/// Leaves out one descriptor for each segment, as the bound on the disk covers those. The kernel adds "(deleted)"
-/// to the name of a removed segment, so that one counts.
+/// Leaves out one descriptor for each segment or spare, as the bound on the disk covers those. The kernel adds
+/// "(deleted)" to the name of a removed segment, so that one counts.
 fn descriptors(process: u32) -> u64 {
     let open = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
     let names: Vec<_> =
         open.flat_map(|link| fs::read_link(link.path())).map(|name| name.into_os_string()).collect();
-    let segments: BTreeSet<_> =
-        names.iter().filter(|name| name.as_encoded_bytes().ends_with(b".log")).collect();
+    let is_segment = |path: &Path| {
+        path.parent().is_some_and(|its| its.ends_with("log"))
+            && path.extension().is_some_and(|its| its == "log" || its == "tmp")
+    };
+    let segments: BTreeSet<_> = names.iter().filter(|name| is_segment(Path::new(name))).collect();
     (names.len() - segments.len()) as u64
 }
 
