@@ -390,15 +390,17 @@ fn a_vote_that_is_older_than_the_log_is_refused() {
 fn a_missing_segment_or_one_that_is_there_twice_is_refused() {
     let directory = Directory::new();
     let segments = directory.segments();
-    // Segments before the older checkpoint are not needed.
-    let older = directory.files("checkpoint").remove(0);
-    let needed = segments.partition_point(|segment| segment.file_stem() <= older.file_stem());
+    // The newest checkpoint has the entries of the segments before the needed ones.
+    let newest = directory.files("checkpoint").pop().unwrap();
+    let needed = segments.partition_point(|segment| segment.file_stem() <= newest.file_stem());
     assert!(needed < segments.len());
-    for segment in &segments[needed..] {
+    for (place, segment) in segments.iter().enumerate() {
         let mut images = directory.images.clone();
         images.lose(segment);
-        let error = recover(&SimDisk::with(images), ALONE).unwrap_err();
-        assert!(error.is_damage(), "{error}");
+        match recover(&SimDisk::with(images), ALONE) {
+            Err(error) => assert!(error.is_damage(), "{error}"),
+            Ok(found) => assert!(place < needed && found.digest == directory.found.digest, "{segment:?}"),
+        }
     }
     let (first, second) = (&segments[segments.len() - 2], &segments[segments.len() - 1]);
     let is_found = directory.judge(second, directory.bytes(first), &|| "a segment twice".to_owned());
