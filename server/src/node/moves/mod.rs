@@ -140,6 +140,7 @@ impl Moves {
         base: &Base,
         replica: &Replica,
         operation: &Operation<'_>,
+        may_span_slots: bool,
     ) -> Result<(), Refusal> {
         let own = base.storage.store.shard();
         if own.is_none() && base.shard == 1 {
@@ -153,7 +154,7 @@ impl Moves {
             && own.is_some_and(|own| !own.is_divided())
             && replica.is_leader()
         {
-            self.batches_across_slots += u64::from(is_across_slots(write));
+            self.batches_across_slots += u64::from(!may_span_slots && is_across_slots(write));
         }
         Ok(())
     }

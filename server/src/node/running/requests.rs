@@ -100,7 +100,7 @@ impl Running {
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
         self.accept(base, now, requester.client, operation)?;
-        self.moves.check(base, &self.replica, operation)?;
+        self.moves.check(base, &self.replica, operation, requester.may_span_slots)?;
         let turn = &mut Turn { now, replica: &mut self.replica, base };
         match operation {
             Operation::Write { options, write } if turn.base.storage.store.holds_back(write) => {
