@@ -4,7 +4,7 @@
 //! client's own small functions cannot be inlined into it.
 
 use quorate_protocol::extension::{Expiry, Record, WriteResult};
-use quorate_protocol::shard::{Report, Request, slot_of};
+use quorate_protocol::shard::{Report, Request, ShardId, slot_of};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
 pub use super::lock::LockTrouble;
@@ -22,13 +22,22 @@ pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
     Client, Condition, Conditional, Entry, Error, KeyRange, LockGuard, NodeStatus, Receipt, SessionToken,
-    WriteCall,
+    WriteCall, Written,
 };
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
 #[inline]
 pub fn write_steps<'a>(client: &'a Client, mut steps: Vec<Step<'a>>) -> WriteCall<'a> {
     client.write(if steps.len() == 1 { Steps::One(steps.remove(0)) } else { Steps::Batch(steps) })
+}
+
+/// Like [`write_steps`], for any slots of one shard. If that lacks one of them, the write is refused as moved.
+pub fn write_in_shard<'a>(
+    client: &'a Client,
+    steps: Vec<Step<'a>>,
+    shard: ShardId,
+) -> CallFuture<'a, Written> {
+    Box::pin(write_steps(client, steps).into_parameters().run_in_shard(shard))
 }
 
 /// An increment that also returns its receipt.

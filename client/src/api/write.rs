@@ -256,7 +256,7 @@ impl WriteParameters<'_> {
         }
         let reply = self.run_at(&routing.at(shard), open_call.deadline, None).await;
         // Slots may have left the shard and come back meanwhile.
-        routing.router.doubt();
+        routing.router.after_plain_call();
         reply
             .inspect_err(|error| routing.note(error))?
             .into_written()
