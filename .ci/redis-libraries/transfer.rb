@@ -2,16 +2,16 @@
 require "redis"
 
 redis, other = Array.new(2) { Redis.new(host: "127.0.0.1", port: Integer(ARGV[0])) }
-redis.mset("from", 90, "to", 0)
+redis.mset("{bank}from", 90, "{bank}to", 0)
 [true, false].each do |is_spoiled|
-  redis.watch("from") do
-    balance = Integer(redis.get("from"))
-    other.incrby("from", 10) if is_spoiled
+  redis.watch("{bank}from") do
+    balance = Integer(redis.get("{bank}from"))
+    other.incrby("{bank}from", 10) if is_spoiled
     done = redis.multi do |transaction|
-      transaction.set("from", balance - 30)
-      transaction.incrby("to", 30)
+      transaction.set("{bank}from", balance - 30)
+      transaction.incrby("{bank}to", 30)
     end
     puts "aborted" unless done
   end
 end
-puts redis.mget("from", "to").join(" ")
+puts redis.mget("{bank}from", "{bank}to").join(" ")

@@ -20,13 +20,19 @@ pub fn encode<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Vec<u8>
 
 /// Returns the names and values in a value; none if it is no hash of this format.
 pub fn decode(stored: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
-    let (mut rest, mut fields) = (stored.strip_prefix(&[FORMAT])?, Vec::new());
+    let mut fields = Vec::new();
+    visit(stored, |name, value| fields.push((name, value))).map(|()| fields)
+}
+
+/// Shows each name and value, without allocating. Returns none if the value is no hash of this format.
+pub fn visit<'a>(stored: &'a [u8], mut field: impl FnMut(&'a [u8], &'a [u8])) -> Option<()> {
+    let mut rest = stored.strip_prefix(&[FORMAT])?;
     while !rest.is_empty() {
-        let field;
-        (field, rest) = postcard::take_from_bytes(rest).ok()?;
-        fields.push(field);
+        let (name, value);
+        ((name, value), rest) = postcard::take_from_bytes(rest).ok()?;
+        field(name, value);
     }
-    Some(fields)
+    Some(())
 }
 
 /// How many bytes a field adds to the value.

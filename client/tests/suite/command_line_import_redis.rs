@@ -238,7 +238,8 @@ fn the_import_logs_in_selects_its_database_and_names_the_others() {
         let (from, lines) = source(&[b"a"], script);
         let (code, _, stderr) = import(&servers(&cluster), &format!("redis://{from}/3"), "secret", more);
         let notice =
-            format!("quorate: database 0 has keys, which are not copied: redis://{from}/0 names it\n");
+            format!("quorate: database 0 has keys, which are not copied: redis://{from}/0 names it\n")
+                + "quorate: the keys go into database 3 of the Redis proxy: --database chooses another\n";
         assert_eq!((code, stderr), (Some(0), notice));
         assert_eq!(lines.iter().take(4).collect::<Vec<_>>(), ["PING", expected, "INFO", "SELECT 3"]);
     }
@@ -333,4 +334,27 @@ fn a_face_serves_what_was_imported_from_another() {
     let mut to = to.connect();
     assert_eq!(to.ask("DBSIZE ; GET key1999 ; HGETALL h"), r":2001 ; $1999 ; *[$b $1 $a $\xff]");
     assert_eq!(to.ask("PERSIST h ; PERSIST key1"), ":1 ; :0");
+}
+
+#[test]
+fn keys_go_into_the_database_that_they_come_from_unless_another_is_chosen() {
+    let (cluster, face) = small(&[]);
+    for (key, number, more, code) in
+        [(b"a", 3, &[][..], 0), (b"b", 16, &["--database", "0"], 0), (b"c", 16, &[], 2)]
+    {
+        let (from, _) = source(&[key], answers(vec![("SELECT", Reply::OK)]));
+        assert_eq!(import(&servers(&cluster), &format!("redis://{from}/{number}"), "", more).0, Some(code));
+    }
+    assert_eq!(face.connect().ask("KEYS * ; SELECT 3 ; KEYS *"), "*[$b] ; +OK ; *[$a]");
+}
+
+#[test]
+fn a_replica_is_a_source_only_while_it_has_its_link() {
+    let cluster = builder(1).start().unwrap();
+    for (link, expected) in [("down", 4), ("up", 0)] {
+        let info = Reply::bulk(format!("role:slave\r\nmaster_link_status:{link}\r\n"));
+        let (code, _, said) =
+            import(&servers(&cluster), &source(&[b"a"], answers(vec![("INFO", info)])).0, "", &[]);
+        assert_eq!((code, said.contains("without a link")), (Some(expected), link == "down"), "{said}");
+    }
 }

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "cli")]
 mod cli;
+#[cfg(feature = "cli")]
+mod database;
 #[cfg(feature = "redis")]
 mod redis;
 

@@ -83,15 +83,29 @@ fn exec_is_aborted_by_each_change_of_a_watched_key_and_by_nothing_else() {
 fn exec_is_aborted_after_a_watch_that_has_failed() {
     let (_cluster, face) = small(&[]);
     let replies = face.connect().ask("WATCH a '' ; MULTI ; SET a 1 ; EXEC ; MULTI ; EXISTS a ; EXEC");
-    assert_eq!(kinds(&replies), ["-ERR", "+OK", "+QUEUED", "*-1", "+OK", "+QUEUED", "*[:0]"]);
+    assert_eq!(kinds(&replies), ["-ERR", "+OK", "+QUEUED", "-EXECABORT", "+OK", "+QUEUED", "*[:0]"]);
     // The second has too many words, which is known before its name.
     let (mut raw, long) = (face.connect(), "k".repeat(VALUE_BYTES_MAX + 1));
-    for (name, keys, outcome) in
-        [("WATCH", vec![&*long], "*-1"), ("WATCH", vec![""; 1 << 19], "*-1"), ("GET", vec![&long], "*[+OK]")]
-    {
+    for (name, keys, outcome) in [
+        ("WATCH", vec![&*long], "-EXECABORT"),
+        ("WATCH", vec![""; 1 << 19], "-EXECABORT"),
+        ("GET", vec![&long], "*[+OK]"),
+    ] {
         assert!(raw.call(&[vec![name], keys].concat()).starts_with("-ERR the command is too large"));
-        assert_eq!(raw.ask("MULTI ; SET a 1 ; EXEC"), format!("+OK ; +QUEUED ; {outcome}"));
+        assert_eq!(kinds(&raw.ask("MULTI ; SET a 1 ; EXEC")), ["+OK", "+QUEUED", outcome]);
     }
+    assert_eq!(kinds(&raw.ask("WATCH '' ; WATCH a ; MULTI ; EXEC")), ["-ERR", "+OK", "+OK", "*-1"]);
+}
+
+#[test]
+fn a_failed_watch_is_forgotten_when_its_connection_has_been_idle() {
+    let (_cluster, face) = small(&[]);
+    let (mut pooled, mut slow) = (face.connect(), face.connect());
+    assert_eq!(kinds(&pooled.ask("WATCH ''")), ["-ERR"]);
+    assert_eq!(kinds(&slow.ask("WATCH '' ; MULTI")), ["-ERR", "+OK"]);
+    thread::sleep(std::time::Duration::from_secs(1)); // The silence is what is tested.
+    assert_eq!(pooled.ask("MULTI ; SET order paid ; EXEC"), "+OK ; +QUEUED ; *[+OK]");
+    assert_eq!(kinds(&slow.ask("DEL order ; EXEC ; GET order")), ["+QUEUED", "-EXECABORT", "$paid"]);
 }
 
 #[test]
@@ -162,6 +176,9 @@ fn commands_that_need_no_value_fetch_none_and_leave_it_whole() {
     ] {
         transaction(&keys.map(|key| command.replace('_', key)).join(" ; "), &[reply; 4].join(" "));
     }
+    let script = "return {redis.call('EXISTS', 'a', 'b', 'c', 'd'), redis.call('HSTRLEN', 'b', 'f')}";
+    transaction(&format!(r#"EVAL "{script}" 4 a b c d"#), "*[:4 :900000]");
+    transaction(&format!(r#"EVAL "{script}" 0"#), "*[:4 :900000]");
     transaction("EXPIREAT a 4000000000 ; EXPIRE b 9000 ; EXISTS c d ; RENAME b e", ":1 :1 :2 +OK");
     transaction("EXPIRETIME a ; HSTRLEN a f ; HSTRLEN e f", ":4000000000 :900000 :900000");
     transaction(r#"TTL c ; EVAL "return redis.call('HSTRLEN', 'c', 'f')" 0"#, ":-1 :900000");

@@ -122,7 +122,7 @@ fn native_clients_share_strings_and_deadlines_with_the_face_and_keep_their_own_k
 fn a_counter_that_is_written_all_the_time_expires() {
     let (_cluster, face) = small(&[]);
     let mut raw = face.connect();
-    for (count, again) in [("INCR a", ":1"), ("INCR a ; PING", ":1 ; +PONG")] {
+    for (count, again) in [("INCR a", ":1"), ("INCR a ; EXISTS b", ":1 ; :0")] {
         assert_eq!(raw.ask("SET a 5 PX 30"), "+OK");
         wait_for("it begins again", || (raw.ask(count) == again).then_some(()));
     }
@@ -153,7 +153,7 @@ fn what_differs_from_redis_on_purpose_is_refused_with_the_reason() {
         ("FLUSHDB", "--allow-flush"),
         ("EVAL 'return 1' 0", "--no-scripts"),
         ("SCRIPT LOAD 'return 1'", "--no-scripts"),
-        ("SELECT 1", "only database 0"),
+        ("SELECT 16", "out of range"),
         ("LPUSH a 1", "unknown command 'LPUSH'"),
         ("SET '' 1", "key"),
         (r#"DEL a "\x00quorate\x00user\x00root""#, "belongs to the cluster"),
@@ -186,4 +186,21 @@ fn wait_counts_the_followers_that_hold_the_writes_of_the_connection() {
     raw.send("WAIT 2 0\r\n");
     cluster.restart(follower).unwrap();
     assert_eq!(raw.reply(), ":2");
+}
+
+/// The first fields of a group are searched, and later ones are looked up in the decoded hash.
+#[test]
+fn the_fields_of_a_hash_in_the_released_format_are_found_with_and_without_decoding_it() {
+    let (cluster, face) = small(&[]);
+    let (client, mut raw, stored) = (connect(&cluster), face.connect(), b"\x01\x01a\x01b\x01b\x00");
+    client.set("h", &stored[..]).kind(ValueKind::HASH).wait().unwrap();
+    client.set("cut", &stored[..7]).kind(ValueKind::HASH).wait().unwrap();
+    assert_eq!(
+        raw.ask(&format!("HMGET h{}", " a b c".repeat(10))),
+        format!("*[{}]", ["$b $ $-1"; 10].join(" "))
+    );
+    assert_eq!(
+        kinds(&raw.ask("HGET h a ; HSET h a 1 ; HGET h a ; HGET cut a")),
+        ["$b", ":0", "$1", "-WRONGTYPE"]
+    );
 }

@@ -12,8 +12,13 @@ use crate::programs::{cluster, servers, wait_for};
 
 /// A face that waits for the cluster no longer than this.
 fn impatient(cluster: &TestCluster, timeout: &str) -> Face {
+    impatient_with(cluster, timeout, &[])
+}
+
+fn impatient_with(cluster: &TestCluster, timeout: &str, options: &[&str]) -> Face {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(["--servers", &servers(cluster), "--timeout", timeout, "redis", "--listen", "127.0.0.1:0"]);
+    command.args(options);
     Face::of(command)
 }
 
@@ -90,7 +95,8 @@ fn without_a_quorum_a_whole_pipeline_fails_in_words_that_no_library_repeats_and_
     nodes.iter().for_each(|node| cluster.kill(*node).unwrap());
     // If each of these waited in turn, the test would lose its patience.
     let replies = raw.ask(&["GET n ; WATCH n ; MULTI ; INCR n ; EXEC ; INCR n ; KEYS *"; 100].join(" ; "));
-    let round = ["-UNAVAILABLE", "-UNAVAILABLE", "+OK", "+QUEUED", "*-1", "-UNAVAILABLE", "-UNAVAILABLE"];
+    let round =
+        ["-UNAVAILABLE", "-UNAVAILABLE", "+OK", "+QUEUED", "-EXECABORT", "-UNAVAILABLE", "-UNAVAILABLE"];
     assert_eq!(kinds(&replies), round.repeat(100));
     assert_eq!(raw.ask("PING"), "+PONG");
     nodes.iter().for_each(|node| cluster.restart(*node).unwrap());
@@ -113,7 +119,7 @@ fn a_write_that_may_have_happened_is_unknown_and_nothing_after_it_overtakes_it()
         cluster.resume(node).unwrap();
         Some(replies).filter(|replies| !replies.starts_with("-UNAVAILABLE"))
     });
-    assert_eq!(kinds(&replies), ["-UNKNOWN", "-UNAVAILABLE", ":1", "-UNAVAILABLE"]);
+    assert_eq!(kinds(&replies), ["-UNKNOWN", "+PONG", ":1", "-UNAVAILABLE"]);
     assert_eq!(
         wait_for("it serves", || Some(raw.ask("EXISTS second")).filter(|reply| reply.starts_with(':'))),
         ":0"
@@ -136,4 +142,32 @@ fn a_command_that_comes_while_an_earlier_one_waits_in_vain_is_answered() {
     raw.send("SET second 1\r\n");
     assert!(raw.reply().starts_with("-UN") && raw.reply().starts_with("-UN"));
     cluster.resume(node).unwrap();
+}
+
+/// The keys `b`, `c` and `a` are at the shards 1, 2 and 3. The proxy knows only the address of the silent one.
+#[test]
+fn a_silent_shard_fails_only_the_commands_that_need_it_or_would_overtake_its_write() {
+    let mut shards = crate::shards::builder(1).start_shards(3).unwrap();
+    let node = shards[0].leader().unwrap();
+    for (order, after_unknown) in [("connection", "-UNAVAILABLE"), ("slot", "+OK")] {
+        let face = impatient_with(&shards[0], "500ms", &["--order", order, "--split-across-slots"]);
+        let mut raw = face.connect();
+        let mut expect = |commands: &str, expected: &[&str]| {
+            // On a busy machine, a healthy shard can be late, too.
+            wait_for(commands, || {
+                wait_for("all serve", || (raw.ask("MSET a 1 b 1 c 1") == "+OK").then_some(()));
+                shards[0].pause(node).unwrap();
+                let replies = raw.ask(commands);
+                shards[0].resume(node).unwrap();
+                (kinds(&replies) == expected).then_some(())
+            });
+        };
+        let round = ["-UNAVAILABLE", "$1", "-UNAVAILABLE", ":2", "+OK", "+PONG"];
+        expect(
+            &["MGET a b ; GET a ; GET b ; EXISTS a c ; SET c 1 ; PING"; 100].join(" ; "),
+            &round.repeat(100),
+        );
+        expect("SET b 2 ; GET a ; SET c 2", &["-UNKNOWN", "$1", after_unknown]);
+        expect("GET b ; CLIENT ID ; MSET a 2 b 2 ; GET a", &["-UNAVAILABLE", ":1", "-UNKNOWN", "$2"]);
+    }
 }

@@ -3,7 +3,9 @@
 mod atomic;
 mod bad_input;
 mod commands;
+mod databases;
 mod failover;
+mod hot_keys;
 mod process;
 mod scripts;
 mod shards;

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
+use quorate_server::testing::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 use socket2::{Domain, Socket, Type};
 
@@ -37,6 +38,20 @@ fn with_http(mut command: Command) -> (Face, String) {
     (Face { process, address: next() }, next())
 }
 
+/// Starts a face with metrics, whose log is kept.
+pub(super) fn observed(cluster: &TestCluster, options: &[&str]) -> (Face, String) {
+    let mut command = quorate(&servers(cluster), &["redis", "--listen", "127.0.0.1:0"]);
+    command.args(options).stderr(Stdio::piped());
+    with_http(command)
+}
+
+/// Runs `send` while the face stands still, so that it finds everything at once.
+fn at_once(face: &Face, send: impl FnOnce()) {
+    kill_process(Pid::from_child(&face.process), Signal::STOP).unwrap();
+    send();
+    kill_process(Pid::from_child(&face.process), Signal::CONT).unwrap();
+}
+
 /// Returns the status of the answer, and its body.
 fn request(http: &str, line: &str) -> (u16, String) {
     let (mut connection, mut answer) = (Raw::connect(http), String::new());
@@ -45,7 +60,7 @@ fn request(http: &str, line: &str) -> (u16, String) {
     (answer[9..12].parse().unwrap(), answer.split_once("\r\n\r\n").unwrap().1.into())
 }
 
-fn metric(http: &str, name: &str) -> u64 {
+pub(super) fn metric(http: &str, name: &str) -> u64 {
     let (page, start) = (request(http, "GET /metrics").1, format!("quorate_redis_{name} "));
     page.lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
 }
@@ -197,4 +212,60 @@ fn the_metrics_are_those_that_are_checked_explained_and_used_by_alerts() {
         |file| names(&fs::read_to_string(format!("{}/../{file}", env!("CARGO_MANIFEST_DIR"))).unwrap());
     assert_eq!(names_in("docs/operating/redis.md"), names(&page));
     assert!(names_in("server/packaging/monitoring/redis-alerts.yml").is_subset(&names(&page)));
+}
+
+#[test]
+fn commands_are_carried_out_although_their_client_has_closed_without_reading() {
+    let (_cluster, face) = small(&[]);
+    at_once(&face, || {
+        face.connect().send("HELLO 3\r\nCLIENT SETINFO lib-name x\r\nINCR n\r\nWAIT 9 0\r\n".repeat(20))
+    });
+    wait_for("all are done", || (face.connect().ask("GET n") == "$20").then_some(()));
+}
+
+#[test]
+fn the_commands_of_many_connections_share_a_request_and_get_their_own_answers() {
+    let cluster = crate::shards::builder(1).start().unwrap();
+    let (face, http) = observed(&cluster, &[]);
+    let mut clients: Vec<_> = (0..32).map(|_| face.connect()).collect();
+    let mut all = |command: &str, reply: &str| {
+        let own = |text: &str, at: usize| text.replace('#', &at.to_string());
+        at_once(&face, || {
+            clients.iter_mut().zip(0..).for_each(|(raw, at)| raw.send(own(command, at) + "\r\n"))
+        });
+        clients.iter_mut().zip(0..).for_each(|(raw, at)| assert_eq!(raw.reply(), own(reply, at)));
+    };
+    wait_for("few writes are enough", || {
+        let before = metric(&http, "commits_total");
+        all("SET k# #", "+OK");
+        (metric(&http, "commits_total") - before <= 4).then_some(())
+    });
+    all("GET k#", "$#");
+    // Together, these values are too much for one read.
+    all("SETRANGE k# 199999 x", ":200000");
+    all("STRLEN k#", ":200000");
+}
+
+#[test]
+fn refusals_are_counted_by_their_reason_and_logged_once_with_the_remedy() {
+    let shards = crate::shards::builder(1).start_shards(2).unwrap();
+    let (mut face, http) = observed(&shards[0], &["--no-scripts"]);
+    let mut log = BufReader::new(face.process.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(log.next().unwrap().contains("add --order slot"));
+    for (command, reason, remedy) in [
+        ("LPUSH secret 1", "unknown_command", "LPUSH was refused"),
+        ("CLIENT TRACKING on", "unknown_subcommand", "TRACKING"),
+        ("MSET secret 1 b 2", "cross_slot", "--split-across-slots"),
+        ("FLUSHDB", "flush", "--allow-flush"),
+        ("SELECT 16", "database", "0 to 15"),
+        ("MULTI ; KEYS * ; EXEC", "not_atomic", "outside transactions"),
+        ("MULTI ; EVAL x 0 ; EXEC", "no_scripts", "--no-scripts"),
+        ("SETRANGE secret 2000000 x", "limit", "1 MiB"),
+        ("AUTH secret", "login", "token"),
+    ] {
+        face.connect().ask(&[command; 2].join(" ; "));
+        assert_eq!(metric(&http, &format!("refusals_total{{reason=\"{reason}\"}}")), 2, "{reason}");
+        let line = log.next().unwrap();
+        assert!(line.contains(remedy) && !line.contains("secret"), "{line}");
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use quorate_client::blocking::Wait;
-use quorate_client::shard::slot_of;
+use quorate_client::shard::{Slots, slot_of};
 
 use super::atomic::STEP;
 use super::{Face, kinds};
@@ -23,11 +23,9 @@ fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() 
         "MULTI ; GET a ; GET b ; EXEC",
         "MULTI ; SET a 1 ; INCR b ; EXEC",
     ] {
-        // A new face does not know yet that there are shards.
         let replies = Face::start(&shards[0], &[]).connect().ask(commands);
         assert_eq!(kinds(&replies).last(), Some(&"-CROSSSLOT"), "{commands}: {replies}");
     }
-    // Nor does it when several connections begin at once.
     let face = Face::start(&shards[0], &[]);
     let mut several: Vec<_> = (0..8).map(|_| face.connect()).collect();
     several.iter_mut().zip(0..).for_each(|(raw, at)| raw.send(format!("DEL a{at} b{at} c{at}\r\n")));
@@ -75,4 +73,96 @@ fn a_script_counts_every_step_once_while_its_slot_moves() {
             assert_eq!(raw.ask(&script), format!(":{count}"));
         }
     });
+}
+
+#[test]
+fn a_long_pipeline_counts_each_key_once_while_leaders_are_killed_and_slots_move() {
+    let mut shards = builder(3).start_shards(3).unwrap();
+    let (face, mover) = (Face::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));
+    let mut raw = face.connect();
+    // The steps of `order` show that a slot keeps its order.
+    let step =
+        |at| if at % 100 == 0 { format!("INCR c:{at} ; INCR {{b}}order") } else { format!("INCR c:{at}") };
+    let pipeline = (0..5000).map(step).collect::<Vec<_>>().join(" ; ");
+    thread::scope(|scope| {
+        let faults = scope.spawn(|| {
+            for (shard, to) in shards.iter_mut().zip([2, 3, 1]) {
+                shard.kill_leader().unwrap();
+                mover.shards().move_slots(&Slots::from(3000..4000), to).wait().unwrap();
+            }
+        });
+        for round in 1.. {
+            let is_last = faults.is_finished();
+            let reply = |at| match at % 100 {
+                0 => format!(":{round} ; :{}", 50 * (round - 1) + at / 100 + 1),
+                _ => format!(":{round}"),
+            };
+            assert_eq!(raw.ask(&pipeline), (0..5000).map(reply).collect::<Vec<_>>().join(" ; "));
+            if is_last {
+                break;
+            }
+        }
+    });
+}
+
+#[test]
+fn a_pipeline_in_the_order_of_slots_takes_one_write_for_each_shard() {
+    let shards = builder(1).start_shards(3).unwrap();
+    let (face, client) = (Face::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));
+    let pipeline = (0..60).map(|at| format!("INCR {at}")).collect::<Vec<_>>().join(" ; ");
+    // A busy machine may cut a group short.
+    crate::programs::wait_for("three writes are enough", || {
+        face.connect().ask(&pipeline);
+        let entries = client.get_many((0..60).map(|at| at.to_string())).wait().unwrap().entries;
+        let revisions: std::collections::BTreeSet<_> =
+            entries.into_iter().map(|entry| entry.unwrap().revision).collect();
+        (revisions.len() <= 3).then_some(())
+    });
+    let barrier =
+        r#"SET b 1 ; SET a 1 ; EVAL "return redis.call('INCR', 'a')" 0 ; INCR a ; DEL a b ; INCR a"#;
+    assert_eq!(face.connect().ask(barrier), "+OK ; +OK ; :2 ; :3 ; :2 ; :1");
+}
+
+#[test]
+fn batches_may_be_split_across_slots_unless_their_keys_depend_on_each_other() {
+    let shards = builder(1).start_shards(3).unwrap();
+    for order in ["connection", "slot"] {
+        let face = Face::start(&shards[0], &["--split-across-slots", "--order", order]);
+        let mut raw = face.connect();
+        assert_eq!(raw.ask("MSET a 0 b 2 c x a 1 ; MGET c a d b a"), "+OK ; *[$x $1 $-1 $2 $1]");
+        let replies = raw.ask(&format!(r#"MULTI ; PING ; INCR a ; MSET b 5 d 6 ; EVAL "{STEP}" 1 b ; MGET d b a ; DEL a b d ; INCR c ; EXEC"#));
+        assert!(replies.contains("*[+PONG :2 +OK :6 *[$6 $6 $2] :3 -ERR value is not"), "{replies}");
+        // `b` and `f` are in two slots of one shard.
+        for whole in [
+            "MSETNX b 1 f 2",
+            "WATCH b ; MULTI ; SET f 1 ; EXEC",
+            "MULTI ; SET b 1 ; RENAME c a ; EXEC",
+            r#"EVAL "redis.call('MSET', 'b', 1, 'f', 1)" 1 b"#,
+        ] {
+            assert_eq!(kinds(&raw.ask(whole)).last(), Some(&"-CROSSSLOT"), "{whole}");
+            assert_eq!(raw.ask("EXISTS a b f"), ":0");
+        }
+    }
+}
+
+#[test]
+fn joined_writes_do_not_hold_up_the_first_move_and_a_proxy_learns_of_it() {
+    let (first, second) = (builder(1).start().unwrap(), builder(1).shard(2).start().unwrap());
+    let (faces, admin) = ([(); 3].map(|()| Face::start(&first, &[])), connect(&first));
+    admin.shards().add(second.addresses()).wait().unwrap();
+    assert_eq!(faces[0].connect().ask("SET a 1 ; SET b 1"), "+OK ; +OK");
+    admin.shards().rebalance().wait().unwrap();
+    assert_eq!(faces[0].connect().ask("SET a 2 ; SET b 2"), "+OK ; +OK");
+    assert_eq!(kinds(&faces[1].connect().ask("MSET a 3 b 3 ; GET a ; GET b")), ["-CROSSSLOT", "$2", "$2"]);
+    assert_eq!(kinds(&faces[2].connect().ask("MULTI ; GET a ; GET b ; EXEC"))[3], "-CROSSSLOT");
+}
+
+#[test]
+fn a_script_may_name_its_key_after_the_time_or_a_random_number() {
+    let shards = builder(1).start_shards(3).unwrap();
+    let face = Face::start(&shards[0], &[]);
+    for name in ["math.random(1e9)", "redis.call('TIME')[1]", "table.concat(redis.call('TIME'))"] {
+        let script = format!("return redis.call('INCR', 'rate:' .. {name})");
+        assert_eq!(face.connect().call(&["EVAL", &script, "0"]), ":1", "{name}");
+    }
 }

@@ -64,3 +64,21 @@ fn a_local_connection_that_does_not_log_in_has_the_rights_of_the_face() {
         face.connect().ask("SET app:a 1 EX 900 ; MSET app:b 1 ; GET app:a ; DEL app:a ; SET other 1");
     assert_eq!(kinds(&replies), ["+OK", "+OK", "-NOPERM", ":1", "-NOPERM"]);
 }
+
+#[test]
+fn a_permission_can_be_for_one_database_and_no_guess_of_a_script_needs_one() {
+    let cluster = builder(1).start().unwrap();
+    let servers = servers(&cluster);
+    let root = add("", &servers, &["root", "--admin"]);
+    let app = add(&root, &servers, &["app", "--database", "1", "--read", "app:", "--write", "app:"]);
+    let face = Face::of(quorate_as(&app, &servers, &["redis", "--listen", "127.0.0.1:0"]));
+    let mut raw = face.connect();
+    let replies = raw.ask(
+        "GET app:a ; SELECT 11 ; GET app:a ; SELECT 1 ; MSET app:a app:b app:b end ; GET other ; KEYS app:a*",
+    );
+    assert_eq!(kinds(&replies), ["-NOPERM", "+OK", "-NOPERM", "+OK", "+OK", "-NOPERM", "*[$app:a]"]);
+    assert_eq!(
+        raw.call(&["EVAL", "return redis.call('GET', redis.call('GET', 'app:a') or 'other')", "0"]),
+        "$end"
+    );
+}

@@ -184,10 +184,12 @@ impl Supervisor<'_> {
             Group::Region(number) => format!("Region r{number}\n"),
         };
         let tables: String = self.clusters.iter().map(|shard| title(shard) + &shard.table()).collect();
+        let is_sharded = self.clusters.iter().any(|cluster| matches!(cluster.group, Group::Shard(2..)));
+        let flags = if is_sharded { " --order slot" } else { "" };
         let victim = self.clusters[0].leading();
         format!(
             "{tables}export QUORATE_SERVERS={servers}\n\n\
-             For Redis libraries, run this in another terminal:\n  quorate redis --servers {servers}\n\n\
+             For Redis libraries, run this in another terminal:\n  quorate redis --servers {servers}{flags}\n\n\
              {advice}'kill -9 {victim_pid}' kills node {victim}, and 'kill -USR1 {own_pid}' starts it again.\n\
              Ctrl-C stops all nodes. Their data stays for the next start.\n",
             servers = self.clusters[0].servers(),

@@ -33,6 +33,7 @@ pub(super) use self::regions::RegionsCommand;
 pub(super) use self::shards::ShardsCommand;
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
+use crate::database::Database;
 
 /// The heading of the options that every command accepts.
 const EVERYWHERE: &str = "Options of every command";
@@ -263,6 +264,9 @@ pub(super) enum Command {
     /// The line of a key that expires has its deadline, as `expires_at_ms` in milliseconds since 1970. JSON
     /// has that field and `kind` also in `scan` and `watch`.
     Export {
+        /// Print only this database of the Redis proxy, from 1 to 15. An import puts the keys back into it
+        #[arg(long, value_name = "N", value_parser = Database::with_prefix)]
+        database: Option<Database>,
         /// Leave PREFIX out for all keys; write `--` before one that begins with a dash
         #[arg(default_value = "")]
         prefix: OsString,

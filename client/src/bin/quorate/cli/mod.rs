@@ -204,10 +204,10 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
             scan(keys, *limit, out, show).await.map(|keys| arguments.hint_if_none(keys))
         }
         Command::Watch(arguments) => watch::run(client, arguments, format, out).await,
-        Command::Export { prefix: start, freshness } => {
+        Command::Export { prefix: start, database, freshness } => {
+            let start = database.unwrap_or_default().stored(start.as_bytes());
             let show = |out: &mut _, entry: &_, _| output::exported(out, format, entry);
-            let keys =
-                scan(reader(client, *freshness)?.scan(prefix(start.as_bytes())), None, out, show).await?;
+            let keys = scan(reader(client, *freshness)?.scan(prefix(&start)), None, out, show).await?;
             out.flush()?;
             arguments.hint_if_none(keys);
             let keys = safety::count(keys, "key");

@@ -14,7 +14,7 @@ use smol::{LocalExecutor, channel};
 use super::arguments::{Arguments, RedisArguments};
 use super::exit::{Exit, Failure, say};
 use super::signals::StopSignals;
-use crate::redis::face::{Face, Settings};
+use crate::redis::face::{Face, Order, Settings};
 use crate::redis::listener::{self, CONNECTIONS_MAX, Listener};
 use crate::redis::metrics;
 use crate::redis::tls::Certificate;
@@ -46,11 +46,11 @@ pub(super) async fn run(
     exposure(redis).iter().for_each(say);
 
     let (executor, mut stop) = (Rc::new(LocalExecutor::new()), StopSignals::new()?);
-    let face = face(&executor, arguments, redis, token)?;
+    let (warn, warnings) = channel::bounded(WARNINGS_MAX);
+    let face = face(&executor, arguments, redis, token, warn.clone())?;
     let (open, refused) = Default::default();
     let listener = Rc::new(Listener { face: face.clone(), certificate, connections_max, open, refused });
     let _http = http.map(|socket| executor.spawn(metrics::run(socket, listener.clone())));
-    let (warn, warnings) = channel::bounded(WARNINGS_MAX);
     let serve = async {
         if let Err(error) = face.check_cluster().await {
             say(format_args!("commands fail until a node answers: {}", Failure::from(error).message));
@@ -84,6 +84,7 @@ fn face(
     arguments: &Arguments,
     redis: &RedisArguments,
     token: Option<&str>,
+    warn: channel::Sender<String>,
 ) -> Result<Rc<Face>, Failure> {
     let (servers, tls, timeout) = (arguments.servers.clone(), arguments.tls.clone(), arguments.timeout);
     let builder = move |token: Option<&str>| {
@@ -92,11 +93,13 @@ fn face(
         token.into_iter().fold(builder, |builder, token| builder.token(token))
     };
     let settings = Settings {
+        order: if redis.order == "slot" { Order::Slot } else { Order::Connection },
+        splits_across_slots: redis.split_across_slots,
         allows_flush: redis.allow_flush,
         runs_scripts: !redis.no_scripts,
         trusts_network: redis.trust_network,
     };
-    Ok(Face::new(executor.clone(), settings, Box::new(builder), token)?)
+    Ok(Face::new(executor.clone(), settings, Box::new(builder), token, warn)?)
 }
 
 fn certificate(redis: &RedisArguments) -> Result<Option<Certificate>, Failure> {

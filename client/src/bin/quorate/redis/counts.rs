@@ -5,6 +5,7 @@ use std::cell::Cell;
 use quorate_client::{Error, ErrorKind};
 
 use super::errors;
+use super::refusals::Refusals;
 use super::resp::Reply;
 
 /// The memory for the commands and replies of all connections. The fuller it is, the less each one gets.
@@ -22,6 +23,7 @@ pub(crate) struct Counts {
     pub(crate) commands: Cell<u64>,
     pub(crate) commits: Cell<u64>,
     pub(crate) conflicts: Cell<u64>,
+    pub(crate) tickets: Cell<u64>,
     /// Also counts the runs that were repeated.
     pub(crate) scripts: Cell<u64>,
     pub(crate) unavailable: Cell<u64>,
@@ -29,6 +31,7 @@ pub(crate) struct Counts {
     pub(crate) failed_logins: Cell<u64>,
     pub(crate) protocol_errors: Cell<u64>,
     pub(crate) bytes_held: Cell<u64>,
+    pub(super) refusals: Refusals,
 }
 
 /// A part of [`Counts::bytes_held`], until this is dropped.

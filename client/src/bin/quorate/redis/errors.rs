@@ -55,6 +55,7 @@ pub(super) fn of_call(error: &Error) -> Reply {
         _ if error.kind() == ErrorKind::Retryable => "UNAVAILABLE",
         Reason::OutcomeUnknown => "UNKNOWN",
         Reason::AcrossSlots => return CROSS_SLOT,
+        Reason::TooLarge => "ERR over a limit:",
         Reason::MemoryFull => "OOM",
         Reason::Unauthenticated => "NOAUTH",
         Reason::NotAllowed => "NOPERM",

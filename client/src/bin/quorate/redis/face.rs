@@ -10,16 +10,27 @@ use event_listener::Event;
 use quorate_client::Error;
 use quorate_client::internal::within;
 use smol::LocalExecutor;
+use smol::channel::Sender;
 
 use super::counts::Counts;
-use super::engine::Common;
+use super::engine::{Common, Layout};
 use super::errors;
+use super::refusals::Refusals;
 use super::users::{MakeBuilder, Users};
 
 /// How long connections may take to answer what they have received, when the face stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Within what the commands of a connection keep their order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Connection,
+    Slot,
+}
+
 pub(crate) struct Settings {
+    pub(crate) order: Order,
+    pub(crate) splits_across_slots: bool,
     pub(crate) allows_flush: bool,
     pub(crate) runs_scripts: bool,
     /// Whether clients of other machines are treated like those of this one.
@@ -45,6 +56,8 @@ pub(crate) struct Face {
     pub(super) is_stopping: Cell<bool>,
     pub(super) stopping: Event,
     pub(super) closed: Event,
+    /// Where the advice on the order goes, unless it is given or needless.
+    advice: Cell<Option<Sender<String>>>,
 }
 
 impl Face {
@@ -54,12 +67,15 @@ impl Face {
         settings: Settings,
         builder: MakeBuilder,
         own_token: Option<&str>,
+        warnings: Sender<String>,
     ) -> Result<Rc<Self>, Error> {
-        let counts = Rc::<Counts>::default();
+        let advice = Cell::new((settings.order == Order::Connection).then(|| warnings.clone()));
+        let counts = Rc::new(Counts { refusals: Refusals::new(warnings), ..Counts::default() });
         let common = Common {
             executor: executor.clone(),
             counts: counts.clone(),
             runs_scripts: settings.runs_scripts,
+            splits_across_slots: settings.splits_across_slots,
         };
         Ok(Rc::new(Self {
             counts,
@@ -71,16 +87,33 @@ impl Face {
             is_stopping: Cell::new(false),
             stopping: Event::new(),
             closed: Event::new(),
+            advice,
         }))
     }
 
     /// Asks the cluster whether it takes the connections that do not log in. Fails if it cannot be asked.
     pub(crate) async fn check_cluster(&self) -> Result<(), Error> {
-        self.users
-            .own
-            .check()
-            .await
-            .or_else(|error| if errors::is_stranger(&error) { Ok(()) } else { Err(error) })
+        match self.users.own.check().await {
+            // Without the map, no other shard could be reached once the first has failed.
+            Ok(()) => {
+                _ = self.users.own.client.shards().map().await;
+                self.advise(&self.users.own.layout());
+                Ok(())
+            }
+            Err(error) if errors::is_stranger(&error) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Says once what the default order costs, when the cluster turns out to have shards.
+    pub(super) fn advise(&self, layout: &Layout) {
+        if layout.is_sharded
+            && let Some(warnings) = self.advice.take()
+        {
+            let advice = "the cluster has shards, so a pipeline waits for a round trip at each change of the shard, and a \
+                          library that times out may send its writes twice: add --order slot";
+            _ = warnings.try_send(advice.into());
+        }
     }
 
     /// Lets the connections answer what they have received, and ends the sessions in the cluster.

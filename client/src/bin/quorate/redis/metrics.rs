@@ -91,6 +91,7 @@ fn metrics(listener: &Listener) -> String {
         ("scripts_total", counts.scripts.get(), "Runs of scripts, also repeated ones"),
         ("commits_total", counts.commits.get(), "Writes to the cluster, each for one or more commands"),
         ("conflicts_total", counts.conflicts.get(), "Writes that began again, as a key had changed"),
+        ("tickets_total", counts.tickets.get(), "Turns at a hot key that other proxies want, too"),
         ("unavailable_total", counts.unavailable.get(), "Answers UNAVAILABLE: nothing was done"),
         ("unknown_total", counts.unknown.get(), "Answers UNKNOWN: the write may have happened"),
         ("failed_logins_total", counts.failed_logins.get(), "Logins that were refused"),
@@ -113,5 +114,10 @@ fn metrics(listener: &Listener) -> String {
             (if name.ends_with("_total") { "counter" } else { "gauge" }, format!("quorate_redis_{name}"));
         format!("# HELP {name} {help}.\n# TYPE {name} {kind}\n{name} {value}\n")
     };
-    all.into_iter().map(lines).collect()
+    let name = "quorate_redis_refusals_total";
+    let head =
+        format!("# HELP {name} Requests that were refused. The log has the remedy.\n# TYPE {name} counter\n");
+    let refusals =
+        counts.refusals.counts().map(|(reason, count)| format!("{name}{{reason=\"{reason}\"}} {count}\n"));
+    all.into_iter().map(lines).chain([head]).chain(refusals).collect()
 }

@@ -3,6 +3,8 @@
 //! ```text
 //! listener ─ connection ─ resp      bytes become commands, and replies become bytes
 //!                │
+//!             pipeline              divides commands among the shards, and puts the replies in order
+//!                │
 //!              engine               forms groups, reads their keys, and commits them
 //!                │
 //!         commands, scripts         pure functions
@@ -13,6 +15,7 @@
 //! All of it runs in one thread, together with the clients of the cluster. `docs/internals/architecture.md` says why commands
 //! happen once and in order. [`resp`] and [`hash`] are in the library, as other programs use them, too.
 
+mod census;
 mod commands;
 mod connection;
 mod counts;
@@ -23,6 +26,7 @@ pub(crate) mod face;
 pub(crate) mod listener;
 pub(crate) mod metrics;
 mod overlay;
+mod refusals;
 mod scripts;
 pub(crate) mod tls;
 mod users;

@@ -16,19 +16,33 @@ use super::resp::{Bytes, Reply};
 /// Up to this size, the fields of a hash stay in order when one is removed. Redis keeps the order of small ones, too.
 const ORDERED_FIELDS_MAX: usize = 512;
 
+/// After this many searches in a hash, it is cheaper to decode it.
+const SEARCHES_MAX: u8 = 16;
+
+/// Keys to read, each with whether its value is needed.
+pub(super) type Wanted = IndexMap<Bytes, bool>;
+
+/// What a run has lacked. After its first miss it saw something untrue, so all further ones are guesses.
+pub(super) enum Missed {
+    Time,
+    Keys { first: (Bytes, bool), guesses: Vec<(Bytes, bool)> },
+}
+
 /// What one read has found.
 #[derive(Default)]
 pub(super) struct Snapshot {
     /// The leader's time; none if nothing was read.
     pub(super) now: Option<Timestamp>,
+    /// The time of an earlier read, if `TIME` shall show that.
+    pub(super) time_shown: Option<Timestamp>,
     pub(super) keys: IndexMap<Bytes, Option<Stored>>,
 }
 
 pub(super) struct Stored {
     pub(super) revision: Index,
     pub(super) kind: ValueKind,
-    /// May be left empty if no command of the group needs it.
-    pub(super) value: Bytes,
+    /// None if it was not asked for.
+    pub(super) value: Option<Bytes>,
     pub(super) expiry: Expiry,
 }
 
@@ -46,23 +60,22 @@ pub(super) enum Value {
         fields: Fields,
         bytes: usize,
     },
-    /// What a native client has written with a kind of its own.
-    Foreign(ValueKind, Bytes),
+    /// A hash that is not decoded yet, or what a native client has written with a kind of its own.
+    Encoded(ValueKind, Bytes),
 }
 
 impl Value {
-    fn new(kind: ValueKind, stored: &Bytes) -> Self {
-        if kind == ValueKind::HASH
+    fn new(kind: ValueKind, stored: Bytes) -> Self {
+        if kind == ValueKind::STRING { Self::String(stored) } else { Self::Encoded(kind, stored) }
+    }
+
+    fn decode(&mut self) {
+        if let Self::Encoded(ValueKind::HASH, stored) = self
             && let Some(fields) = hash::decode(stored)
         {
             let fields =
                 fields.into_iter().map(|(name, value)| (stored.slice_ref(name), stored.slice_ref(value)));
-            return Self::Hash { fields: fields.collect(), bytes: stored.len() };
-        }
-        if kind == ValueKind::STRING {
-            Self::String(stored.clone())
-        } else {
-            Self::Foreign(kind, stored.clone())
+            *self = Self::Hash { fields: fields.collect(), bytes: stored.len() };
         }
     }
 
@@ -70,7 +83,7 @@ impl Value {
         match self {
             Self::String(_) => ValueKind::STRING,
             Self::Hash { .. } => ValueKind::HASH,
-            Self::Foreign(kind, _) => *kind,
+            Self::Encoded(kind, _) => *kind,
         }
     }
 }
@@ -98,6 +111,7 @@ struct Slot {
     condition: Option<Condition<'static>>,
     item: Option<Item>,
     change: Change,
+    searches: u8,
     /// What the slot adds to [`Overlay::bytes_written`].
     bytes: usize,
 }
@@ -105,8 +119,8 @@ struct Slot {
 pub(super) struct Overlay<'a> {
     snapshot: &'a Snapshot,
     slots: IndexMap<Bytes, Slot>,
-    /// The keys that must be read before this run counts; none if the snapshot had all, and the time if it was needed.
-    pub(super) missed: Option<Vec<Bytes>>,
+    /// A run counts only if it has missed nothing.
+    pub(super) missed: Option<Missed>,
     /// The size of the keys and values that have changed.
     pub(super) bytes_written: usize,
 }
@@ -119,20 +133,44 @@ impl<'a> Overlay<'a> {
     /// The leader's time, which stands still during a group. The clock of the face never decides anything.
     pub(super) fn now(&mut self) -> Timestamp {
         self.snapshot.now.unwrap_or_else(|| {
-            self.missed.get_or_insert_default();
+            self.missed.get_or_insert(Missed::Time);
             0
         })
+    }
+
+    pub(super) fn time_shown(&mut self) -> Timestamp {
+        self.snapshot.time_shown.unwrap_or_else(|| self.now())
+    }
+
+    fn miss(&mut self, key: &Bytes, needs_value: bool) {
+        match &mut self.missed {
+            None => {
+                self.missed = Some(Missed::Keys { first: (key.clone(), needs_value), guesses: Vec::new() })
+            }
+            Some(Missed::Keys { guesses, .. }) => guesses.push((key.clone(), needs_value)),
+            Some(Missed::Time) => {}
+        }
+    }
+
+    /// Notes that a command will use a value that the read may have left out.
+    pub(super) fn need_value(&mut self, key: &Bytes) {
+        let is_read =
+            self.snapshot.keys.get(key).is_some_and(|its| its.iter().all(|its| its.value.is_some()));
+        if !is_read && self.slots.get(key).is_none_or(|slot| slot.change != Change::Value) {
+            self.miss(key, true);
+        }
     }
 
     fn look(&mut self, key: &Bytes) -> &mut Slot {
         let at = self.slots.get_index_of(key).unwrap_or_else(|| {
             let stored = self.snapshot.keys.get(key).unwrap_or_else(|| {
-                self.missed.get_or_insert_default().push(key.clone());
+                self.miss(key, false);
                 &None
             });
-            let item = stored
-                .as_ref()
-                .map(|its| Item { value: Value::new(its.kind, &its.value), expiry: its.expiry });
+            let item = stored.as_ref().map(|its| Item {
+                value: Value::new(its.kind, its.value.clone().unwrap_or_default()),
+                expiry: its.expiry,
+            });
             let condition = Some(condition(stored.as_ref().map(|its| its.revision)));
             self.slots.insert_full(key.clone(), Slot { condition, item, ..Slot::default() }).0
         });
@@ -154,7 +192,7 @@ impl<'a> Overlay<'a> {
         self.bytes_written -= slot.bytes;
         slot.bytes = key.len()
             + match slot.item.as_ref().filter(|_| slot.change == Change::Value).map(|item| &item.value) {
-                Some(Value::String(value) | Value::Foreign(_, value)) => value.len(),
+                Some(Value::String(value) | Value::Encoded(_, value)) => value.len(),
                 Some(Value::Hash { bytes, .. }) => *bytes,
                 None => 0,
             };
@@ -197,8 +235,30 @@ impl<'a> Overlay<'a> {
         self.get(key).map(string).transpose()
     }
 
+    fn decoded(&mut self, key: &Bytes) -> Option<&Item> {
+        let item = self.look(key).item.as_mut()?;
+        item.value.decode();
+        Some(item)
+    }
+
+    /// The value of one field of a hash.
+    pub(super) fn field(&mut self, key: &Bytes, name: &Bytes) -> Result<Option<Bytes>, Reply> {
+        let slot = self.look(key);
+        if let Some(Item { value: Value::Encoded(ValueKind::HASH, stored), .. }) = &slot.item
+            && slot.searches < SEARCHES_MAX
+        {
+            slot.searches += 1;
+            let mut found = None;
+            hash::visit(stored, |its, value| found = (its == name).then_some(value).or(found))
+                .ok_or(WRONG_TYPE)?;
+            // A slice would keep the whole hash, which nothing counts.
+            return Ok(found.map(Bytes::copy_from_slice));
+        }
+        Ok(self.hash(key)?.and_then(|fields| fields.get(name).cloned()))
+    }
+
     pub(super) fn hash(&mut self, key: &Bytes) -> Result<Option<&Fields>, Reply> {
-        match self.get(key) {
+        match self.decoded(key) {
             Some(Item { value: Value::Hash { fields, .. }, .. }) => Ok(Some(fields)),
             Some(_) => Err(WRONG_TYPE),
             None => Ok(None),
@@ -208,7 +268,7 @@ impl<'a> Overlay<'a> {
     /// Sets fields of a hash: all, or none if it would become too large. Returns how many are new.
     pub(super) fn put_fields(&mut self, key: &Bytes, new: Fields) -> Result<usize, Reply> {
         let bytes_of = |(name, value): (&Bytes, &Bytes)| hash::field_bytes(name, value);
-        let (old, before) = match self.get(key) {
+        let (old, before) = match self.decoded(key) {
             Some(Item { value: Value::Hash { fields, bytes }, .. }) => (Some(fields), *bytes),
             Some(_) => return Err(WRONG_TYPE),
             None => (None, hash::encode([].into_iter()).len()),
@@ -266,7 +326,7 @@ impl<'a> Overlay<'a> {
                 (Change::Deadline, Some(item)) => Action::Retime(item.expiry),
                 (Change::Value, Some(Item { value, expiry })) => {
                     let stored = match value {
-                        Value::String(bytes) | Value::Foreign(_, bytes) => bytes.into(),
+                        Value::String(bytes) | Value::Encoded(_, bytes) => bytes.into(),
                         Value::Hash { fields, .. } => {
                             hash::encode(fields.iter().map(|(name, value)| (&name[..], &value[..]))).into()
                         }
@@ -277,6 +337,10 @@ impl<'a> Overlay<'a> {
             Step { key: key.into(), condition: slot.condition.clone(), action }
         });
         (self.bytes_written > 0).then(|| steps.collect())
+    }
+
+    pub(super) fn key_of_step(&self, step: usize) -> Option<&Bytes> {
+        self.slots.get_index(step).map(|(key, _)| key)
     }
 
     /// The first key that has changed.

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::database::Database;
+
 #[derive(Args, Debug)]
 #[command(next_help_heading = "From Redis")]
 pub(in crate::cli) struct RedisSource {
@@ -11,6 +13,9 @@ pub(in crate::cli) struct RedisSource {
     /// database N. Stop its writers first
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "skip_bad")]
     pub(in crate::cli) from_redis: Option<String>,
+    /// The database of the Redis proxy that gets the keys [default: the one that they come from]
+    #[arg(long, value_name = "N", requires = "from_redis")]
+    pub(in crate::cli) database: Option<Database>,
     /// The user in Redis, if it is not `default`
     #[arg(long, value_name = "NAME", requires = "from_redis")]
     pub(in crate::cli) redis_user: Option<String>,

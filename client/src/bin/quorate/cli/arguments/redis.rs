@@ -27,7 +27,15 @@ pub(in crate::cli) struct RedisArguments {
     /// Treat clients on other machines like those on this one: they need neither TLS nor a login
     #[arg(long, env = "QUORATE_REDIS_TRUST_NETWORK")]
     pub(in crate::cli) trust_network: bool,
-    /// Allow FLUSHDB and FLUSHALL, which delete all keys of the cluster
+    /// With shards: within what the commands of a connection keep their order. `slot` is as in a Redis Cluster,
+    /// and lets a pipeline run at all shards at once
+    #[arg(long, env = "QUORATE_REDIS_ORDER", default_value = "connection", value_parser = ["connection", "slot"])]
+    pub(in crate::cli) order: String,
+    /// With shards: accept MSET, and transactions without WATCH, for keys in several slots. They are then atomic
+    /// only for each slot, which is enough for a cache
+    #[arg(long, env = "QUORATE_REDIS_SPLIT_ACROSS_SLOTS")]
+    pub(in crate::cli) split_across_slots: bool,
+    /// Allow FLUSHALL, and FLUSHDB in database 0. They also delete the keys and locks of Rust programs
     #[arg(long, env = "QUORATE_REDIS_ALLOW_FLUSH")]
     pub(in crate::cli) allow_flush: bool,
     /// Refuse Lua scripts. The locks and rate limiters of most libraries need them

@@ -23,6 +23,7 @@ use crate::cli::exit::{Exit, Failure, exit_of, printed, say_for_now, say_progres
 use crate::cli::lines::{Attributes, Pair, escaped};
 use crate::cli::output;
 use crate::cli::safety::count;
+use crate::database::Database;
 
 /// About how many keys a page of `SCAN` has.
 const PAGE_KEYS: &[u8] = b"500";
@@ -100,7 +101,7 @@ impl Copier {
             };
             for part in keys.split_inclusive(is_last) {
                 for pair in self.fetch(part).await? {
-                    import.add(0, pair).await;
+                    import.add(0, Pair { key: self.source.target.stored(&pair.key), ..pair }).await;
                 }
                 if import.failed.is_some() {
                     return Ok(());
@@ -126,10 +127,13 @@ impl Copier {
         } else {
             return Err(self.source.refusal("SCAN", &reply));
         };
-        names.retain(|name| match name.len() {
-            0 => self.skip("empty key", name),
-            length if length > KEY_BYTES_MAX => self.skip("key over 4 KiB", name),
-            _ => !is_reserved(name) || self.skip("reserved key", name),
+        let target = self.source.target;
+        names.retain(|name| match target.stored(name) {
+            key if key.is_empty() => self.skip("empty key", name),
+            key if key.len() > KEY_BYTES_MAX => self.skip("key over 4 KiB", name),
+            key => {
+                !is_reserved(&key) && Database::of(&key) == Some(target) || self.skip("reserved key", name)
+            }
         });
         Ok(names)
     }

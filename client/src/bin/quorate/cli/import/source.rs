@@ -17,6 +17,7 @@ use quorate_tls::exposed_secret;
 
 use crate::cli::arguments::RedisSource;
 use crate::cli::exit::{Exit, Failure, say};
+use crate::database::Database;
 
 /// The most bytes of one read or write on the socket.
 const PIECE_BYTES: usize = 64 << 10;
@@ -31,6 +32,8 @@ const LOG_IN: &str = "put the password into REDISCLI_AUTH or into the file of --
                       another user than `default` with --redis-user";
 
 pub(super) struct Source {
+    /// The database of the proxy that gets the keys.
+    pub(super) target: Database,
     address: String,
     stream: TcpStream,
     /// How long the server may stand still.
@@ -46,12 +49,17 @@ impl Source {
     /// Connects, logs in, and selects the database. Says which keys the import will not see.
     pub(super) async fn open(url: &str, options: &RedisSource, time_max: Duration) -> Result<Self, Failure> {
         let ((address, database), password) = (parse(url).map_err(wrong)?, password(options)?);
+        let target = options.database.or(Database::new(database.into())).ok_or_else(|| {
+            wrong(
+                "the Redis proxy has the databases 0 to 15: choose one for these keys with --database".into(),
+            )
+        })?;
         let stream = within(time_max, TcpStream::connect(&address)).await.map_err(|error| {
             Failure::new(Exit::Later, format!("Redis at {address} cannot be reached: {error}"))
         })?;
         _ = stream.set_nodelay(true); // Without it, the import is only slower.
         let (unsent, received, answers) = Default::default();
-        let mut source = Self { address, stream, time_max, unsent, received, used: 0, answers };
+        let mut source = Self { target, address, stream, time_max, unsent, received, used: 0, answers };
         // Only a server that answers like Redis gets the password.
         let pong = source.call(&[b"PING"]).await.map_err(|Failure { exit, message }| {
             Failure::new(exit, format!("{message}; check that this is the port of a Redis without TLS"))
@@ -79,6 +87,11 @@ impl Source {
                 other => return Err(source.refusal("SELECT", &other)),
             }
         }
+        if options.database.is_none() && database != 0 {
+            say(format_args!(
+                "the keys go into database {database} of the Redis proxy: --database chooses another"
+            ));
+        }
         Ok(source)
     }
 
@@ -94,6 +107,11 @@ impl Source {
                 "is a node of a Redis Cluster, and holds only the keys of its own slots: import from each primary, \
                  with --redis-cluster-node",
             ));
+        }
+        if fields.get("master_link_status") == Some(&"down") {
+            let why = "is a replica without a link to its primary, so keys may be missing or old: wait for the link, \
+                       import from the primary, or end the replication with REPLICAOF NO ONE";
+            return Err(Failure { exit: Exit::Later, ..self.refused(why) });
         }
         let mut others: Vec<u32> =
             fields.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok()).collect();

@@ -11,7 +11,7 @@ use crate::redis::resp::{Bytes, Reply};
 
 /// The value of the field that the command names first.
 fn named(overlay: &mut Overlay<'_>, command: &Command) -> Result<Option<Bytes>, Reply> {
-    Ok(overlay.hash(&command[1])?.and_then(|fields| fields.get(&command[2]).cloned()))
+    overlay.field(&command[1], &command[2])
 }
 
 fn put(overlay: &mut Overlay<'_>, command: &Command, value: Bytes) -> Result<usize, Reply> {
@@ -44,11 +44,7 @@ pub(super) fn field(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 }
 
 pub(super) fn fields(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
-    let fields = overlay.hash(&command[1])?;
-    Ok(command[2..]
-        .iter()
-        .map(|name| Reply::from(fields.and_then(|fields| fields.get(name).cloned())))
-        .collect())
+    command[2..].iter().map(|name| overlay.field(&command[1], name).map(Reply::from)).collect()
 }
 
 pub(super) fn whole(overlay: &mut Overlay<'_>, command: &Command) -> Answer {

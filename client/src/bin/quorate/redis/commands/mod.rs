@@ -16,6 +16,7 @@ pub(super) use self::strings::amount;
 use super::errors::{self, NOT_AN_INTEGER, quoted};
 use super::overlay::Overlay;
 use super::resp::{self, ARGUMENT_OVERHEAD_BYTES, Bytes, Reply};
+use crate::database::Database;
 
 /// The answer to a command. Both sides go to the client.
 pub(super) type Answer = Result<Reply, Reply>;
@@ -46,6 +47,8 @@ pub(super) enum Keys {
 
 #[derive(Clone, Copy)]
 pub(super) enum Action {
+    /// Its answer follows from its words.
+    Constant(fn(&Command) -> Answer),
     Reads(Run),
     /// Writes what depends on the keys as they are.
     Changes(Run),
@@ -114,9 +117,9 @@ pub(super) static TABLE: &[Spec] = table! {
     "eval" | "evalsha" | "eval_ro" | "evalsha_ro", -3, Counted, Script;
     "script" | "function" | "client" | "config", -2, None, Local;
 
-    "ping", -1, None, Reads(echo);
-    "echo", 2, None, Reads(echo);
-    "select", 2, None, Reads(select);
+    "ping", -1, None, Constant(echo);
+    "echo", 2, None, Constant(echo);
+    "select", 2, None, Constant(|command| selected(command).map(|_| Reply::OK));
     "time", 1, None, Reads(time);
     "info" | "command", -1, None, Local;
     "hello", -1, None, Alone;
@@ -133,17 +136,36 @@ pub(super) fn find(name: &[u8]) -> Option<&'static Spec> {
 /// A known command with a possible number of words. The first word is its name.
 pub(super) struct Command {
     pub(super) spec: &'static Spec,
+    /// The keys among the words have its prefix.
+    pub(super) database: Database,
+    /// For the random numbers of a script, which are the same in each of its runs.
+    pub(super) seed: i32,
     words: Vec<Bytes>,
 }
 
 impl Command {
-    pub(super) fn new(words: Vec<Bytes>) -> Result<Self, Reply> {
+    pub(super) fn new(words: Vec<Bytes>, database: Database) -> Result<Self, Reply> {
         let spec = find(&words[0]).ok_or_else(|| unknown(&words))?;
         let fewest = spec.arity.unsigned_abs().into();
-        match words.len() == fewest || words.len() > fewest && spec.arity < 0 {
-            true => Ok(Self { spec, words }),
-            false => Err(errors::arity(spec.name)),
+        if words.len() < fewest || words.len() > fewest && spec.arity > 0 {
+            return Err(errors::arity(spec.name));
         }
+        let mut command = Self { spec, database, seed: fastrand::i32(..), words };
+        if database.number() > 0 {
+            for at in command.key_positions() {
+                command.words[at] = database.stored(&command[at]).into();
+            }
+        }
+        Ok(command)
+    }
+
+    /// The same command with other arguments, which are taken from this one.
+    pub(super) fn with(&self, arguments: Vec<Bytes>) -> Self {
+        Self { words: [self[0].clone()].into_iter().chain(arguments).collect(), ..*self }
+    }
+
+    pub(super) fn is_script(&self) -> bool {
+        matches!(self.spec.action, Action::Script)
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -152,6 +174,10 @@ impl Command {
 
     /// The keys that the command names. Some of them may be impossible.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        self.key_positions().map(|at| &self[at])
+    }
+
+    fn key_positions(&self) -> impl Iterator<Item = usize> + Clone + use<> {
         let (first, count, step) = match self.spec.keys {
             Keys::None => (0, 0, 1),
             Keys::One => (1, 1, 1),
@@ -160,11 +186,20 @@ impl Command {
             Keys::Pairs => (1, self.len(), 2),
             Keys::Counted => (3, integer(&self[2]).unwrap_or(0).max(0) as usize, 1),
         };
-        self[first..].iter().step_by(step).take(count)
+        (first..self.len()).step_by(step).take(count)
     }
 
     pub(super) fn check_keys(&self) -> Result<(), Reply> {
-        self.keys().try_for_each(|key| check(key))
+        self.keys().try_for_each(|key| self.check(key))
+    }
+
+    /// Refuses a key that the store cannot have, or that is not for applications.
+    pub(super) fn check(&self, key: &[u8]) -> Result<(), Reply> {
+        check_key(key).map_err(|invalid| Reply::error(format!("ERR {invalid}")))?;
+        match is_reserved(key) || Database::of(key) != Some(self.database) {
+            true => Err(Reply::error("ERR this key belongs to the cluster itself")),
+            false => Ok(()),
+        }
     }
 
     /// Whether the command will probably look at its keys.
@@ -177,14 +212,15 @@ impl Command {
         }
     }
 
-    /// Whether the command may need more of its keys than their existence, type and expiry.
-    pub(super) fn reads_values(&self) -> bool {
+    /// Whether the command needs more of a key than its existence, type and expiry. Of a script, only its run tells.
+    pub(super) fn uses_value(&self, key: &Bytes) -> bool {
         match self.name() {
             "del" | "unlink" | "exists" | "touch" | "type" | "setnx" | "msetnx" => false,
             "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => false,
             "ttl" | "pttl" | "expiretime" | "pexpiretime" => false,
             "set" => self[3..].iter().any(|word| is(word, "get")),
-            _ => self.reads(),
+            "rename" | "renamenx" => *key == self[1],
+            _ => self.reads() && !self.is_script(),
         }
     }
 
@@ -208,12 +244,6 @@ impl Deref for Command {
     fn deref(&self) -> &[Bytes] {
         &self.words
     }
-}
-
-/// Refuses a key that the store cannot have, or keeps for itself.
-pub(super) fn check(key: &[u8]) -> Result<(), Reply> {
-    check_key(key).map_err(|invalid| Reply::error(format!("ERR {invalid}")))?;
-    if is_reserved(key) { Err(Reply::error("ERR this key belongs to the cluster itself")) } else { Ok(()) }
 }
 
 fn unknown(words: &[Bytes]) -> Reply {
@@ -240,7 +270,7 @@ pub(super) fn integer(word: &[u8]) -> Result<i64, Reply> {
     resp::integer(word).ok_or(NOT_AN_INTEGER)
 }
 
-fn echo(_: &mut Overlay<'_>, command: &Command) -> Answer {
+fn echo(command: &Command) -> Answer {
     match &command[1..] {
         [] => Ok(Reply::Status("PONG".into())),
         [text] => Ok(Reply::Bulk(text.clone())),
@@ -248,14 +278,12 @@ fn echo(_: &mut Overlay<'_>, command: &Command) -> Answer {
     }
 }
 
-fn select(_: &mut Overlay<'_>, command: &Command) -> Answer {
-    match integer(&command[1])? {
-        0 => Ok(Reply::OK),
-        _ => Err(Reply::error("ERR DB index is out of range: Quorate has only database 0")),
-    }
+/// The database that a `SELECT` names.
+pub(super) fn selected(command: &Command) -> Result<Database, Reply> {
+    Database::new(integer(&command[1])?).ok_or(Reply::error("ERR DB index is out of range"))
 }
 
 fn time(overlay: &mut Overlay<'_>, _: &Command) -> Answer {
-    let now = overlay.now();
+    let now = overlay.time_shown();
     Ok([now / 1000, now % 1000 * 1000].iter().map(|part| Reply::bulk(part.to_string())).collect())
 }

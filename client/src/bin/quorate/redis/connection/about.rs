@@ -4,8 +4,10 @@ use quorate_client::Client;
 use quorate_protocol::shard::{SLOTS, slot_of};
 
 use super::session::{Failure, Session};
+use crate::database::Database;
 use crate::redis::commands::pattern::Pattern;
 use crate::redis::commands::{self, Action, Answer, Command, Keys, Spec, TABLE, is, one_of};
+use crate::redis::engine::User;
 use crate::redis::errors::{self, NO_SCRIPTS, quoted};
 use crate::redis::face::Peer;
 use crate::redis::resp::{Bytes, Reply};
@@ -22,7 +24,7 @@ const PATTERNS_MAX: usize = 64;
 /// The settings of Redis that tools ask for, and that have a true value here.
 const CONFIGURATION: [(&str, &str); 7] = [
     ("appendonly", "yes"),
-    ("databases", "1"),
+    ("databases", "16"),
     ("maxmemory-policy", "noeviction"),
     ("notify-keyspace-events", ""),
     ("proto-max-bulk-len", "1048576"),
@@ -50,7 +52,7 @@ fn arity(command: &Command, subcommand: &str) -> Reply {
 pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
     let names: &[_] = match command.name() {
         "unwatch" => return Ok(Reply::OK),
-        "info" => return Ok(info(session, &command[1..])),
+        "info" => return Ok(info(session, &command[1..], None)),
         "command" if command.len() == 1 => return Ok(TABLE.iter().map(describe).collect()),
         // Without `DOCS`, redis-cli uses its own help.
         "command" => &["count", "getkeys", "info", "list"],
@@ -104,7 +106,7 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
         ("command", "info", names) if names.len() <= 1024 => {
             Ok(names.iter().map(|name| commands::find(name).map_or(Reply::Null, describe)).collect())
         }
-        ("command", "getkeys", words @ [_, ..]) => match Command::new(words.to_vec()) {
+        ("command", "getkeys", words @ [_, ..]) => match Command::new(words.to_vec(), Database::default()) {
             Ok(asked) if asked.spec.keys == Keys::None => {
                 Err(Reply::error("ERR The command has no key arguments"))
             }
@@ -142,7 +144,23 @@ fn describe(spec: &Spec) -> Reply {
     start.into_iter().chain(keys.map(Reply::Integer)).chain(vec![Reply::Set(Vec::new()); 4]).collect()
 }
 
-fn info(session: &Session<'_>, wanted: &[Bytes]) -> Reply {
+/// `INFO` outside a transaction, where it can count the keys. It fails only if it asks for nothing else.
+pub(super) async fn info_with_keys(
+    session: &Session<'_>,
+    user: &User,
+    wanted: &[Bytes],
+) -> Result<Reply, Failure> {
+    let asks_for = |names| wanted.iter().any(|word| one_of(word, names).is_some());
+    let key_space = match wanted {
+        [only] if is(only, "keyspace") => Some(user.census.count(&user.client).await?),
+        _ if asks_for(&["keyspace", "all", "everything"]) => user.census.count(&user.client).await.ok(),
+        _ if wanted.is_empty() || asks_for(&["default"]) => user.census.glance(&user.client).await,
+        _ => None,
+    };
+    Ok(info(session, wanted, key_space))
+}
+
+fn info(session: &Session<'_>, wanted: &[Bytes], key_space: Option<String>) -> Reply {
     let (face, counts) = (session.face, &session.face.counts);
     let server = format!(
         "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\nprocess_id:{}\ntcp_port:{}\nuptime_in_seconds:{}\n",
@@ -161,14 +179,17 @@ fn info(session: &Session<'_>, wanted: &[Bytes]) -> Reply {
         ("Replication", "role:master\n".into()),
         ("Cluster", "cluster_enabled:0\n".into()),
     ];
-    let is_wanted = |name| {
+    let is_wanted = |name: &str| {
         wanted.is_empty()
             || wanted
                 .iter()
                 .any(|word| is(word, name) || one_of(word, &["all", "default", "everything"]).is_some())
     };
-    let shown =
-        sections.iter().filter(|(name, _)| is_wanted(name)).map(|(name, lines)| format!("# {name}\n{lines}"));
+    let shown = sections
+        .into_iter()
+        .chain(key_space.map(|lines| ("Keyspace", lines)))
+        .filter(|(name, _)| is_wanted(name))
+        .map(|(name, lines)| format!("# {name}\n{lines}"));
     Reply::Text(shown.collect::<Vec<_>>().join("\n").replace('\n', "\r\n"))
 }
 

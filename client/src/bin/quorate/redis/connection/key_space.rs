@@ -1,10 +1,12 @@
-//! The commands on all keys. No condition covers a range, so they are not atomic, and never part of a group.
+//! The commands on all keys of a database. No condition covers a range, so they are not atomic, and never part of a group.
 
-use quorate_client::{Client, Entries, Entry, ErrorKind, KeyRange, internal, starting_with};
+use quorate_client::{Client, Entries, Entry, ErrorKind, KeyRange, internal};
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
+use quorate_protocol::request::{Range, RangeEnd};
 use quorate_protocol::user::is_reserved;
 
 use super::session::Failure;
+use crate::database::{Database, NAMESPACE};
 use crate::redis::commands::pattern::{Pattern, ScanOptions, cursor_of};
 use crate::redis::commands::{Command, is, one_of};
 use crate::redis::engine::User;
@@ -13,15 +15,21 @@ use crate::redis::face::Face;
 use crate::redis::overlay::type_name;
 use crate::redis::resp::Reply;
 
+/// The first key above those that begin with [`NAMESPACE`].
+const AFTER_NAMESPACE: &[u8] = b"\xffredis0";
+
 pub(super) async fn answer(face: &Face, user: &User, command: &Command) -> Result<Reply, Failure> {
     let client = &user.client;
     match command.name() {
         "scan" => scan(user, command).await,
-        "keys" => keys(face, client, &Pattern::new(&command[1])?).await,
+        "keys" => keys(face, client, command.database, &Pattern::new(&command[1])?).await,
         "dbsize" => {
-            let (mut all, mut count) = (entries(client, (..).into(), SCAN_ITEMS_MAX), 0);
-            while let Some(page) = all.next_page().await {
-                count += page?.entries.len();
+            let mut count = 0;
+            for range in ranges(command.database, b"", None) {
+                let mut all = entries(client, range, SCAN_ITEMS_MAX);
+                while let Some(page) = all.next_page().await {
+                    count += page?.entries.len();
+                }
             }
             Ok(count.into())
         }
@@ -29,16 +37,39 @@ pub(super) async fn answer(face: &Face, user: &User, command: &Command) -> Resul
     }
 }
 
+/// The keys of a database that begin with `prefix`, and follow the stored key `after`. Database 0 has a gap for the others.
+fn ranges(database: Database, prefix: &[u8], after: Option<&[u8]>) -> Vec<KeyRange> {
+    let prefix = &database.stored(prefix)[..];
+    if Database::of(prefix) != Some(database) {
+        return Vec::new();
+    }
+    let range = |start, end| {
+        let range = KeyRange::from(Range { start, end });
+        after.filter(|after| *after >= start).map(|after| internal::above(&range, after)).unwrap_or(range)
+    };
+    if !NAMESPACE.starts_with(prefix) {
+        return vec![range(prefix, RangeEnd::Prefix(prefix))];
+    }
+    let below =
+        after.is_none_or(|after| after < NAMESPACE).then(|| range(prefix, RangeEnd::Before(NAMESPACE)));
+    below.into_iter().chain([range(AFTER_NAMESPACE, RangeEnd::Prefix(prefix))]).collect()
+}
+
 fn entries(client: &Client, range: KeyRange, items_per_page: usize) -> Entries {
     client.scan(range).keys_only().items_per_page(items_per_page).entries()
 }
 
 /// The keys of the entries that match.
-fn matching(pattern: &Pattern, entries: impl IntoIterator<Item = Entry>) -> Result<Vec<Reply>, Reply> {
+fn matching(
+    database: Database,
+    pattern: &Pattern,
+    entries: impl IntoIterator<Item = Entry>,
+) -> Result<Vec<Reply>, Reply> {
     let mut keys = Vec::new();
     for Entry { key, .. } in entries {
-        if !is_reserved(&key) && pattern.matches(&key)? {
-            keys.push(Reply::bulk(key));
+        let name = &key[database.prefix().len()..];
+        if !is_reserved(&key) && pattern.matches(name)? {
+            keys.push(Reply::bulk(name.to_vec()));
         }
     }
     Ok(keys)
@@ -47,27 +78,32 @@ fn matching(pattern: &Pattern, entries: impl IntoIterator<Item = Entry>) -> Resu
 async fn scan(user: &User, command: &Command) -> Result<Reply, Failure> {
     let before = cursor_of(&command[1])?;
     let ScanOptions { pattern, count, of_type, .. } = ScanOptions::new(&command[2..], false)?;
-    let mut range = starting_with(pattern.prefix());
-    if before != 0 {
-        range = internal::above(&range, &user.cursors.find(before)?);
+    let after = (before != 0).then(|| user.cursors.find(before)).transpose()?;
+    let (mut found, mut more) = (Vec::new(), false);
+    for range in ranges(command.database, &pattern.prefix(), after.as_deref()) {
+        if !more && let Some(page) = entries(&user.client, range, count).next_page().await.transpose()? {
+            found.extend(page.entries);
+            more = page.more;
+        }
     }
-    let page = entries(&user.client, range, count).next_page().await.transpose()?;
-    let (found, more) = page.map_or((Vec::new(), false), |page| (page.entries, page.more));
     let next = found.last().filter(|_| more).map_or(0, |last| user.cursors.add(before, last.key.clone()));
     let is_wanted = |entry: &Entry| of_type.is_none_or(|name| is(name, type_name(entry.kind)));
-    let keys = matching(&pattern, found.into_iter().filter(is_wanted))?;
+    let keys = matching(command.database, &pattern, found.into_iter().filter(is_wanted))?;
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(keys)]))
 }
 
-async fn keys(face: &Face, client: &Client, pattern: &Pattern) -> Result<Reply, Failure> {
-    let (mut all, mut keys, mut bytes) =
-        (entries(client, starting_with(pattern.prefix()), SCAN_ITEMS_MAX), Vec::new(), 0);
-    let mut held = face.counts.hold();
-    while let Some(page) = all.next_page().await {
-        keys.extend(matching(pattern, page?.entries)?.into_iter().inspect(|key| bytes += key.weight()));
-        held.set(bytes);
-        if bytes > face.counts.room() {
-            return Err(REPLY_TOO_LARGE.into());
+async fn keys(face: &Face, client: &Client, database: Database, pattern: &Pattern) -> Result<Reply, Failure> {
+    let (mut keys, mut bytes, mut held) = (Vec::new(), 0, face.counts.hold());
+    for range in ranges(database, &pattern.prefix(), None) {
+        let mut all = entries(client, range, SCAN_ITEMS_MAX);
+        while let Some(page) = all.next_page().await {
+            keys.extend(
+                matching(database, pattern, page?.entries)?.into_iter().inspect(|key| bytes += key.weight()),
+            );
+            held.set(bytes);
+            if bytes > face.counts.room() {
+                return Err(REPLY_TOO_LARGE.into());
+            }
         }
     }
     Ok(Reply::Array(keys))
@@ -77,15 +113,19 @@ async fn flush(face: &Face, client: &Client, command: &Command) -> Result<Reply,
     if command.len() > 2 || command.get(1).is_some_and(|mode| one_of(mode, &["sync", "async"]).is_none()) {
         return Err(SYNTAX.into());
     }
-    if !face.settings.allows_flush {
-        let why = "ERR this would delete all keys of the cluster, also locks and the keys of other applications: to allow \
-                   it, start `quorate redis` with --allow-flush";
+    let is_all = command.name() == "flushall";
+    if (is_all || command.database.number() == 0) && !face.settings.allows_flush {
+        let why = "ERR this would delete all keys of database 0, also locks and the keys of other applications: use FLUSHDB in \
+                   another database, or start `quorate redis` with --allow-flush";
         return Err(Reply::error(why).into());
     }
-    match client.delete_range(..).await {
-        Err(error) if error.kind() == ErrorKind::Retryable => {
-            Err(Reply::error(format!("UNKNOWN some keys may have been removed: {error}")).into())
-        }
-        removed => Ok(removed.map(|_| Reply::OK)?),
+    for range in if is_all { vec![(..).into()] } else { ranges(command.database, b"", None) } {
+        match client.delete_range(range).await {
+            Err(error) if error.kind() == ErrorKind::Retryable => {
+                return Err(Reply::error(format!("UNKNOWN some keys may have been removed: {error}")).into());
+            }
+            removed => removed?,
+        };
     }
+    Ok(Reply::OK)
 }

@@ -1,11 +1,12 @@
 //! One connection: it takes the commands that have come, has them answered in order, and then takes the next.
-//!
-//! Calls of a client can overtake each other, so a connection has only one group under way.
 
 mod about;
 mod key_space;
 mod login;
+mod outages;
+mod pipeline;
 mod session;
+mod split;
 mod wait;
 mod wire;
 
@@ -14,24 +15,25 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use futures_lite::{AsyncRead, AsyncWrite, future};
-use quorate_client::{Error, ErrorKind};
 use quorate_protocol::limits::VALUE_BYTES_MAX;
 
-use self::session::{Accepted, Session};
+use self::outages::Outages;
+use self::pipeline::Pipeline;
+use self::session::{Accepted, Failure, Session};
 use self::wire::Wire;
 use super::commands::Command;
-use super::engine::{self, Job, UNITS_MAX};
+use super::engine::{Place, UNITS_MAX};
 use super::face::{Face, Peer};
 use super::resp::{ProtocolError, Reply};
 
 /// How long a client may take to log in, if it must.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Why no further command joins the job.
+/// Why no further command joins the pipeline.
 enum Pause {
-    JobIsFull,
+    Full,
     NeedsInput,
-    /// This command runs alone, after the job.
+    /// This command runs alone, after the pipeline.
     Alone(Command),
     Broken(ProtocolError),
 }
@@ -39,10 +41,7 @@ enum Pause {
 struct Connection<'a, S> {
     wire: Wire<'a, S>,
     session: Session<'a>,
-    job: Job,
-    /// The cluster has not answered. All commands that had come by then fail at once: if each waited in turn, the
-    /// library would give up, and send the pipeline again. Nor may they overtake a write whose outcome is unknown.
-    failure: Option<Error>,
+    pipeline: Pipeline,
 }
 
 /// Serves one connection until it ends.
@@ -50,7 +49,7 @@ pub(super) async fn serve(face: &Face, stream: impl AsyncRead + AsyncWrite + Unp
     face.counts.connections.update(|count| count + 1);
     face.counts.connections_total.update(|count| count + 1);
     let (wire, session) = (Wire::new(face, stream), Session::new(face, peer));
-    let mut connection = Connection { wire, session, job: Job::default(), failure: None };
+    let mut connection = Connection { wire, session, pipeline: Pipeline::new() };
     // Nobody can be told that a socket has failed.
     if connection.converse().await.is_ok() {
         _ = connection.wire.close().await;
@@ -64,31 +63,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         loop {
             let mut bytes = 0;
             let pause = self.gather(&mut bytes);
-            self.wire.bytes_beside = self.session.bytes_held() + bytes;
             self.wire.deadline = match self.session.user {
                 Some(_) => None,
                 None => self.wire.deadline.or_else(|| Some(Instant::now() + LOGIN_TIME_MAX)),
             };
-            let had_failed = self.failure.is_some();
-            while !self.job.units.is_empty() {
+            let mut has_new_input = false;
+            while self.pipeline.replies_owed() > 0 {
+                self.wire.bytes_beside = self.session.bytes_held() + self.pipeline.bytes_held + bytes;
                 self.wire.send_down_to(self.session.room()).await?;
                 self.advance().await;
+                has_new_input |= self.catch_up().await;
             }
             let alone = if let Pause::Alone(command) = &pause { command.weight() } else { 0 };
             self.wire.bytes_beside = self.session.bytes_held() + alone;
             match pause {
-                Pause::JobIsFull => {}
-                // A new failure has taken the input that came meanwhile.
-                Pause::NeedsInput if self.failure.is_some() && !had_failed => {}
+                Pause::Full => {}
+                Pause::NeedsInput if has_new_input => {}
                 Pause::NeedsInput => {
-                    self.failure = None;
+                    self.pipeline.outages = Outages::default();
+                    let idle_since = self.session.is_unguarded().then(Instant::now);
                     if !self.wire.receive().await? {
                         return Ok(());
                     }
+                    idle_since.inspect(|since| self.session.was_idle(since.elapsed()));
                 }
                 Pause::Alone(command) => {
                     self.wire.send_down_to(self.session.room()).await?;
-                    let Some(reply) = self.alone(&command).await else { return Ok(()) };
+                    let reply = Box::pin(self.alone(&command)).await;
+                    self.catch_up().await;
                     self.wire.reply(&reply, self.session.version);
                     if command.name() == "quit" {
                         return Ok(());
@@ -104,9 +106,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         }
     }
 
-    /// Moves the commands that have come into the job, and adds their size to `bytes`.
+    /// Moves the commands that have come into the pipeline, and adds their size to `bytes`.
     fn gather(&mut self, bytes: &mut usize) -> Pause {
-        while self.job.units.len() < UNITS_MAX && *bytes < VALUE_BYTES_MAX {
+        while self.pipeline.replies_owed() < UNITS_MAX && *bytes < VALUE_BYTES_MAX {
             let request = match self.wire.next(self.session.command_bytes_max()) {
                 Ok(Some(request)) => request,
                 Ok(None) => return Pause::NeedsInput,
@@ -115,62 +117,54 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             match self.session.accept(request) {
                 Accepted::Unit(unit) => {
                     *bytes += unit.weight();
-                    self.job.units.push_back(unit);
+                    self.pipeline.push(unit);
                 }
                 Accepted::Alone(command) => return Pause::Alone(command),
             }
         }
-        Pause::JobIsFull
+        Pause::Full
     }
 
-    /// Answers the first units of the job.
+    /// Runs one round, and passes on the replies whose turn has come.
     async fn advance(&mut self) {
-        match (&self.session.user, &self.failure) {
-            (Some(user), None) => self.job = engine::run(user, mem::take(&mut self.job)).await,
-            // Without a user, all units have their answers already, and nothing has failed.
-            (_, failure) => self.job.fail(
-                &self.session.face.counts,
-                self.job.units.len(),
-                failure.as_ref().unwrap_or(&Error::Closed),
-            ),
+        // Without a user, all units have their answers already.
+        if let Some(user) = &self.session.user {
+            self.pipeline.run_round(self.session.face, user, &mut self.session.copies).await;
         }
-        self.job.written.drain(..).for_each(|(key, receipt)| self.session.copies.note(key, receipt));
-        mem::take(&mut self.job.replies)
-            .iter()
-            .for_each(|reply| self.wire.reply(reply, self.session.version));
-        if let Some(error) = self.job.failure.take() {
-            self.note(error).await;
+        while let Some(reply) = self.pipeline.pop() {
+            self.wire.reply(&reply, self.session.version);
         }
     }
 
-    async fn note(&mut self, error: Error) {
-        if self.failure.is_none() && error.kind() != ErrorKind::Refused {
-            self.failure = Some(if error.kind() == ErrorKind::Retryable { error } else { Error::Deadline });
+    /// After a new outage, takes the input that has come meanwhile, so that it does not wait for the same shard again.
+    async fn catch_up(&mut self) -> bool {
+        let has_news = mem::take(&mut self.pipeline.outages.has_news);
+        if has_news {
             self.wire.receive_now(self.session.command_bytes_max()).await;
         }
+        has_news
     }
 
-    /// Answers a command that is part of no group; none if the connection shall end without an answer.
-    async fn alone(&mut self, command: &Command) -> Option<Reply> {
-        let room = self.session.command_bytes_max();
-        let answer = self.session.alone(command, self.failure.clone());
-        let answer = match command.name().starts_with("wait") {
-            // This may wait for ever.
-            true => {
-                future::or(async { Some(answer.await) }, async {
-                    self.wire.gone(room).await;
-                    None
-                })
-                .await?
-            }
-            false => answer.await,
+    /// Answers a command that is part of no group.
+    async fn alone(&mut self, command: &Command) -> Reply {
+        let (face, room) = (self.session.face, self.session.command_bytes_max());
+        let place = self.session.user.as_ref().and_then(|user| user.layout().common_place(command.keys()));
+        let place = place.unwrap_or(Place::Anywhere);
+        let outage = self.pipeline.outages.error_at(place, false, face.settings.order);
+        let answer = self.session.alone(command, outage.clone());
+        let gone = async {
+            self.wire.gone(room).await;
+            Ok(Reply::error("ERR the wait was cut short, as the connection ends"))
         };
-        match answer {
-            Ok(reply) | Err(session::Failure::Said(reply)) => Some(reply),
-            Err(session::Failure::Call(error)) => {
-                let reply = self.session.face.counts.failed(&error);
-                self.note(error).await;
-                Some(reply)
+        // Only these may wait for ever.
+        match if command.name().starts_with("wait") { future::or(answer, gone).await } else { answer.await } {
+            Ok(reply) | Err(Failure::Said(reply)) => reply,
+            Err(Failure::Call(error)) => {
+                let reply = face.counts.failed(&error);
+                if outage.is_none() {
+                    self.pipeline.outages.note(place, error);
+                }
+                reply
             }
         }
     }

@@ -2,12 +2,14 @@
 
 use std::mem;
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorate_client::Error;
 
 use super::wait::Copies;
 use super::{about, key_space};
-use crate::redis::commands::{Action, Command, is};
+use crate::database::Database;
+use crate::redis::commands::{Action, Command, is, selected};
 use crate::redis::engine::{self, Unit, User, Watched};
 use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH};
 use crate::redis::face::{Face, Peer};
@@ -21,6 +23,9 @@ const LOCAL_BYTES_MAX: usize = 1 << 20;
 
 /// What a client may hold before it has logged in.
 const STRANGER_BYTES_MAX: usize = 16 << 10;
+
+/// A client that is silent for this long after a failed `WATCH` has seen the error, and given up its transaction.
+const UNGUARDED_IDLE_MAX: Duration = Duration::from_secs(1);
 
 pub(super) enum Accepted {
     Unit(Unit),
@@ -67,14 +72,25 @@ pub(super) struct Session<'a> {
     pub(super) version: Version,
     pub(super) name: Option<Bytes>,
     pub(super) copies: Copies,
+    database: Database,
     transaction: Transaction,
 }
 
 impl<'a> Session<'a> {
     pub(super) fn new(face: &'a Face, peer: Peer) -> Self {
         let user = face.users.without_login().filter(|_| face.trusts(&peer));
-        let (version, name, copies, transaction) = Default::default();
-        Self { face, peer, id: face.counts.connections_total.get(), user, version, name, copies, transaction }
+        let (version, name, copies, database, transaction) = Default::default();
+        Self {
+            face,
+            peer,
+            id: face.counts.connections_total.get(),
+            user,
+            version,
+            name,
+            copies,
+            database,
+            transaction,
+        }
     }
 
     /// How many bytes the connection may hold now.
@@ -90,12 +106,24 @@ impl<'a> Session<'a> {
         self.transaction.bytes
     }
 
+    pub(super) fn is_unguarded(&self) -> bool {
+        self.transaction.is_unguarded
+    }
+
+    /// Libraries send no `UNWATCH` after a `WATCH` that has failed, and lend the connection to other code.
+    pub(super) fn was_idle(&mut self, time: Duration) {
+        let Transaction { watched, queued, is_unguarded, .. } = &mut self.transaction;
+        if time >= UNGUARDED_IDLE_MAX && watched.is_empty() && queued.is_none() {
+            *is_unguarded = false;
+        }
+    }
+
     /// Decides what becomes of a request.
     pub(super) fn accept(&mut self, request: Request) -> Accepted {
         self.face.counts.commands.update(|count| count + 1);
         let is_exec = matches!(&request, Request::Command(words) if is(&words[0], "exec"));
         let command = match request {
-            Request::Command(words) => Command::new(words),
+            Request::Command(words) => Command::new(words, self.database),
             Request::TooLarge(name) => {
                 // One without a name may have been a `WATCH`, too.
                 self.transaction.is_unguarded |= name.is_none_or(|name| is(&name, "watch"));
@@ -137,10 +165,18 @@ impl<'a> Session<'a> {
                 *transaction = Transaction::default();
                 said(Reply::OK)
             }
+            ("select", _, None) => {
+                self.database = selected(&command)?;
+                said(Reply::OK)
+            }
+            // If `EXEC` failed, the client could not know in which database it is.
+            ("select", ..) if selected(&command).is_ok_and(|other| other != self.database) => {
+                Err(Reply::error("ERR Command not allowed inside a transaction: send SELECT before MULTI"))
+            }
             (_, Action::Control, _) | (_, Action::Local | Action::Alone, None) => {
                 Ok(Accepted::Alone(command))
             }
-            (_, _, None) => Ok(Accepted::Unit(Unit::Command(command))),
+            (_, _, None) => Ok(Accepted::Unit(Unit::new(command))),
             (_, Action::Alone, Some(_)) => Err(Reply::error("ERR Command not allowed inside a transaction")),
             _ if transaction.bytes + command.weight() > bytes_max => Err(COMMAND_TOO_LARGE),
             (_, _, Some(queued)) => {
@@ -157,7 +193,9 @@ impl<'a> Session<'a> {
             return Unit::Said(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
         if is_unguarded {
-            return Unit::Said(Reply::NullArray);
+            // Only code that has watched a key looks for nil.
+            let why = "EXECABORT Transaction discarded because a WATCH on this connection has failed: send it again";
+            return Unit::Said(if watched.is_empty() { Reply::error(why) } else { Reply::NullArray });
         }
         // These commands touch no key. They are answered now, as the others may have to run several times.
         let mut room = LOCAL_BYTES_MAX;
@@ -167,7 +205,7 @@ impl<'a> Session<'a> {
                 room = room.checked_sub(command.weight() + reply.weight()).ok_or(LOCAL_TOO_LARGE)?;
                 Ok(Unit::Said(reply))
             }
-            _ => Ok(Unit::Command(command)),
+            _ => Ok(Unit::new(command)),
         });
         units
             .collect::<Result<_, _>>()
@@ -195,6 +233,10 @@ impl<'a> Session<'a> {
             "hello" => self.hello(command).await,
             "watch" => self.watch(user, command).await.inspect_err(|_| self.transaction.is_unguarded = true),
             "wait" | "waitaof" => self.copies.wait(&user?.client, command).await,
+            "info" => {
+                let Ok(user) = user else { return Ok(about::answer(self, command)?) };
+                about::info_with_keys(self, &user, &command[1..]).await
+            }
             "cluster" => about::cluster(&user?.client, self.peer, command).await,
             "scan" | "keys" | "dbsize" | "flushdb" | "flushall" => {
                 key_space::answer(self.face, &*user?, command).await

@@ -53,8 +53,10 @@ pub(super) struct Wire<'a, S> {
     output: Buffer,
     /// TLS may keep bytes that it has taken.
     needs_flush: bool,
+    /// Sending has failed. Replies are dropped from then on, but the commands that have come are still carried out.
+    is_mute: bool,
     stopping: EventListener,
-    /// What the session and the job hold, and what the whole connection has last added to the count of the face.
+    /// What the session and the pipeline hold, and what the whole connection has last added to the count of the face.
     pub(super) bytes_beside: usize,
     held: Held<'a>,
     /// When the connection ends, if the client has not logged in by then.
@@ -72,6 +74,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
             input,
             output,
             needs_flush,
+            is_mute: false,
             stopping,
             bytes_beside,
             held: face.counts.hold(),
@@ -88,7 +91,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     }
 
     pub(super) fn reply(&mut self, reply: &Reply, version: Version) {
-        reply.encode(version, &mut self.output.bytes);
+        self.face.counts.refusals.note(reply);
+        if !self.is_mute {
+            reply.encode(version, &mut self.output.bytes);
+        }
     }
 
     /// Waits for more input, and sends replies meanwhile. Returns false if none will come, or the face stops.
@@ -138,7 +144,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
         let mut timer = None;
         poll_fn(|cx| {
             let before = self.output.rest().len();
-            _ = self.poll_send(cx)?;
+            if let Poll::Ready(Err(_)) = self.poll_send(cx) {
+                (self.is_mute, self.needs_flush, self.output) = (true, false, Buffer::default());
+            }
             self.held.set(
                 self.bytes_beside
                     + self.parser.bytes_held()

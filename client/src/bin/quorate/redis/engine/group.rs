@@ -3,26 +3,23 @@
 use std::time::{Duration, Instant};
 
 use futures_lite::future::yield_now;
-use indexmap::IndexSet;
-use quorate_client::{Client, Error, ErrorKind, Receipt, internal};
+use quorate_client::internal::{self, Step};
+use quorate_client::{Client, Error, ErrorKind, Reason, Receipt, WriteResult, Written};
+use quorate_protocol::shard::slot_of;
 
-use super::unit::{OverLimit, Runner, in_one_slot, with_values};
-use super::user::User;
-use super::{Job, UNITS_MAX, Unit, direct, snapshot};
+use super::tickets::Ticket;
+use super::unit::{OverLimit, Runner};
+use super::{Job, Layout, Place, UNITS_MAX, Unit, User, direct, snapshot};
 use crate::redis::commands::Keys;
 use crate::redis::errors::REPLY_TOO_LARGE;
-use crate::redis::overlay::{Overlay, Snapshot};
+use crate::redis::overlay::{Missed, Overlay, Snapshot, Wanted};
 use crate::redis::resp::{Bytes, Reply};
 
 /// After this time no further unit joins a run, so that other connections get their turn.
 const RUN_TIME_MAX: Duration = Duration::from_millis(20);
 
-#[derive(PartialEq, Eq)]
-pub(super) enum Ended {
-    Answered,
-    /// Somebody else has changed a key meanwhile, and nothing was written.
-    InConflict,
-}
+/// After this many reads of a group, `TIME` stands still. Or a script that names a key after it would always miss that.
+const FRESH_TIMES_MAX: usize = 2;
 
 /// The answers to the first units of a group.
 #[derive(Default)]
@@ -33,7 +30,10 @@ pub(super) struct Answers {
 
 /// Why a group has no answers. Only after [`Failed`](Self::Failed) may it have written.
 pub(super) enum Setback {
-    Conflict,
+    /// This key has changed since it was read.
+    Conflict(Bytes),
+    /// The keys may be at other places than the layout says.
+    Misplaced,
     /// The unit at this place has gone over a limit, and has this answer if it is alone.
     OverLimit(usize, Reply),
     Failed(Error),
@@ -45,36 +45,50 @@ impl From<Error> for Setback {
     }
 }
 
-pub(super) async fn run_alone(user: &User, job: &mut Job) {
-    while run(user, std::slice::from_mut(job)).await == Ended::InConflict {}
+pub(super) struct Group<'a> {
+    user: &'a User,
+    layout: Layout,
+    place: Place,
+    deadline: Instant,
+    ticket: Option<Ticket<'a>>,
 }
 
-/// Runs as many units of these jobs as fit into one group, in order.
-pub(super) async fn run(user: &User, jobs: &mut [Job]) -> Ended {
-    let now = Instant::now();
-    for job in jobs.iter_mut().filter(|job| job.deadline <= now) {
-        job.fail(&user.common.counts, 1, &Error::Deadline);
+pub(super) async fn run_alone(user: &User, job: &mut Job) {
+    while !job.is_over(user) {
+        Box::pin(run(user, std::slice::from_mut(job), None)).await;
     }
-    let jobs: Vec<_> = jobs.iter_mut().filter(|job| !job.is_answered()).collect();
-    let Some(earliest) = jobs.iter().map(|job| job.deadline).min() else { return Ended::Answered };
-    let units: Vec<_> = jobs.iter().flat_map(|job| job.offered()).take(UNITS_MAX).collect();
-    let mut count = units.len();
+}
+
+/// Runs as many units of these jobs as fit into one group, in order. After a conflict, returns the key that has changed.
+pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Ticket<'a>>) -> Option<Bytes> {
+    let (counts, layout, now) = (&user.common.counts, user.layout(), Instant::now());
+    jobs.iter_mut().filter(|job| job.deadline <= now).for_each(|job| job.fail(counts, 1, &Error::Deadline));
+    let mut jobs: Vec<_> =
+        jobs.iter_mut().filter(|job| job.replies.is_empty() && job.layout == layout).collect();
+    let place = jobs.first()?.place;
+    jobs.retain(|job| job.place == place);
+    let mut group =
+        Group { user, layout, place, deadline: jobs.iter().map(|job| job.deadline).min()?, ticket };
+    let units: Vec<_> = jobs.iter().flat_map(|job| &job.units).take(UNITS_MAX).collect();
+    let (mut count, mut redirects) = (units.len(), 0);
     let ended = loop {
-        let was_sharded = user.is_sharded();
-        if was_sharded {
-            count = in_one_slot(units[..count].iter().copied());
-        }
-        match attempt(user, &units[..count], earliest).await {
+        match group.attempt(&units[..count]).await {
             Ok(answers) => break Ok(answers),
-            Err(Setback::Conflict) => {
-                user.common.counts.conflicts.update(|count| count + 1);
-                return Ended::InConflict;
+            Err(Setback::Conflict(key)) => {
+                counts.conflicts.update(|count| count + 1);
+                return Some(key);
             }
+            Err(Setback::Misplaced) => return None,
             Err(Setback::OverLimit(0, reply)) => {
                 break Ok(Answers { replies: vec![reply], ..Answers::default() });
             }
-            Err(Setback::OverLimit(place, _)) => count = place,
-            Err(Setback::Failed(error)) if error.is_across_slots() && !was_sharded => user.learn_of_shards(),
+            Err(Setback::OverLimit(at, _)) => count = at,
+            Err(Setback::Failed(error)) if error.is_moved() => {
+                match Box::pin(group.find_owners(&units, redirects)).await {
+                    Ok(()) => redirects += 1,
+                    Err(error) => break Err(error),
+                }
+            }
             // The group is too large, or a unit lacks a right or memory. The others must not fail with it.
             Err(Setback::Failed(error)) if error.kind() == ErrorKind::Refused && count > 1 => count /= 2,
             Err(Setback::Failed(error)) => break Err(error),
@@ -83,7 +97,7 @@ pub(super) async fn run(user: &User, jobs: &mut [Job]) -> Ended {
     };
     match ended {
         Ok(Answers { replies, written }) => {
-            user.common.counts.commits.update(|count| count + written.len() as u64);
+            counts.commits.update(|count| count + written.len() as u64);
             let mut replies = replies.into_iter();
             for job in jobs {
                 job.answer(&mut replies);
@@ -93,76 +107,166 @@ pub(super) async fn run(user: &User, jobs: &mut [Job]) -> Ended {
         Err(error) => {
             user.note(&error);
             for job in jobs {
-                let own = job.offered().count().min(count);
-                job.fail(&user.common.counts, own, &error);
+                let own = job.units.len().min(count);
+                job.fail(counts, own, &error);
                 count -= own;
             }
         }
     }
-    Ended::Answered
+    None
 }
 
-async fn attempt(user: &User, units: &[&Unit], deadline: Instant) -> Result<Answers, Setback> {
-    if let [unit] = units
-        && let Some(write) = direct::of(unit)
-    {
-        return write.run(user, &client_until(user, deadline)).await;
-    }
-    // `MGET` and `EXISTS` need not be atomic if they cannot be.
-    let may_split =
-        matches!(units, [Unit::Command(command)] if command.spec.keys == Keys::All && !command.may_write());
-    let mut keys: IndexSet<Bytes> = units.iter().flat_map(|unit| unit.keys_to_read()).cloned().collect();
-    let (mut needs_read, mut units) = (!keys.is_empty(), units);
-    loop {
-        let snapshot = match needs_read {
-            true => {
-                let client = client_until(user, deadline);
-                match with_values(units, &keys) {
-                    None => snapshot::read(user, &client, &keys, true, may_split).await?,
-                    Some(valued) => {
-                        Box::pin(snapshot::read_sparingly(user, &client, &keys, &valued, may_split)).await?
-                    }
+fn want(wanted: &mut Wanted, more: impl IntoIterator<Item = (Bytes, bool)>) {
+    more.into_iter().for_each(|(key, needs_value)| *wanted.entry(key).or_default() |= needs_value);
+}
+
+impl<'a> Group<'a> {
+    async fn attempt(&mut self, mut units: &[&Unit]) -> Result<Answers, Setback> {
+        self.check_layout()?;
+        if let [unit] = units
+            && let Some(write) = direct::of(unit)
+        {
+            return write.run(self).await;
+        }
+        let (mut needed, mut guessed) = (Wanted::with_capacity(units.len()), Wanted::new());
+        want(&mut needed, units.iter().flat_map(|unit| unit.keys_to_read()));
+        want(
+            &mut guessed,
+            units.iter().flat_map(|unit| unit.keys_of_scripts()).map(|key| (key.clone(), true)),
+        );
+        let (mut snapshot, mut needs_read, mut reads) = (Snapshot::default(), !needed.is_empty(), 0);
+        loop {
+            if needs_read {
+                let time_shown = snapshot.time_shown.or(snapshot.now).filter(|_| reads >= FRESH_TIMES_MAX);
+                snapshot = Snapshot { time_shown, ..self.read(units, &needed, &mut guessed).await? };
+                reads += 1;
+                // The client may have asked several shards, and so not at one moment.
+                self.check_layout()?;
+            }
+            let mut runner = self.runner(&snapshot);
+            let (replies, limit) = run_units(&mut runner, units);
+            units = &units[..replies.len() + usize::from(limit.is_some())];
+            match (runner.overlay.missed.take(), limit) {
+                (None, None) => return self.commit(&runner, units, replies).await,
+                (None, Some(OverLimit(reply))) => return Err(Setback::OverLimit(replies.len(), reply)),
+                _ if Instant::now() > self.deadline => return Err(Error::Deadline.into()),
+                (Some(Missed::Time), _) => {}
+                (Some(Missed::Keys { first, guesses }), _) => {
+                    want(&mut needed, [first]);
+                    want(&mut guessed, guesses);
                 }
             }
-            false => Some(Snapshot::default()),
-        };
-        let snapshot = snapshot.ok_or(Setback::OverLimit(0, REPLY_TOO_LARGE))?;
-        let (mut overlay, replies, limit) = run_on(user, &snapshot, units);
-        if let Some(missed) = overlay.missed.take() {
-            if Instant::now() > deadline {
-                return Err(Error::Deadline.into());
+            needs_read = true;
+        }
+    }
+
+    /// Guesses only save reads. They are dropped if the cluster refuses them.
+    async fn read(
+        &self,
+        units: &[&Unit],
+        needed: &Wanted,
+        guessed: &mut Wanted,
+    ) -> Result<Snapshot, Setback> {
+        if !guessed.is_empty() {
+            want(guessed, needed.iter().map(|(key, needs_value)| (key.clone(), *needs_value)));
+            match snapshot::read(self.user, &self.client(), guessed, false).await {
+                Ok(Some(snapshot)) => return Ok(snapshot),
+                Err(error) if error.kind() != ErrorKind::Refused || units.len() > 1 => {
+                    return Err(error.into());
+                }
+                _ => guessed.clear(),
             }
-            keys.extend(missed);
-            (needs_read, units) = (true, &units[..replies.len() + usize::from(limit.is_some())]);
-            continue;
         }
-        if let Some(OverLimit(reply)) = limit {
-            return Err(Setback::OverLimit(replies.len(), reply));
+        // `MGET` and `EXISTS` need not be atomic if they cannot be.
+        let may_split = matches!(units, [Unit::Command(command)] if command.spec.keys == Keys::All && !command.may_write());
+        snapshot::read(self.user, &self.client(), needed, may_split)
+            .await?
+            .ok_or(Setback::OverLimit(0, REPLY_TOO_LARGE))
+    }
+
+    fn runner<'s>(&self, snapshot: &'s Snapshot) -> Runner<'s>
+    where
+        'a: 's,
+    {
+        let user = self.user;
+        Runner {
+            overlay: Overlay::new(snapshot),
+            scripts: user.scripts.as_ref(),
+            scripts_run: &user.common.counts.scripts,
+            room: user.common.counts.room(),
+            began: Instant::now(),
+            is_sharded: self.layout.is_sharded,
+            anchor: None,
+            has_left_slot: false,
         }
+    }
+
+    async fn commit(
+        &mut self,
+        runner: &Runner<'_>,
+        units: &[&Unit],
+        replies: Vec<Reply>,
+    ) -> Result<Answers, Setback> {
+        let overlay = &runner.overlay;
         let (Some(steps), Some(key)) = (overlay.steps(), overlay.key_written()) else {
             return Ok(Answers { replies, ..Answers::default() });
         };
-        let written = internal::write_steps(&client_until(user, deadline), steps).await?;
-        return match written.applied() {
-            true => Ok(Answers { replies, written: vec![(key.clone(), written.receipt)] }),
-            false => Err(Setback::Conflict),
+        let splits = self.user.common.splits_across_slots;
+        let suits_shards = self.layout.is_sharded
+            || !runner.has_left_slot && units.iter().all(|unit| unit.suits_shards(splits));
+        // Its deletion follows the write at once, so that the two can share a sync.
+        self.ticket = None;
+        let written = self.write(steps, suits_shards).await?;
+        match written.result {
+            Some(WriteResult::ConditionFailed { mutation: step, .. }) => {
+                Err(Setback::Conflict(overlay.key_of_step(step as usize).unwrap_or(key).clone()))
+            }
+            _ => Ok(Answers { replies, written: vec![(key.clone(), written.receipt)] }),
+        }
+    }
+
+    /// A write that does not suit shards goes as an ordinary batch. The cluster refuses that if it has shards after all.
+    pub(super) async fn write(&self, steps: Vec<Step<'_>>, suits_shards: bool) -> Result<Written, Setback> {
+        let (user, client) = (self.user, self.client());
+        let shard =
+            self.place.shard().filter(|_| suits_shards && steps.len() > 1 && !self.layout.has_old_nodes);
+        let written = match shard {
+            Some(shard) => internal::write_in_shard(&client, steps, shard).await,
+            None => internal::write_steps(&client, steps).await,
         };
+        match written.as_ref().map_err(Error::reason) {
+            Err(Reason::AcrossSlots) if !self.layout.is_sharded => user.has_met_shards.set(true),
+            Err(Reason::Unsupported) if shard.is_some() => user.met_old_nodes.set(Some(Instant::now())),
+            _ => return Ok(written?),
+        }
+        Err(Setback::Misplaced)
+    }
+
+    fn check_layout(&self) -> Result<(), Setback> {
+        if self.layout == self.user.layout() { Ok(()) } else { Err(Setback::Misplaced) }
+    }
+
+    /// Brings the map up to date after the shard has refused a write, as it lacks one of the slots.
+    async fn find_owners(&self, units: &[&Unit], redirects: u32) -> Result<(), Error> {
+        let router = internal::router(&self.user.client);
+        let slot = units.iter().flat_map(|unit| unit.keys()).find_map(|key| slot_of(key));
+        if self.check_layout().is_err() {
+            return Ok(());
+        }
+        router.find_owners(router.owner(slot), &slot.into_iter().collect(), redirects, self.deadline).await
+    }
+
+    /// The client for a call. A call that begins late gets a little more time: a write that was sent just before its
+    /// deadline would end as unknown, for all units of the group.
+    pub(super) fn client(&self) -> Client {
+        let client = &self.user.client;
+        client
+            .with_deadline(self.deadline.saturating_duration_since(Instant::now()).max(client.deadline() / 4))
     }
 }
 
 /// Runs units until one goes over a limit, or the time of the run is over.
-fn run_on<'a>(
-    user: &'a User,
-    snapshot: &'a Snapshot,
-    units: &[&Unit],
-) -> (Overlay<'a>, Vec<Reply>, Option<OverLimit>) {
-    let mut runner = Runner {
-        overlay: Overlay::new(snapshot),
-        scripts: user.scripts.as_ref(),
-        scripts_run: &user.common.counts.scripts,
-        room: user.common.counts.room(),
-        began: Instant::now(),
-    };
+fn run_units(runner: &mut Runner<'_>, units: &[&Unit]) -> (Vec<Reply>, Option<OverLimit>) {
     let mut replies = Vec::with_capacity(units.len());
     for unit in units {
         if !replies.is_empty() && runner.began.elapsed() > RUN_TIME_MAX {
@@ -170,15 +274,8 @@ fn run_on<'a>(
         }
         match runner.run(unit) {
             Ok(reply) => replies.push(reply),
-            Err(limit) => return (runner.overlay, replies, Some(limit)),
+            Err(limit) => return (replies, Some(limit)),
         }
     }
-    (runner.overlay, replies, None)
-}
-
-/// The client for a call of a group. A call that begins late gets a little more time: a write that was sent just before
-/// its deadline would end as unknown, for all units of the group.
-fn client_until(user: &User, deadline: Instant) -> Client {
-    user.client
-        .with_deadline(deadline.saturating_duration_since(Instant::now()).max(user.client.deadline() / 4))
+    (replies, None)
 }

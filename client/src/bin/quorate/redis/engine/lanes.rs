@@ -13,8 +13,11 @@ use quorate_client::internal::join_all;
 use smol::channel::{Sender, bounded};
 
 use super::user::User;
-use super::{Job, Unit, group};
+use super::{Job, group};
 use crate::redis::resp::Bytes;
+
+/// After this many conflicts in a row, a lane asks the other proxies to take turns.
+const LOSSES_MAX: u32 = 2;
 
 /// The lanes of one user.
 #[derive(Default)]
@@ -40,16 +43,12 @@ impl Lanes {
     /// The oldest lane that has a key of the job. Jobs move only to older lanes, so none is passed around for ever.
     fn oldest(&self, job: &Job) -> Option<Rc<Lane>> {
         let of_keys = self.of_keys.borrow();
-        job.offered()
-            .flat_map(Unit::keys)
-            .filter_map(|key| of_keys.get(key))
-            .min_by_key(|lane| lane.number)
-            .cloned()
+        job.keys().filter_map(|key| of_keys.get(key)).min_by_key(|lane| lane.number).cloned()
     }
 
     fn enter(&self, lane: &Rc<Lane>, job: Job, back: Sender<Job>) {
         let mut of_keys = self.of_keys.borrow_mut();
-        for key in job.offered().flat_map(Unit::keys) {
+        for key in job.keys() {
             if !of_keys.insert(key.clone(), lane.clone()).is_some_and(|before| Rc::ptr_eq(&before, lane)) {
                 lane.keys.borrow_mut().push(key.clone());
             }
@@ -81,17 +80,27 @@ pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
 
 /// Runs one group after the other, until no job waits.
 async fn drive(user: Rc<User>, lane: Rc<Lane>) {
+    let (mut lost, mut losses) = (None, 0);
     while !lane.waiting.borrow().is_empty() {
+        user.tickets.follow(&user);
+        let has_lost = losses >= LOSSES_MAX;
+        let hot = user.tickets.hot(lane.keys.borrow().iter()).cloned();
+        let ticket = match lost.filter(|_| has_lost).or(hot) {
+            Some(key) => Box::pin(user.tickets.draw(&user, &key, has_lost)).await,
+            None => None,
+        };
         let (mut jobs, backs): (Vec<_>, Vec<_>) = lane.waiting.take().into_iter().unzip();
-        if group::run(&user, &mut jobs).await == group::Ended::InConflict {
+        lost = group::run(&user, &mut jobs, ticket).await;
+        losses = if lost.is_some() { losses + 1 } else { 0 };
+        if lost.is_some() {
             // These cannot lose against another face, so they must not share the fate of those that can.
-            let blind = jobs.iter_mut().filter(|job| !job.is_answered() && job.is_blind());
+            let blind = jobs.iter_mut().filter(|job| job.is_blind());
             join_all(blind.map(|job| group::run_alone(&user, job)).collect()).await;
         }
         user.lanes.release(&lane);
         let later = lane.waiting.take();
         for (job, back) in jobs.into_iter().zip(backs).chain(later) {
-            if job.is_answered() {
+            if job.is_over(&user) {
                 _ = back.try_send(job);
             } else {
                 let older = user.lanes.oldest(&job).filter(|other| other.number < lane.number);

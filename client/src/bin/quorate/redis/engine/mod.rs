@@ -1,13 +1,16 @@
 //! Runs commands, transactions and scripts against the cluster.
 //!
-//! A connection hands over its [`Job`]: the units that it has received, in order. The engine answers the first of them,
-//! and as many more as fit into one *group*. A group is one read, a run on an overlay, and one write with conditions.
-//! Jobs that want the same key wait in a *lane*, and form the next group together.
+//! A connection hands over a [`Job`]: units for one shard, in order. The engine answers as many of the first as fit into
+//! one *group*. A group is one read, a run on an overlay, and one write with conditions. The jobs of several connections
+//! form a group in a *pool* if they cannot meet a conflict, and in a *lane* if they want the same key.
 
 mod direct;
 mod group;
 mod lanes;
+mod layout;
+mod pools;
 mod snapshot;
+mod tickets;
 mod unit;
 mod user;
 
@@ -18,17 +21,19 @@ use std::time::Instant;
 use quorate_client::{Error, ErrorKind, Receipt};
 use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
 
+pub(super) use self::layout::{Layout, Place};
 pub(super) use self::snapshot::revisions;
 pub(super) use self::unit::{Unit, Watched};
 pub(super) use self::user::{Common, User};
 use super::counts::Counts;
 use super::resp::{Bytes, Reply};
 
-/// The most units of one connection that wait for their answer.
+/// The most units of a group, and of one connection that wait for their answer.
 pub(super) const UNITS_MAX: usize = BATCH_MUTATIONS_MAX;
 
-/// The work of one connection.
+/// The work of one connection at one place.
 pub(super) struct Job {
+    pub(super) place: Place,
     pub(super) units: VecDeque<Unit>,
     /// The answers to the units that have left the front.
     pub(super) replies: Vec<Reply>,
@@ -36,72 +41,70 @@ pub(super) struct Job {
     pub(super) written: Vec<(Bytes, Receipt)>,
     /// Why the cluster has not answered, if it has not.
     pub(super) failure: Option<Error>,
-    /// How many units may go into the next group. This follows the size of the groups that fit.
-    share: usize,
+    /// The layout by which the units belong to the place.
+    layout: Layout,
     deadline: Instant,
 }
 
-impl Default for Job {
-    fn default() -> Self {
-        let (units, replies, written) = Default::default();
-        Self { units, replies, written, failure: None, share: UNITS_MAX, deadline: Instant::now() }
-    }
-}
-
 impl Job {
-    fn offered(&self) -> impl Iterator<Item = &Unit> {
-        self.units.iter().take(self.share)
+    pub(super) fn new(user: &User, layout: Layout, place: Place) -> Self {
+        let (units, replies, written, failure) = Default::default();
+        Self {
+            place,
+            units,
+            replies,
+            written,
+            failure,
+            layout,
+            deadline: Instant::now() + user.client.deadline(),
+        }
     }
 
-    fn is_answered(&self) -> bool {
-        !self.replies.is_empty()
+    fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.units.iter().flat_map(Unit::keys)
+    }
+
+    /// Whether the job goes back to its connection: with answers, or because its keys may be elsewhere now.
+    fn is_over(&self, user: &User) -> bool {
+        !self.replies.is_empty() || self.layout != user.layout()
     }
 
     /// Answers the first units.
     fn answer(&mut self, replies: impl Iterator<Item = Reply>) {
-        let offered = self.share.min(self.units.len());
-        self.replies.extend(replies.take(offered));
+        self.replies.extend(replies.take(self.units.len()));
         self.units.drain(..self.replies.len());
-        if self.is_answered() {
-            self.share = 2 * if self.replies.len() < offered {
-                self.replies.len()
-            } else {
-                self.share.min(UNITS_MAX / 2)
-            };
-        }
     }
 
     /// Answers the first `count` units with an error.
-    pub(super) fn fail(&mut self, counts: &Counts, count: usize, error: &Error) {
+    fn fail(&mut self, counts: &Counts, count: usize, error: &Error) {
         for unit in self.units.drain(..count) {
-            self.replies.push(match unit {
-                Unit::Said(reply) => reply,
-                unit if error.kind() == ErrorKind::OutcomeUnknown && !unit.may_write() => {
-                    counts.failed(&Error::Deadline)
-                }
-                _ => counts.failed(error),
-            });
+            let is_certain = error.kind() == ErrorKind::OutcomeUnknown && !unit.may_write();
+            self.replies.push(counts.failed(if is_certain { &Error::Deadline } else { error }));
         }
-        if count > 0 && error.kind() != ErrorKind::Refused {
+        if count > 0 {
             self.failure = Some(error.clone());
         }
     }
 
+    fn only_overwrites(&self) -> bool {
+        self.units.iter().flat_map(Unit::commands).all(|command| !command.reads())
+            && self.units.iter().all(|unit| unit.watched().next().is_none())
+    }
+
     /// Whether the job can be done without reading first, so that it cannot meet a conflict.
     fn is_blind(&self) -> bool {
-        let is_direct = |unit| self.offered().nth(1).is_none() && direct::of(unit).is_some();
-        self.offered().all(|unit| unit.keys_to_read().next().is_none() || is_direct(unit))
+        self.only_overwrites() || self.units.len() == 1 && direct::of(&self.units[0]).is_some()
     }
 }
 
-/// Answers at least the first unit of a job.
+/// Answers at least the first unit of a job, unless the layout changes.
 pub(super) async fn run(user: &Rc<User>, mut job: Job) -> Job {
-    job.deadline = Instant::now() + user.client.deadline();
-    if user.is_sharded() {
-        job.share = unit::in_one_slot(job.offered());
-    }
-    if job.offered().any(Unit::may_write) && (user.lanes.have_key_of(&job) || !job.is_blind()) {
+    let writes = job.units.iter().any(Unit::may_write);
+    if writes && (!job.is_blind() || user.lanes.have_key_of(&job) || user.tickets.hot(job.keys()).is_some()) {
         return lanes::run(user, job).await;
+    }
+    if !writes || job.only_overwrites() {
+        job = pools::run(user, job, writes).await;
     }
     group::run_alone(user, &mut job).await;
     job

@@ -1,27 +1,58 @@
 //! Reads the keys of a group.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use futures_lite::future::try_zip;
-use indexmap::IndexSet;
-use quorate_client::{Client, Data, Entry, Error, ErrorKind, Index, internal};
+use quorate_client::{Client, Data, Entry, Error, ErrorKind, Index, Reason, internal};
 use quorate_protocol::extension::{Expiry, Timestamp};
-use quorate_protocol::shard::{across_slots, slot_of};
 
 use super::user::User;
-use crate::redis::overlay::{Snapshot, Stored};
+use crate::redis::overlay::{Snapshot, Stored, Wanted};
 use crate::redis::resp::Bytes;
 
-/// Reads keys at one index. With `may_split` it may instead read them in pieces, at several shards or because
-/// they are too much for one read, and returns none if their values do not fit into the room of a connection.
+/// Reads keys at one index. With `may_split` it reads them in pieces if they are too much for one read, and returns none if
+/// their values do not fit into the room of a connection.
+///
+/// A request has all values or none, so this may make two at once. The one without values says what the keys are, and the
+/// other only adds the values of those revisions. If a write comes between them, a third takes everything.
 pub(super) async fn read(
     user: &User,
     client: &Client,
-    keys: &IndexSet<Bytes>,
+    wanted: &Wanted,
+    may_split: bool,
+) -> Result<Option<Snapshot>, Error> {
+    let keys: Vec<_> = wanted.keys().collect();
+    let valued: Vec<_> = wanted.iter().filter_map(|(key, needs_value)| needs_value.then_some(key)).collect();
+    let read = |keys, values| read_alike(user, client, keys, values, may_split);
+    if valued.is_empty() || valued.len() == keys.len() {
+        return read(&keys, !valued.is_empty()).await;
+    }
+    let revision = |stored: &Option<Stored>| stored.as_ref().map(|its| its.revision);
+    let until = Instant::now() + client.deadline();
+    while Instant::now() < until {
+        if let (Some(mut all), Some(some)) = try_zip(read(&keys, false), read(&valued, true)).await?
+            && some.keys.iter().all(|(key, stored)| revision(stored) == revision(&all.keys[key]))
+        {
+            all.keys.extend(some.keys);
+            return Ok(Some(all));
+        }
+        match read(&keys, true).await {
+            // Values that nothing needs must not make a command fail.
+            Err(error) if error.reason() == Reason::TooLarge => {}
+            read => return read,
+        }
+    }
+    Err(Error::Deadline)
+}
+
+async fn read_alike(
+    user: &User,
+    client: &Client,
+    keys: &[&Bytes],
     values: bool,
     may_split: bool,
 ) -> Result<Option<Snapshot>, Error> {
-    let wanted: Vec<Data<'_>> = keys.iter().map(Data::from).collect();
+    let wanted: Vec<Data<'_>> = keys.iter().copied().map(Data::from).collect();
     let (mut found, mut piece, mut bytes) = (Vec::new(), wanted.len(), 0);
     let mut held = user.common.counts.hold();
     let now = loop {
@@ -42,41 +73,12 @@ pub(super) async fn read(
             }
         }
     };
-    // The client may have learned only now that there are shards, and has then asked each of them.
-    if !may_split && user.is_sharded() && keys.iter().any(|key| slot_of(key) != slot_of(&keys[0])) {
-        return Err(across_slots().into());
-    }
     let stored = |Entry { revision, kind, value, expires_at, .. }| {
         let expiry = expires_at.map_or(Expiry::Never, |time| Expiry::At(timestamp(time)));
-        Stored { revision, kind, value: value.into(), expiry }
+        Stored { revision, kind, value: values.then(|| value.into()), expiry }
     };
-    let keys = keys.iter().cloned().zip(found.into_iter().map(|entry| entry.map(stored))).collect();
-    Ok(Some(Snapshot { now: Some(timestamp(now)), keys }))
-}
-
-/// Like [`read`], but only the keys in `valued` need their values, as the others may be large.
-///
-/// A read has all values or none, so this makes two at once. The one without values says what the keys are, and the
-/// other only adds the values of those revisions. If a write comes between them, a third read takes everything.
-pub(super) async fn read_sparingly(
-    user: &User,
-    client: &Client,
-    keys: &IndexSet<Bytes>,
-    valued: &IndexSet<Bytes>,
-    may_split: bool,
-) -> Result<Option<Snapshot>, Error> {
-    let bare = read(user, client, keys, false, may_split);
-    if valued.is_empty() {
-        return bare.await;
-    }
-    let revision = |stored: &Option<Stored>| stored.as_ref().map(|its| its.revision);
-    if let (Some(mut all), Some(some)) = try_zip(bare, read(user, client, valued, true, may_split)).await?
-        && some.keys.iter().all(|(key, stored)| revision(stored) == revision(&all.keys[key]))
-    {
-        all.keys.extend(some.keys);
-        return Ok(Some(all));
-    }
-    read(user, client, keys, true, may_split).await
+    let keys = keys.iter().copied().cloned().zip(found.into_iter().map(|entry| entry.map(stored))).collect();
+    Ok(Some(Snapshot { now: Some(timestamp(now)), time_shown: None, keys }))
 }
 
 /// Reads the revision of each key, without its value.

@@ -3,13 +3,14 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use indexmap::{IndexMap, IndexSet};
+use indexmap::IndexMap;
 use quorate_client::Index;
 use quorate_protocol::limits::{REQUEST_BYTES_MAX, VALUE_BYTES_MAX};
-use quorate_protocol::shard::{Slot, slot_of};
 
-use crate::redis::commands::{self, Action, Command, integer};
-use crate::redis::errors::{COMMAND_TOO_LARGE, NO_SCRIPTS, REPLY_TOO_LARGE};
+use super::layout::are_in_one_slot;
+use crate::database::Database;
+use crate::redis::commands::{self, Action, Command, Keys, integer};
+use crate::redis::errors::{COMMAND_TOO_LARGE, CROSS_SLOT, NO_SCRIPTS, REPLY_TOO_LARGE};
 use crate::redis::overlay::Overlay;
 use crate::redis::resp::{Bytes, Reply};
 use crate::redis::scripts::Scripts;
@@ -29,7 +30,16 @@ pub(in crate::redis) enum Unit {
 }
 
 impl Unit {
-    fn commands(&self) -> impl Iterator<Item = &Command> {
+    /// Answers a command at once if its words are enough for that.
+    pub(in crate::redis) fn new(command: Command) -> Self {
+        match command.spec.action {
+            Action::Constant(answer) => Self::Said(answer(&command).unwrap_or_else(|refusal| refusal)),
+            Action::Script => Self::Command(command),
+            _ => command.check_keys().map_or_else(Self::Said, |()| Self::Command(command)),
+        }
+    }
+
+    pub(super) fn commands(&self) -> impl Iterator<Item = &Command> {
         let units = if let Self::Transaction(transaction) = self {
             &transaction.1
         } else {
@@ -38,22 +48,50 @@ impl Unit {
         units.iter().filter_map(|unit| if let Self::Command(command) = unit { Some(command) } else { None })
     }
 
-    fn keys_of(&self, chosen: fn(&Command) -> bool) -> impl Iterator<Item = &Bytes> {
+    pub(super) fn watched(&self) -> impl Iterator<Item = &Bytes> {
         let watched = if let Self::Transaction(transaction) = self { Some(&transaction.0) } else { None };
-        let named = self.commands().filter(move |command| chosen(command)).flat_map(Command::keys);
-        watched.into_iter().flat_map(Watched::keys).chain(named).filter(|key| commands::check(key).is_ok())
+        watched.into_iter().flat_map(Watched::keys)
     }
 
     /// The keys that the unit names. A script may use others, too.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.keys_of(|_| true)
+    pub(in crate::redis) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.watched().chain(self.commands().flat_map(possible_keys))
     }
 
-    pub(super) fn keys_to_read(&self) -> impl Iterator<Item = &Bytes> {
-        self.keys_of(Command::reads)
+    /// Each with whether its value is certainly needed.
+    pub(super) fn keys_to_read(&self) -> impl Iterator<Item = (Bytes, bool)> {
+        let reading = self.commands().filter(|command| command.reads());
+        let named = reading
+            .flat_map(|command| possible_keys(command).map(|key| (key.clone(), command.uses_value(key))));
+        self.watched().map(|key| (key.clone(), false)).chain(named)
     }
 
-    pub(super) fn may_write(&self) -> bool {
+    pub(super) fn keys_of_scripts(&self) -> impl Iterator<Item = &Bytes> {
+        self.commands().filter(|command| command.is_script()).flat_map(possible_keys)
+    }
+
+    /// Whether the unit stays within one slot, or has to be atomic only for each. `splits` is `--split-across-slots`.
+    pub(in crate::redis) fn suits_shards(&self, splits: bool) -> bool {
+        let may_divide = || match self {
+            Self::Said(_) => true,
+            Self::Command(command) => {
+                command.spec.keys == Keys::All || splits && command.name() == "mset" && command.len() % 2 == 1
+            }
+            Self::Transaction(transaction) => {
+                let has_no_slot =
+                    |command: &Command| command.is_script() && possible_keys(command).next().is_none();
+                splits
+                    && transaction.0.is_empty()
+                    && transaction.1.iter().all(|unit| unit.suits_shards(true))
+                    && !self.commands().any(has_no_slot)
+            }
+        };
+        matches!(self, Self::Command(command) if command.spec.keys == Keys::One)
+            || may_divide()
+            || are_in_one_slot(self.keys())
+    }
+
+    pub(in crate::redis) fn may_write(&self) -> bool {
         self.commands().any(Command::may_write)
     }
 
@@ -70,25 +108,9 @@ impl Unit {
     }
 }
 
-/// Those of `keys` whose values the units may need; none if that is all of them.
-pub(super) fn with_values(units: &[&Unit], keys: &IndexSet<Bytes>) -> Option<IndexSet<Bytes>> {
-    let commands = || units.iter().flat_map(|unit| unit.commands());
-    let is_plain = |unit: &&Unit| matches!(unit, Unit::Command(it) if it.reads_values() || !it.reads());
-    // A script may read a key that only another command names.
-    if units.iter().all(is_plain) || commands().any(|command| matches!(command.spec.action, Action::Script)) {
-        return None;
-    }
-    let named = commands().filter(|command| command.reads_values()).flat_map(Command::keys);
-    let needed: IndexSet<_> = named.filter(|key| keys.contains(*key)).cloned().collect();
-    (needed.len() < keys.len()).then_some(needed)
-}
-
-/// How many of the first units stay within one slot. The first always counts.
-pub(super) fn in_one_slot<'a>(units: impl Iterator<Item = &'a Unit>) -> usize {
-    let mut first = None::<Option<Slot>>;
-    let stays =
-        |unit: &&Unit| unit.keys().map(|key| slot_of(key)).all(|slot| *first.get_or_insert(slot) == slot);
-    units.take_while(stays).count().max(1)
+/// Only a script may name an impossible key, as long as it does not use it.
+fn possible_keys(command: &Command) -> impl Iterator<Item = &Bytes> {
+    command.keys().filter(|key| !command.is_script() || command.check(key).is_ok())
 }
 
 /// A unit has gone over a limit, so the overlay must be thrown away. Holds the answer to the unit.
@@ -103,10 +125,21 @@ pub(super) struct Runner<'a> {
     /// How many bytes the replies may still have.
     pub(super) room: usize,
     pub(super) began: Instant,
+    pub(super) is_sharded: bool,
+    /// A key in the slot to which the current script has to keep, if there are shards.
+    pub(super) anchor: Option<Bytes>,
+    pub(super) has_left_slot: bool,
 }
 
 impl Runner<'_> {
     pub(super) fn run(&mut self, unit: &Unit) -> Result<Reply, OverLimit> {
+        if unit.commands().any(Command::is_script) {
+            self.anchor = unit.keys().next().cloned();
+        }
+        self.unit(unit)
+    }
+
+    fn unit(&mut self, unit: &Unit) -> Result<Reply, OverLimit> {
         match unit {
             Unit::Said(reply) => Ok(reply.clone()),
             Unit::Command(command) => {
@@ -119,7 +152,7 @@ impl Runner<'_> {
                 if !watched.iter().all(|(key, revision)| self.overlay.is_unchanged(key, *revision)) {
                     return Ok(Reply::NullArray);
                 }
-                units.iter().map(|unit| self.check_time().and_then(|()| self.run(unit))).collect()
+                units.iter().map(|unit| self.check_time().and_then(|()| self.unit(unit))).collect()
             }
         }
     }
@@ -132,8 +165,9 @@ impl Runner<'_> {
     fn command(&mut self, command: &Command) -> Result<Reply, OverLimit> {
         let answer = match command.spec.action {
             Action::Reads(run) | Action::Changes(run) | Action::Overwrites(run) => {
-                command.check_keys().and_then(|()| run(&mut self.overlay, command))
+                run(&mut self.overlay, command)
             }
+            Action::Constant(answer) => answer(command),
             _ => self.script(command).unwrap_or_else(Ok).map(Ok)?,
         };
         let large = "ERR a command, transaction or script may write 2 MiB, so nothing was written: split it";
@@ -156,30 +190,51 @@ impl Runner<'_> {
             scripts.load(&command[1])?.into()
         };
         self.scripts_run.update(|count| count + 1);
-        let mut over = None;
-        let ended = scripts.run(&digest, keys, arguments, &mut |words, may_write| {
-            let called = match (&over, callable(words, may_write && command.may_write())) {
+        self.anchor = possible_keys(command).next().cloned().or(self.anchor.take());
+        let (mut over, mut database) = (None, command.database);
+        let keys: Vec<_> = keys.iter().map(|key| key.slice(database.prefix().len()..)).collect();
+        let ended = scripts.run(&digest, [&keys, arguments], command.seed, &mut |words, may_write| {
+            let called = match (&over, callable(words, database, may_write && command.may_write())) {
                 (Some(OverLimit(reply)), _) => return Reply::clone(reply),
                 (_, Err(reply)) => return reply,
                 (None, Ok(called)) => called,
             };
-            self.command(&called).unwrap_or_else(|limit| over.insert(limit).0.clone())
+            if called.name() == "select" {
+                database = commands::selected(&called).unwrap_or(database);
+            }
+            self.called(&called).unwrap_or_else(|limit| over.insert(limit).0.clone())
         });
         Ok(over.map_or(ended.map_err(OverLimit), Err))
+    }
+
+    /// Runs a command of a script. Only now is it known which keys and values that uses.
+    fn called(&mut self, command: &Command) -> Result<Reply, OverLimit> {
+        for key in command.keys() {
+            self.has_left_slot |=
+                !are_in_one_slot([key, self.anchor.get_or_insert_with(|| key.clone())].into_iter());
+            if self.has_left_slot && self.is_sharded {
+                return Err(OverLimit(CROSS_SLOT));
+            }
+            if command.uses_value(key) {
+                self.overlay.need_value(key);
+            }
+        }
+        self.command(command)
     }
 }
 
 /// Reads a command that a script has called.
-fn callable(words: Vec<Bytes>, may_write: bool) -> Result<Command, Reply> {
+fn callable(words: Vec<Bytes>, database: Database, may_write: bool) -> Result<Command, Reply> {
     let refused = |why| Err(Reply::error(why));
     if words.first().and_then(|name| commands::find(name)).is_none() {
         return refused("ERR Unknown Redis command called from script");
     }
-    let Ok(command) = Command::new(words) else {
+    let Ok(command) = Command::new(words, database) else {
         return refused("ERR Wrong number of args calling Redis command from script");
     };
+    command.check_keys()?;
     match command.spec.action {
-        Action::Reads(_) => Ok(command),
+        Action::Constant(_) | Action::Reads(_) => Ok(command),
         Action::Changes(_) | Action::Overwrites(_) if may_write => {
             let fits = command.iter().all(|word| word.len() <= VALUE_BYTES_MAX);
             if fits { Ok(command) } else { Err(COMMAND_TOO_LARGE) }

@@ -8,10 +8,14 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future;
 use quorate_client::{Builder, Client, Error, internal};
-use quorate_protocol::shard::Request;
+use quorate_protocol::shard::{Map, Request};
 use smol::LocalExecutor;
 
 use super::lanes::Lanes;
+use super::layout::Layout;
+use super::pools::Pools;
+use super::tickets::Tickets;
+use crate::redis::census::Census;
 use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
 use crate::redis::errors::is_stranger;
@@ -20,12 +24,16 @@ use crate::redis::scripts::Scripts;
 /// How long a login waits for the first shard before it also asks the others.
 const FIRST_SHARD_WAIT: Duration = Duration::from_millis(50);
 
+/// After this time, old nodes may have been upgraded.
+const OLD_NODES_TIME: Duration = Duration::from_secs(60);
+
 /// What all users have in common.
 #[derive(Clone)]
 pub(in crate::redis) struct Common {
     pub(in crate::redis) executor: Rc<LocalExecutor<'static>>,
     pub(in crate::redis) counts: Rc<Counts>,
     pub(in crate::redis) runs_scripts: bool,
+    pub(in crate::redis) splits_across_slots: bool,
 }
 
 pub(in crate::redis) struct User {
@@ -33,9 +41,14 @@ pub(in crate::redis) struct User {
     /// None if scripts are switched off.
     pub(in crate::redis) scripts: Option<Scripts>,
     pub(in crate::redis) cursors: Cursors,
+    pub(in crate::redis) census: Census,
     pub(super) common: Common,
     pub(super) lanes: Lanes,
-    has_met_shards: Cell<bool>,
+    pub(super) pools: Pools,
+    pub(super) tickets: Tickets,
+    /// The cluster has refused a write across slots. The map shows that only when the first move has ended.
+    pub(super) has_met_shards: Cell<bool>,
+    pub(super) met_old_nodes: Cell<Option<Instant>>,
     /// When the cluster has last said that there is no such user; none if it has taken a call since.
     pub(in crate::redis) refused: Cell<Option<Instant>>,
 }
@@ -45,17 +58,32 @@ impl User {
         let (client, driver) = builder.build()?;
         common.executor.spawn(driver).detach();
         let scripts = common.runs_scripts.then(Scripts::default);
-        let (cursors, lanes, has_met_shards, refused) = Default::default();
-        Ok(Rc::new(Self { client, scripts, cursors, common: common.clone(), lanes, has_met_shards, refused }))
+        let (cursors, census, lanes, pools, tickets, has_met_shards, met_old_nodes, refused) =
+            Default::default();
+        let common = common.clone();
+        Ok(Rc::new(Self {
+            client,
+            scripts,
+            cursors,
+            census,
+            common,
+            lanes,
+            pools,
+            tickets,
+            has_met_shards,
+            met_old_nodes,
+            refused,
+        }))
     }
 
-    pub(super) fn is_sharded(&self) -> bool {
-        self.has_met_shards.get() || self.client.is_sharded()
-    }
-
-    /// Notes that the cluster is sharded.
-    pub(super) fn learn_of_shards(&self) {
-        self.has_met_shards.set(true);
+    pub(in crate::redis) fn layout(&self) -> Layout {
+        let map = self.client.is_sharded().then(|| internal::router(&self.client).map()).flatten();
+        let is_divided = |map: &Map| map.owners().any(|(_, owner)| (owner.shard, owner.number) != (1, 0));
+        Layout {
+            is_sharded: self.has_met_shards.get() || map.as_deref().is_some_and(is_divided),
+            has_old_nodes: self.met_old_nodes.get().is_some_and(|at| at.elapsed() < OLD_NODES_TIME),
+            map,
+        }
     }
 
     /// Notes how a call has failed.

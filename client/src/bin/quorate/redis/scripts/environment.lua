@@ -1,6 +1,6 @@
 -- All that a script can see, and the function that runs one. This file itself has all of Luau.
 -- A function of Rust fails only at a limit, so it is called only with arguments that were checked here.
-local cjson, sha1_hex, refuse_search = ...
+local json, sha1_hex, refuse_search = ...
 
 -- Between two looks at the time, a search can compare each byte of a string with each byte of a pattern.
 local SEARCH_STEPS_MAX = 2 ^ 28
@@ -16,7 +16,7 @@ end
 
 local globals = pick(_G, [[assert error getmetatable ipairs next pairs rawequal rawget rawset select setmetatable
     tonumber type unpack]])
-globals._G, globals._VERSION, globals.cjson = globals, "Lua 5.1", cjson
+globals._G, globals._VERSION = globals, "Lua 5.1"
 globals.string = pick(string, "byte char format len lower rep reverse sub upper")
 globals.table = pick(table, "concat getn insert maxn remove")
 globals.math = pick(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge ldexp log log10 max
@@ -25,6 +25,13 @@ globals.math = pick(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor
 function globals.tostring(value): string
     return if type(value) == "number" then string.format("%.14g", value) else tostring(value)
 end
+
+local function or_raise(value, problem)
+    return if problem then error(problem, 0) else value
+end
+globals.cjson = { null = json.null }
+function globals.cjson.encode(value): string return or_raise(json.encode(value)) end
+function globals.cjson.decode(text) return or_raise(json.decode(string.sub(text, 1))) end
 
 local function length(text): number
     return if type(text) == "string" then #text else 32

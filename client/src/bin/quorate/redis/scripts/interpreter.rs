@@ -9,7 +9,7 @@ use mlua::{Function, Lua, LuaString, Table, Value, VmState};
 
 use super::budget::{Budget, Limit, MEMORY_BYTES_MAX};
 use super::values::Converter;
-use super::{Call, Script, sha1_hex};
+use super::{Call, Script, json, sha1_hex};
 use crate::redis::resp::Reply;
 
 /// Luau does not collect when memory runs out, so a script must not find much garbage of others.
@@ -31,9 +31,9 @@ impl Interpreter {
         let (for_search, for_steps) = (budget.clone(), budget.clone());
         let sha1_hex = lua.create_function(|_, text: LuaString| Ok(sha1_hex(&text.as_bytes())))?;
         let refuse_search = lua.create_function(move |_, ()| for_search.exceed::<()>(Limit::Search))?;
-        let cjson: Table = lua.load(include_str!("cjson.lua")).set_name("=cjson").call(Value::NULL)?;
+        let json = json::library(&lua, &budget)?;
         let environment = lua.load(include_str!("environment.lua")).set_name("=redis");
-        let (globals, run) = environment.call((cjson, sha1_hex, refuse_search))?;
+        let (globals, run) = environment.call((json, sha1_hex, refuse_search))?;
         // Luau asks at each call, return, turn of a loop and step of a pattern.
         lua.set_interrupt(move |_| for_steps.spend(0).map(|()| VmState::Continue));
         Ok(Self { globals, run, budget, live_bytes: Cell::new(0), lua })
@@ -62,6 +62,7 @@ impl Interpreter {
         script: &Script,
         digest: &[u8],
         inputs: [&[Bytes]; 2],
+        seed: i32,
         call: &mut Call<'_>,
     ) -> Result<Reply, Reply> {
         let lua = &self.lua;
@@ -81,7 +82,7 @@ impl Interpreter {
             lua.set_memory_limit(MEMORY_BYTES_MAX)?;
             let list = |words: &[Bytes]| converter(false).list(words.iter().cloned().map(Reply::Bulk));
             self.set_inputs(list(inputs[0])?, list(inputs[1])?)?;
-            let start = (&script.function, lua.create_string(digest)?, command, fastrand::i32(..));
+            let start = (&script.function, lua.create_string(digest)?, command, seed);
             let (value, is_resp3) = self.run.call(start)?;
             converter(is_resp3).reply(&value, 0)
         });

@@ -7,6 +7,7 @@
 
 mod budget;
 mod interpreter;
+mod json;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -84,12 +85,12 @@ impl Scripts {
     pub(super) fn run(
         &self,
         digest: &[u8],
-        keys: &[Bytes],
-        arguments: &[Bytes],
+        keys_and_arguments: [&[Bytes]; 2],
+        seed: i32,
         call: &mut Call<'_>,
     ) -> Result<Reply, Reply> {
         match self.find(digest) {
-            Some(script) => self.interpreter()?.run(&script, digest, [keys, arguments], call),
+            Some(script) => self.interpreter()?.run(&script, digest, keys_and_arguments, seed, call),
             None => Ok(Reply::error("NOSCRIPT No matching script. Please use EVAL.")),
         }
     }

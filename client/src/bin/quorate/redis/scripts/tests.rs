@@ -16,7 +16,7 @@ fn fake(words: Vec<Bytes>, may_write: bool) -> Reply {
 
 fn eval(scripts: &Scripts, source: &str) -> Result<Reply, Reply> {
     let digest = scripts.load(source.as_bytes())?;
-    scripts.run(digest.as_bytes(), &["key".into()], &["a".into(), "7".into()], &mut fake)
+    scripts.run(digest.as_bytes(), [&["key".into()], &["a".into(), "7".into()]], fastrand::i32(..), &mut fake)
 }
 
 /// The reply in RESP3, with spaces for line ends.
@@ -119,16 +119,56 @@ fn cjson_and_bit_work_as_in_redis() {
         ),
         (r"return cjson.decode(cjson.encode('\255\0')) == '\255\0'", ":1"),
         ("return cjson.decode('null') == cjson.null", ":1"),
-        ("cjson.decode('[1,]')", "-ERR Expected value"),
-        ("cjson.decode('\"a')", "-ERR Expected the end of a string"),
-        ("cjson.decode('1 2')", "-ERR Expected the end"),
-        ("cjson.decode(string.rep('[', 1e5))", "-ERR Found too many nested"),
-        ("local t = {} t[1] = t cjson.encode(t)", "-ERR Cannot serialise, excessive nesting"),
+        ("cjson.decode('[1,]')", "-ERR Cannot decode JSON: trailing comma"),
+        ("cjson.decode('\"a')", "-ERR Cannot decode JSON: EOF"),
+        ("cjson.decode('1 2')", "-ERR Cannot decode JSON: trailing characters"),
+        (r#"return cjson.decode('["\255\n\\"é\\u00e9",\n1]')[1] == '\255\n"éé'"#, ":1"),
+        (
+            "return {(pcall(cjson.decode, '{')), (pcall(cjson.decode)), (pcall(cjson.encode, type))}",
+            "*3 _ _ _",
+        ),
+        ("return cjson.encode({[0.5] = {[2] = 1}})", r#"$16 {"0.5":[null,1]}"#),
+        (
+            "for e = -30, 30 do for _, m in ipairs({1, -1/3, 2.5, 0.999999999999999}) do \
+          local n = m * 10^e if cjson.encode(n) ~= tostring(n) then return cjson.encode(n) end end end",
+            "_",
+        ),
+        ("cjson.encode(0/0)", "-ERR Cannot serialise number"),
         ("cjson.encode({[1e9] = 1})", "-ERR Cannot serialise table: excessively sparse"),
         (
             "return {bit.bnot(0), bit.lshift(1, 33), bit.band(-1, 6, '3'), bit.tohex(255, -4)}",
             "*4 :-1 :2 :2 $4 00FF",
         ),
+    ]);
+}
+
+#[test]
+fn the_deepest_json_fits_the_stack_of_a_main_thread() {
+    let cases = &[
+        ("return #cjson.encode(cjson.decode(('['):rep(1000) .. 1 .. (']'):rep(1000)))", ":2001"),
+        (r#"cjson.decode(string.rep('{"a":', 2000))"#, "-ERR Cannot decode JSON: too many nested"),
+        ("local t = {} t.a = t cjson.encode(t)", "-ERR Cannot serialise, excessive nesting"),
+    ];
+    std::thread::Builder::new().stack_size(8 << 20).spawn(|| assert_answers(cases)).unwrap().join().unwrap();
+}
+
+#[test]
+fn json_cannot_get_around_the_limits() {
+    assert_stopped(
+        "",
+        &[
+            "local t = {('a'):rep(2^16)} for i = 1, 40 do t = {t, t} end pcall(cjson.encode, t)",
+            "pcall(cjson.decode, '[' .. ('[],'):rep(2^22) .. '1]')",
+        ],
+    );
+}
+
+#[test]
+fn luau_differs_from_lua_as_the_manual_says() {
+    assert_answers(&[
+        ("return string.gsub('a.b', '%.', '%-')", "-ERR "),
+        ("return string.match('a', '%g')", "$1 a"),
+        ("return type(cjson.encode_max_depth)", "$3 nil"),
     ]);
 }
 
@@ -228,7 +268,7 @@ fn the_scripts_that_were_used_least_recently_are_dropped() {
             scripts.load(format!("return {number}{}", " ".repeat(padding)).as_bytes()).unwrap()
         };
         let digests: Vec<_> = (0..count).map(load).collect();
-        let run = |digest: &str| shown(&scripts.run(digest.as_bytes(), &[], &[], &mut fake).unwrap());
+        let run = |digest: &str| shown(&scripts.run(digest.as_bytes(), [&[], &[]], 0, &mut fake).unwrap());
         assert_eq!(run(&digests[0].to_uppercase()), ":0");
         load(count);
         assert!(run(&digests[1]).starts_with("-NOSCRIPT "));

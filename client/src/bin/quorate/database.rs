@@ -1,0 +1,94 @@
+//! [`Database`]: where the keys of each database of Redis are in the cluster.
+//!
+//! ```text
+//! database 0         KEY
+//! database 1 to 15   \xffredis/NUMBER/ CHECKSUM KEY
+//! ```
+//!
+//! No text has the byte `\xff`. The two bytes of the checksum bring the CRC of the prefix to zero, so a key has the same
+//! slot in every database, with or without a tag.
+
+use std::str::FromStr;
+
+/// The proxy keeps the keys that begin with this out of database 0.
+pub(crate) const NAMESPACE: &[u8] = b"\xffredis/";
+
+const PREFIXES: [&[u8]; 16] = [
+    b"",
+    b"\xffredis/1/\x01\x44",
+    b"\xffredis/2/\x54\x17",
+    b"\xffredis/3/\x67\x26",
+    b"\xffredis/4/\xfe\xb1",
+    b"\xffredis/5/\xcd\x80",
+    b"\xffredis/6/\x98\xd3",
+    b"\xffredis/7/\xab\xe2",
+    b"\xffredis/8/\xbb\xdc",
+    b"\xffredis/9/\x88\xed",
+    b"\xffredis/10/\x92\xe1",
+    b"\xffredis/11/\xa1\xd0",
+    b"\xffredis/12/\xf4\x83",
+    b"\xffredis/13/\xc7\xb2",
+    b"\xffredis/14/\x5e\x25",
+    b"\xffredis/15/\x6d\x14",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct Database(usize);
+
+impl Database {
+    pub(crate) fn new(number: i64) -> Option<Self> {
+        usize::try_from(number).ok().filter(|number| *number < PREFIXES.len()).map(Self)
+    }
+
+    /// Reads an argument that stands for a prefix. That of database 0 is empty, and would take in all others.
+    pub(crate) fn with_prefix(text: &str) -> Result<Self, &'static str> {
+        let why = "write 1 to 15, or leave it out: the keys of database 0 are the ordinary ones";
+        text.parse().ok().filter(|database: &Self| database.number() > 0).ok_or(why)
+    }
+
+    /// The database of a key of the cluster; none for the keys that the proxy has for itself.
+    pub(crate) fn of(stored: &[u8]) -> Option<Self> {
+        if !stored.starts_with(NAMESPACE) {
+            return Some(Self(0));
+        }
+        (1..PREFIXES.len()).map(Self).find(|database| stored.starts_with(database.prefix()))
+    }
+
+    pub(crate) fn number(self) -> usize {
+        self.0
+    }
+
+    pub(crate) fn prefix(self) -> &'static [u8] {
+        PREFIXES[self.0]
+    }
+
+    /// The key as the cluster has it.
+    pub(crate) fn stored(self, key: &[u8]) -> Vec<u8> {
+        [self.prefix(), key].concat()
+    }
+}
+
+impl FromStr for Database {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().ok().and_then(Self::new).ok_or("the databases are 0 to 15")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::shard::slot_of;
+
+    use super::*;
+
+    #[test]
+    fn a_key_belongs_to_one_database_and_has_the_same_slot_in_all() {
+        for database in (0..).map_while(Database::new) {
+            for key in ["a", "{a}b", "b{a}", "{}a", "a}", "user:7"].map(str::as_bytes) {
+                let stored = database.stored(key);
+                assert_eq!((Database::of(&stored), slot_of(&stored)), (Some(database), slot_of(key)));
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! [`Census`]: the section Keyspace of `INFO`. The cluster counts no keys by their prefix, so this reads all names.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime};
+
+use quorate_client::{Client, Entry, Error};
+use quorate_protocol::limits::SCAN_ITEMS_MAX;
+
+use crate::database::Database;
+
+/// Libraries send a plain `INFO` whenever they connect. That counts only few keys, briefly and seldom.
+const GLANCE_KEYS_MAX: usize = 10_000;
+const GLANCE_PAGE_TIME_MAX: Duration = Duration::from_millis(250);
+const GLANCE_PAUSE: Duration = Duration::from_secs(10);
+
+/// The last count of one user.
+#[derive(Default)]
+pub(super) struct Census {
+    lines: RefCell<Option<String>>,
+    began: Cell<Option<Instant>>,
+}
+
+#[derive(Default)]
+struct Tally {
+    keys: u64,
+    expires: u128,
+    ttl_ms_sum: u128,
+}
+
+impl Census {
+    pub(super) async fn count(&self, client: &Client) -> Result<String, Error> {
+        Ok(self.renew(client, usize::MAX).await?.unwrap_or_default())
+    }
+
+    /// A recent count, if one is cheap to have.
+    pub(super) async fn glance(&self, client: &Client) -> Option<String> {
+        if self.began.get().is_some_and(|began| began.elapsed() < GLANCE_PAUSE) {
+            return self.lines.borrow().clone();
+        }
+        self.renew(&client.with_deadline(GLANCE_PAGE_TIME_MAX), GLANCE_KEYS_MAX).await.ok()?
+    }
+
+    async fn renew(&self, client: &Client, keys_max: usize) -> Result<Option<String>, Error> {
+        self.began.set(Some(Instant::now()));
+        let counted = lines(client, keys_max).await;
+        self.lines.replace(counted.clone().ok().flatten());
+        counted
+    }
+}
+
+/// Returns none if there are too many keys.
+async fn lines(client: &Client, keys_max: usize) -> Result<Option<String>, Error> {
+    let mut all = client.scan(..).keys_only().items_per_page(SCAN_ITEMS_MAX).entries();
+    let (mut tallies, mut seen, now) = (BTreeMap::<_, Tally>::new(), 0, SystemTime::now());
+    while let Some(page) = all.next_page().await.transpose()? {
+        seen += page.entries.len();
+        if page.more && seen >= keys_max {
+            return Ok(None);
+        }
+        for Entry { key, expires_at, .. } in page.entries {
+            let Some(database) = Database::of(&key) else { continue };
+            let tally = tallies.entry(database.number()).or_default();
+            tally.keys += 1;
+            tally.expires += u128::from(expires_at.is_some());
+            tally.ttl_ms_sum +=
+                expires_at.and_then(|at| at.duration_since(now).ok()).unwrap_or_default().as_millis();
+        }
+    }
+    let line = |(number, Tally { keys, expires, ttl_ms_sum })| {
+        format!("db{number}:keys={keys},expires={expires},avg_ttl={}\n", ttl_ms_sum / expires.max(1))
+    };
+    Ok(Some(tallies.into_iter().map(line).collect()))
+}

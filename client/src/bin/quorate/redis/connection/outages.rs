@@ -1,0 +1,38 @@
+//! [`Outages`]: the shards that have not answered a connection.
+//!
+//! The commands that had come by then fail at once if they need such a shard. If each waited in turn, the library would give
+//! up, and send the pipeline again. Nor may a command overtake a write whose outcome is unknown.
+
+use quorate_client::shards::HOME;
+use quorate_client::{Error, ErrorKind};
+
+use crate::redis::engine::Place;
+use crate::redis::face::Order;
+
+#[derive(Default)]
+pub(super) struct Outages {
+    known: Vec<(Place, Error)>,
+    /// Whether one was noted since the connection last took its input.
+    pub(super) has_news: bool,
+}
+
+impl Outages {
+    pub(super) fn note(&mut self, place: Place, error: Error) {
+        if error.kind() != ErrorKind::Refused {
+            self.known.push((place, error));
+            self.has_news = true;
+        }
+    }
+
+    /// The error of a command that must not be tried.
+    pub(super) fn error_at(&self, place: Place, writes: bool, order: Order) -> Option<Error> {
+        self.known.iter().find_map(|(failed, error)| {
+            let needs_it = place == Place::Anywhere || [place.shard(), Some(HOME)].contains(&failed.shard());
+            if error.kind() == ErrorKind::Retryable {
+                return needs_it.then(|| error.clone());
+            }
+            let would_overtake = *failed == Place::Anywhere || writes && order == Order::Connection;
+            (needs_it || would_overtake).then_some(Error::Deadline)
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! [`Layout`]: which keys one request can reach, as far as a client knows.
+
+use std::sync::Arc;
+
+use quorate_client::shards::HOME;
+use quorate_protocol::shard::{Map, ShardId, Slot, slot_of};
+
+use crate::redis::resp::Bytes;
+
+/// All keys of a group are at one place.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::redis) enum Place {
+    /// A cluster without shards is [`HOME`].
+    Shard(ShardId),
+    Slot(ShardId, Slot),
+    /// For a unit that names no key, in a sharded cluster. It runs alone.
+    Anywhere,
+}
+
+impl Place {
+    pub(in crate::redis) fn shard(self) -> Option<ShardId> {
+        match self {
+            Self::Shard(shard) | Self::Slot(shard, _) => Some(shard),
+            Self::Anywhere => None,
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(in crate::redis) struct Layout {
+    /// Whether what is atomic has to stay within one slot.
+    pub(in crate::redis) is_sharded: bool,
+    pub(super) map: Option<Arc<Map>>,
+    /// Nodes of 0.1.2 take no write for several slots of a shard.
+    pub(super) has_old_nodes: bool,
+}
+
+impl Layout {
+    pub(in crate::redis) fn place(&self, key: &[u8]) -> Place {
+        let Some(slot) = self.is_sharded.then(|| slot_of(key)).flatten() else { return Place::Shard(HOME) };
+        let shard = self.map.as_ref().map_or(HOME, |map| map.owner(slot).shard);
+        if self.has_old_nodes { Place::Slot(shard, slot) } else { Place::Shard(shard) }
+    }
+
+    /// The place of all these keys; none if they have several.
+    pub(in crate::redis) fn common_place<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) -> Option<Place> {
+        if !self.is_sharded {
+            return Some(Place::Shard(HOME));
+        }
+        let mut places = keys.map(|key| self.place(key));
+        let first = places.next().unwrap_or(Place::Anywhere);
+        places.all(|place| place == first).then_some(first)
+    }
+}
+
+pub(super) fn are_in_one_slot<'a>(mut keys: impl Iterator<Item = &'a Bytes>) -> bool {
+    keys.next().is_none_or(|first| keys.all(|key| key == first || slot_of(key) == slot_of(first)))
+}

@@ -1,0 +1,264 @@
+//! [`Tickets`]: lets several proxies take turns at a hot key.
+//!
+//! In a race, the proxy that is nearest to the leader wins nearly always. So a lane that keeps losing draws a *ticket*:
+//!
+//! ```text
+//! key     \xffredis/ticket/{TAG}DIGEST RANDOM    in the slot of the hot key, with 16 digits of its SHA-1
+//! value   `lost` if the lane has been losing, or else empty
+//! ```
+//!
+//! Each proxy watches these keys, and so sees the same queue. While a key is hot, a group for it draws a ticket, waits until
+//! that is the first, and deletes it with its write. Like lanes, tickets decide nothing: if they fail, the proxies race.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use event_listener::Event;
+use quorate_client::internal::within;
+use quorate_client::{Change, ErrorKind, Reason, Watch, starting_with};
+use quorate_protocol::shard::{SLOTS, slot_of};
+use smol::Task;
+
+use super::User;
+use crate::redis::refusals::NO_TICKETS;
+use crate::redis::resp::Bytes;
+
+const PREFIX: &[u8] = b"\xffredis/ticket/";
+const DIGITS: usize = 16;
+
+/// How long a key stays hot after a proxy has said that it loses.
+const HOT_TIME: Duration = Duration::from_secs(1);
+
+/// A ticket that is the first for longer is passed over, as its proxy may have died.
+const TURN_TIME_MAX: Duration = Duration::from_millis(100);
+const TICKET_TTL: Duration = Duration::from_secs(2);
+
+/// How long a user goes without tickets after the cluster has refused them. Each refusal is a line in the log of a node.
+const REFUSED_PAUSE: Duration = Duration::from_secs(60);
+
+/// The most hot keys, and the most tickets for each. Further ones are ignored.
+const QUEUES_MAX: usize = 1024;
+const QUEUE_LENGTH_MAX: usize = 256;
+
+/// For each slot, a number whose digits are in that slot.
+static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+    let mut tags = vec![0; SLOTS.into()];
+    (0..110_000).for_each(|tag: u32| tags[slot_index(tag.to_string().as_bytes())] = tag);
+    tags
+});
+
+fn slot_index(key: &[u8]) -> usize {
+    slot_of(key).unwrap_or(0).into()
+}
+
+type Digits = [u8; DIGITS];
+
+fn digits(number: u64) -> Digits {
+    std::array::from_fn(|at| b"0123456789abcdef"[(number >> (60 - 4 * at)) as usize & 15])
+}
+
+fn digest(key: &[u8]) -> Digits {
+    digits(u64::from_be_bytes(sha1_smol::Sha1::from(key).digest().bytes().as_chunks().0[0]))
+}
+
+/// The tickets as one user sees them.
+#[derive(Default)]
+pub(super) struct Tickets {
+    board: Rc<Board>,
+    follower: RefCell<Option<Task<()>>>,
+}
+
+#[derive(Default)]
+struct Board {
+    /// By the digests of their keys.
+    queues: RefCell<HashMap<Digits, Queue>>,
+    refused: Cell<Option<(Instant, Reason)>>,
+}
+
+struct Queue {
+    tickets: VecDeque<Digits>,
+    first_since: Instant,
+    hot_until: Instant,
+    changed: Event,
+}
+
+/// A place in a queue, until this is dropped.
+pub(super) struct Ticket<'a> {
+    user: &'a User,
+    key: Vec<u8>,
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let (client, key) = (self.user.client.clone(), std::mem::take(&mut self.key));
+        self.user.common.executor.spawn(async move { _ = client.delete(key).await }).detach();
+    }
+}
+
+impl Tickets {
+    /// Begins to watch. A proxy that always wins would not learn otherwise that others lose.
+    pub(super) fn follow(&self, user: &User) {
+        let mut follower = self.follower.borrow_mut();
+        if follower.as_ref().is_none_or(Task::is_finished) && self.board.refusal().is_none() {
+            let watch = user.client.watch(starting_with(PREFIX));
+            *follower = Some(user.common.executor.spawn(self.board.clone().follow(watch)));
+        }
+    }
+
+    /// One of these keys that is hot. Each proxy chooses the same.
+    pub(super) fn hot<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) -> Option<&'a Bytes> {
+        let mut queues = self.board.queues.borrow_mut();
+        if queues.is_empty() {
+            return None;
+        }
+        let now = Instant::now();
+        if queues.values().all(|queue| queue.is_unused(now)) {
+            queues.clear();
+        }
+        keys.filter(|key| queues.get(&digest(key)).is_some_and(|queue| !queue.is_cold(now))).min()
+    }
+
+    /// Draws a ticket for a key, and waits for its turn, for at most a quarter of the time that a command has.
+    pub(super) async fn draw<'a>(&self, user: &'a User, hot: &[u8], has_lost: bool) -> Option<Ticket<'a>> {
+        if let Some(reason) = self.board.refusal() {
+            if reason == Reason::NotAllowed {
+                user.common.counts.refusals.count(NO_TICKETS, "");
+            }
+            return None;
+        }
+        let (name, own, tag) =
+            (digest(hot), digits(fastrand::u64(..)), format!("{{{}}}", TAGS[slot_index(hot)]));
+        let ticket = Ticket { user, key: [PREFIX, tag.as_bytes(), &name, &own].concat() };
+        user.common.counts.tickets.update(|count| count + 1);
+        let wait = async {
+            match user.client.set(&ticket.key, if has_lost { "lost" } else { "" }).ttl(TICKET_TTL).await {
+                Ok(_) => self.board.wait(name, own).await,
+                Err(error) if error.kind() == ErrorKind::Refused => self.board.refuse(error.reason()),
+                Err(_) => {}
+            }
+        };
+        within(Timer::after(TICKET_TTL.min(user.client.deadline() / 4)), wait).await;
+        Some(ticket)
+    }
+}
+
+impl Queue {
+    fn new() -> Self {
+        let now = Instant::now();
+        Self { tickets: VecDeque::new(), first_since: now, hot_until: now, changed: Event::new() }
+    }
+
+    fn is_unused(&self, now: Instant) -> bool {
+        self.is_cold(now) && self.changed.total_listeners() == 0
+    }
+
+    fn is_cold(&self, now: Instant) -> bool {
+        self.hot_until < now && (self.tickets.is_empty() || self.first_since + TICKET_TTL < now)
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut VecDeque<Digits>)) {
+        let first = self.tickets.front().copied();
+        change(&mut self.tickets);
+        self.tickets.truncate(QUEUE_LENGTH_MAX);
+        if self.tickets.front() != first.as_ref() {
+            self.first_since = Instant::now();
+            self.changed.notify(usize::MAX);
+        }
+    }
+}
+
+impl Board {
+    fn refuse(&self, reason: Reason) {
+        self.refused.set(Some((Instant::now(), reason)));
+    }
+
+    fn refusal(&self) -> Option<Reason> {
+        self.refused.get().filter(|(at, _)| at.elapsed() < REFUSED_PAUSE).map(|(_, reason)| reason)
+    }
+
+    async fn follow(self: Rc<Self>, mut watch: Watch) {
+        while let Some(change) = watch.next().await {
+            match change {
+                Ok(change) => self.note(&change),
+                Err(error) if error.kind() == ErrorKind::Retryable => _ = Timer::after(TURN_TIME_MAX).await,
+                Err(error) if error.reason() == Reason::HistoryLost => return,
+                Err(error) => return self.refuse(error.reason()),
+            }
+        }
+    }
+
+    fn note(&self, Change { key, value, .. }: &Change) {
+        let (_, &[.., name, ticket]) = key.as_rchunks::<DIGITS>() else { return };
+        let (mut queues, now) = (self.queues.borrow_mut(), Instant::now());
+        if !queues.contains_key(&name) {
+            queues.retain(|_, queue| !queue.is_unused(now));
+            if queues.len() >= QUEUES_MAX {
+                return;
+            }
+        }
+        let queue = queues.entry(name).or_insert_with(Queue::new);
+        match value {
+            Some(_) => queue.change(|tickets| tickets.push_back(ticket)),
+            None => queue.change(|tickets| tickets.retain(|other| *other != ticket)),
+        }
+        if value.as_deref() == Some(b"lost") {
+            queue.hot_until = now + HOT_TIME;
+        }
+    }
+
+    /// Waits until a ticket is the first, or the watch has failed to show it.
+    async fn wait(&self, name: Digits, own: Digits) {
+        let shown_by = Instant::now() + TURN_TIME_MAX;
+        loop {
+            let (changed, until) = {
+                let (mut queues, now) = (self.queues.borrow_mut(), Instant::now());
+                let queue = queues.entry(name).or_insert_with(Queue::new);
+                let until = match queue.tickets.iter().position(|ticket| *ticket == own) {
+                    Some(0) => return,
+                    Some(_) if queue.first_since + TURN_TIME_MAX <= now => {
+                        queue.change(|tickets| _ = tickets.pop_front());
+                        continue;
+                    }
+                    Some(_) => queue.first_since + TURN_TIME_MAX,
+                    None if shown_by <= now => return,
+                    None => shown_by,
+                };
+                (queue.changed.listen(), until)
+            };
+            within(Timer::at(until), changed).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::block_on;
+
+    use super::*;
+    use crate::database::Database;
+
+    #[test]
+    fn a_ticket_can_be_in_each_slot_and_is_in_no_database() {
+        assert!(TAGS.iter().map(|tag| slot_index(tag.to_string().as_bytes())).eq(0..SLOTS.into()));
+        assert_eq!(Database::of(PREFIX), None);
+    }
+
+    #[test]
+    fn tickets_are_served_in_order_and_an_abandoned_one_is_passed_over() {
+        let (board, name) = (Board::default(), digest(b"hot"));
+        for (ticket, is_drawn) in [(9, true), (4, true), (7, true), (1, true), (4, false)] {
+            let key = [PREFIX, b"{0}", &name, &digits(ticket)].concat();
+            board.note(&Change { index: 0, key, value: is_drawn.then(Vec::new) });
+        }
+        for (own, left) in [(9, &[9, 7, 1][..]), (7, &[7, 1])] {
+            block_on(board.wait(name, digits(own)));
+            assert!(
+                board.queues.borrow()[&name].tickets.iter().copied().eq(left.iter().copied().map(digits))
+            );
+        }
+    }
+}

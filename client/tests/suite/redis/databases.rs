@@ -1,0 +1,66 @@
+//! The databases 0 to 15.
+
+use redis::Commands;
+
+use super::{Face, kinds, small};
+use crate::commands::quorate_fed;
+use crate::programs::{Program, quorate, servers};
+use crate::shards::builder;
+
+#[test]
+fn each_database_sees_and_clears_only_its_own_keys() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let face = Face::start(&shards[0], &[]);
+    let mut raw = face.connect();
+    // Database 0 has keys on both sides of the others.
+    raw.ask(r#"SET a 0 ; SET "\xff" 0 ; SET "\xffz" 0 ; SET "\xff\xff" 0 ; SELECT 11 ; SET a 11 EX 9000"#);
+    assert_eq!(
+        raw.ask("SELECT 1 ; GET a ; MSET a 1 {a}b 1 ; RENAME {a}b {a}c ; KEYS * ; SCAN 0 MATCH a ; DBSIZE"),
+        "+OK ; $-1 ; +OK ; +OK ; *[$a ${a}c] ; *[$0 *[$a]] ; :2"
+    );
+    let counts = r"# Keyspace\r\ndb0:keys=4,expires=0,avg_ttl=0\r\ndb1:keys=2,expires=0,avg_ttl=0\r\ndb11:keys=1,expires=1,";
+    assert!(raw.ask("INFO keyspace").contains(counts) && raw.ask("INFO").contains(counts));
+    let (mut library, options) = (face.library(), redis::ScanOptions::default().with_count(1));
+    let scanned: Result<Vec<Vec<u8>>, _> = library.scan_options(options).unwrap().collect();
+    assert_eq!(scanned.unwrap(), [&b"a"[..], b"\xff", b"\xffz", b"\xff\xff"]);
+    assert_eq!(
+        kinds(&raw.ask(
+            r#"FLUSHALL ; FLUSHDB ; DBSIZE ; RESET ; FLUSHDB ; DBSIZE ; KEYS "\xffr*" ; GET "\xffredis/1/""#
+        )),
+        ["-ERR", "+OK", ":0", "+RESET", "-ERR", ":4", "*[]", "-ERR"]
+    );
+    assert_eq!(
+        Face::start(&shards[0], &["--allow-flush"])
+            .connect()
+            .ask("FLUSHDB ; DBSIZE ; SELECT 11 ; GET a ; SELECT 2 ; FLUSHALL ; SELECT 11 ; DBSIZE"),
+        "+OK ; :0 ; +OK ; $11 ; +OK ; +OK ; +OK ; :0"
+    );
+}
+
+#[test]
+fn scripts_and_transactions_work_in_the_database_of_their_connection_and_leave_it_there() {
+    let (_cluster, face) = small(&[]);
+    let mut raw = face.connect();
+    raw.ask("SET a 0 ; SELECT 2 ; SET a 2 ; WATCH a");
+    let script =
+        "return {KEYS[1], redis.call('GET', KEYS[1]), redis.call('SELECT', 0), redis.call('INCR', 'a')}";
+    assert_eq!(raw.call(&["EVAL", script, "1", "a"]), "*[$a $2 +OK :1]");
+    assert_eq!(raw.ask("MULTI ; INCR a ; EXEC"), "+OK ; +QUEUED ; *[:3]");
+    assert_eq!(
+        kinds(&raw.ask("MULTI ; SELECT 0 ; EXEC ; SELECT 16 ; GET a")),
+        ["+OK", "-ERR", "-EXECABORT", "-ERR", "$3"]
+    );
+}
+
+#[test]
+fn an_export_of_all_databases_or_of_one_goes_back_into_them() {
+    let (cluster, face) = small(&["--allow-flush"]);
+    let mut raw = face.connect();
+    raw.ask("SET a 0 ; SELECT 3 ; HSET a f 3");
+    for (export, first) in [(&["export"][..], "$0"), (&["export", "--database", "3", "a"], "$-1")] {
+        let lines = quorate(&servers(&cluster), export).printed();
+        assert_eq!(raw.ask("FLUSHALL"), "+OK");
+        quorate_fed(&servers(&cluster), &["import"], lines).success();
+        assert_eq!(kinds(&raw.ask("SELECT 0 ; GET a ; SELECT 3 ; HGET a f")), ["+OK", first, "+OK", "$3"]);
+    }
+}
