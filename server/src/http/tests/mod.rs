@@ -255,10 +255,10 @@ fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// All words in a text that are or look like names of metrics.
+/// All words in a text that are or look like names of metrics. The Redis proxy checks its own.
 fn names(text: &str) -> BTreeSet<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-    words.filter(|word| word.starts_with("quorate_")).collect()
+    words.filter(|word| word.starts_with("quorate_") && !word.starts_with("quorate_redis_")).collect()
 }
 
 #[test]
