@@ -47,7 +47,7 @@ fn hello_changes_the_form_of_the_replies_after_it_and_of_no_earlier_one() {
 fn each_command_that_the_face_lists_is_answered_and_is_in_the_manual() {
     let (_cluster, face) = small(&[]);
     let all: Vec<Vec<redis::Value>> = redis::cmd("COMMAND").query(&mut face.library()).unwrap();
-    let manual = include_str!("../../../../docs/using/redis.md");
+    let manual = include_str!("../../../../docs/redis.md");
     let words: BTreeSet<_> =
         manual.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_').collect();
     assert!(all.len() > 70);

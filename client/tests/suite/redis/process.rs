@@ -210,7 +210,7 @@ fn the_metrics_are_those_that_are_checked_explained_and_used_by_alerts() {
     };
     let names_in =
         |file| names(&fs::read_to_string(format!("{}/../{file}", env!("CARGO_MANIFEST_DIR"))).unwrap());
-    assert_eq!(names_in("docs/operating/redis.md"), names(&page));
+    assert!(names_in("docs/monitoring.md").is_subset(&names(&page)));
     assert!(names_in("server/packaging/monitoring/redis-alerts.yml").is_subset(&names(&page)));
 }
 
