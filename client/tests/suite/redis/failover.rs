@@ -167,7 +167,21 @@ fn a_silent_shard_fails_only_the_commands_that_need_it_or_would_overtake_its_wri
             &["MGET a b ; GET a ; GET b ; EXISTS a c ; SET c 1 ; PING"; 100].join(" ; "),
             &round.repeat(100),
         );
+        expect("GET b ; EVAL 'return 1' 0 ; MULTI ; EXEC", &["-UNAVAILABLE", ":1", "+OK", "*[]"]);
         expect("SET b 2 ; GET a ; SET c 2", &["-UNKNOWN", "$1", after_unknown]);
         expect("GET b ; CLIENT ID ; MSET a 2 b 2 ; GET a", &["-UNAVAILABLE", ":1", "-UNKNOWN", "$2"]);
     }
+}
+
+#[test]
+fn a_script_that_never_has_all_its_keys_fails_alone() {
+    let cluster = crate::shards::builder(1).start().unwrap();
+    let face = impatient(&cluster, "1s");
+    let mut raw = face.connect();
+    let fill = format!("MSET {}", (0..4000).map(|at| format!("{at} 1")).collect::<Vec<_>>().join(" "));
+    wait_for("it has the keys", || (raw.ask(&fill) == "+OK").then_some(()));
+    let pipeline = r#"SET a 1 ; EVAL "local n = 0 while true do n = n + redis.call('GET', n) end" 0 ; GET a"#;
+    let replies =
+        wait_for("the cluster is in time", || Some(raw.ask(pipeline)).filter(|its| !its.contains("-UN")));
+    assert!(kinds(&replies) == ["+OK", "-ERR", "$1"] && replies.contains("in KEYS"), "{replies}");
 }

@@ -71,7 +71,7 @@ const REASONS: [Reason; 12] = [
             "ERR the pattern",
             "ERR SCRIPT, CONFIG",
         ],
-        remedy: "keep keys within 4 KiB and values within 1 MiB, and let transactions and scripts do less at once",
+        remedy: "keep keys within 4 KiB and values within 1 MiB, name the keys of scripts in KEYS, and let transactions and scripts do less at once",
     },
     Reason {
         label: "login",

@@ -60,6 +60,7 @@ pub(super) async fn serve(face: &Face, stream: impl AsyncRead + AsyncWrite + Unp
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn converse(&mut self) -> io::Result<()> {
+        let mut is_ending = false;
         loop {
             let mut bytes = 0;
             let pause = self.gather(&mut bytes);
@@ -79,11 +80,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             match pause {
                 Pause::Full => {}
                 Pause::NeedsInput if has_new_input => {}
+                Pause::NeedsInput if is_ending => return Ok(()),
                 Pause::NeedsInput => {
                     self.pipeline.outages = Outages::default();
                     let idle_since = self.session.is_unguarded().then(Instant::now);
                     if !self.wire.receive().await? {
-                        return Ok(());
+                        // When the proxy stops, the socket may still have commands.
+                        self.wire.receive_now(self.session.command_bytes_max()).await;
+                        is_ending = true;
                     }
                     idle_since.inspect(|since| self.session.was_idle(since.elapsed()));
                 }
@@ -150,7 +154,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         let (face, room) = (self.session.face, self.session.command_bytes_max());
         let place = self.session.user.as_ref().and_then(|user| user.layout().common_place(command.keys()));
         let place = place.unwrap_or(Place::Anywhere);
-        let outage = self.pipeline.outages.error_at(place, false, face.settings.order);
+        let outage = match place {
+            Place::Anywhere => self.pipeline.outages.any_error(),
+            _ => self.pipeline.outages.error_at(place, false, face.settings.order),
+        };
         let answer = self.session.alone(command, outage.clone());
         let gone = async {
             self.wire.gone(room).await;

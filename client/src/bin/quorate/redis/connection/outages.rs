@@ -24,14 +24,20 @@ impl Outages {
         }
     }
 
+    /// The error of a command that needs several shards, or all.
+    pub(super) fn any_error(&self) -> Option<Error> {
+        self.error_at(self.known.first()?.0, false, Order::Slot)
+    }
+
     /// The error of a command that must not be tried.
     pub(super) fn error_at(&self, place: Place, writes: bool, order: Order) -> Option<Error> {
         self.known.iter().find_map(|(failed, error)| {
-            let needs_it = place == Place::Anywhere || [place.shard(), Some(HOME)].contains(&failed.shard());
+            let needs_it = [place.shard(), Some(HOME)].contains(&failed.shard());
             if error.kind() == ErrorKind::Retryable {
                 return needs_it.then(|| error.clone());
             }
-            let would_overtake = *failed == Place::Anywhere || writes && order == Order::Connection;
+            let would_overtake =
+                [place, *failed].contains(&Place::Anywhere) || writes && order == Order::Connection;
             (needs_it || would_overtake).then_some(Error::Deadline)
         })
     }

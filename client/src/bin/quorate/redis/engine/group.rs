@@ -21,6 +21,11 @@ const RUN_TIME_MAX: Duration = Duration::from_millis(20);
 /// After this many reads of a group, `TIME` stands still. Or a script that names a key after it would always miss that.
 const FRESH_TIMES_MAX: usize = 2;
 
+/// A script that still misses keys after this many reads, when its time is nearly over, is at fault, and not the cluster.
+const PATIENT_READS: usize = 8;
+const TOO_MANY_READS: &str =
+    "ERR the script found too many of its keys one by one, and nothing was written. Name them in KEYS";
+
 /// The answers to the first units of a group.
 #[derive(Default)]
 pub(super) struct Answers {
@@ -144,11 +149,16 @@ impl<'a> Group<'a> {
                 self.check_layout()?;
             }
             let mut runner = self.runner(&snapshot);
-            let (replies, limit) = run_units(&mut runner, units);
+            let (replies, limit, sound) = run_units(&mut runner, units);
             units = &units[..replies.len() + usize::from(limit.is_some())];
             match (runner.overlay.missed.take(), limit) {
                 (None, None) => return self.commit(&runner, units, replies).await,
                 (None, Some(OverLimit(reply))) => return Err(Setback::OverLimit(replies.len(), reply)),
+                _ if reads >= PATIENT_READS
+                    && Instant::now() + self.user.client.deadline() / 4 > self.deadline =>
+                {
+                    return Err(Setback::OverLimit(sound, Reply::error(TOO_MANY_READS)));
+                }
                 _ if Instant::now() > self.deadline => return Err(Error::Deadline.into()),
                 (Some(Missed::Time), _) => {}
                 (Some(Missed::Keys { first, guesses }), _) => {
@@ -265,17 +275,18 @@ impl<'a> Group<'a> {
     }
 }
 
-/// Runs units until one goes over a limit, or the time of the run is over.
-fn run_units(runner: &mut Runner<'_>, units: &[&Unit]) -> (Vec<Reply>, Option<OverLimit>) {
-    let mut replies = Vec::with_capacity(units.len());
+/// Runs units until one goes over a limit, or the time of the run is over. Also counts those before the first miss.
+fn run_units(runner: &mut Runner<'_>, units: &[&Unit]) -> (Vec<Reply>, Option<OverLimit>, usize) {
+    let (mut replies, mut sound) = (Vec::with_capacity(units.len()), 0);
     for unit in units {
         if !replies.is_empty() && runner.began.elapsed() > RUN_TIME_MAX {
             break;
         }
         match runner.run(unit) {
             Ok(reply) => replies.push(reply),
-            Err(limit) => return (replies, Some(limit)),
+            Err(limit) => return (replies, Some(limit), sound),
         }
+        sound += usize::from(runner.overlay.missed.is_none());
     }
-    (replies, None)
+    (replies, None, sound)
 }

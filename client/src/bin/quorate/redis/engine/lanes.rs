@@ -82,7 +82,6 @@ pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
 async fn drive(user: Rc<User>, lane: Rc<Lane>) {
     let (mut lost, mut losses) = (None, 0);
     while !lane.waiting.borrow().is_empty() {
-        user.tickets.follow(&user);
         let has_lost = losses >= LOSSES_MAX;
         let hot = user.tickets.hot(lane.keys.borrow().iter()).cloned();
         let ticket = match lost.filter(|_| has_lost).or(hot) {
@@ -92,7 +91,11 @@ async fn drive(user: Rc<User>, lane: Rc<Lane>) {
         let (mut jobs, backs): (Vec<_>, Vec<_>) = lane.waiting.take().into_iter().unzip();
         lost = group::run(&user, &mut jobs, ticket).await;
         losses = if lost.is_some() { losses + 1 } else { 0 };
-        if lost.is_some() {
+        if let Some(key) = &lost {
+            // The rival takes no turns. Apart from their neighbours, most commands cannot lose.
+            if losses >= 2 * LOSSES_MAX {
+                jobs.iter_mut().for_each(|job| job.cut_at(key));
+            }
             // These cannot lose against another face, so they must not share the fate of those that can.
             let blind = jobs.iter_mut().filter(|job| job.is_blind());
             join_all(blind.map(|job| group::run_alone(&user, job)).collect()).await;

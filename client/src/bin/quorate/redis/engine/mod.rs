@@ -35,6 +35,8 @@ pub(super) const UNITS_MAX: usize = BATCH_MUTATIONS_MAX;
 pub(super) struct Job {
     pub(super) place: Place,
     pub(super) units: VecDeque<Unit>,
+    /// Later units, which go back to the connection without being tried.
+    deferred: VecDeque<Unit>,
     /// The answers to the units that have left the front.
     pub(super) replies: Vec<Reply>,
     /// A key and the receipt of each write that was committed for them.
@@ -52,6 +54,7 @@ impl Job {
         Self {
             place,
             units,
+            deferred: VecDeque::new(),
             replies,
             written,
             failure,
@@ -86,22 +89,40 @@ impl Job {
         }
     }
 
+    fn may_write(&self) -> bool {
+        self.units.iter().any(Unit::may_write)
+    }
+
+    /// Ends the job before its first unit with this key, or after it if that is the very first.
+    fn cut_at(&mut self, key: &Bytes) {
+        if let Some(at) = self.units.iter().position(|unit| unit.keys().any(|its| its == key)) {
+            self.units.drain(at.max(1)..).rev().for_each(|unit| self.deferred.push_front(unit));
+        }
+    }
+
     fn only_overwrites(&self) -> bool {
         self.units.iter().flat_map(Unit::commands).all(|command| !command.reads())
             && self.units.iter().all(|unit| unit.watched().next().is_none())
     }
 
-    /// Whether the job can be done without reading first, so that it cannot meet a conflict.
+    /// Whether the job needs only a read or only a write, so that it cannot meet a conflict.
     fn is_blind(&self) -> bool {
-        self.only_overwrites() || self.units.len() == 1 && direct::of(&self.units[0]).is_some()
+        !self.may_write()
+            || self.only_overwrites()
+            || self.units.len() == 1 && direct::of(&self.units[0]).is_some()
     }
 }
 
 /// Answers at least the first unit of a job, unless the layout changes.
 pub(super) async fn run(user: &Rc<User>, mut job: Job) -> Job {
-    let writes = job.units.iter().any(Unit::may_write);
+    let writes = job.may_write();
+    if writes {
+        user.tickets.follow(user);
+    }
     if writes && (!job.is_blind() || user.lanes.have_key_of(&job) || user.tickets.hot(job.keys()).is_some()) {
-        return lanes::run(user, job).await;
+        job = lanes::run(user, job).await;
+        job.units.append(&mut job.deferred);
+        return job;
     }
     if !writes || job.only_overwrites() {
         job = pools::run(user, job, writes).await;
