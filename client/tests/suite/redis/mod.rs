@@ -7,6 +7,7 @@ mod databases;
 mod failover;
 mod hot_keys;
 mod process;
+mod regions;
 mod scripts;
 mod shards;
 mod tls;

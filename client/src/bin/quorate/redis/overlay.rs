@@ -101,6 +101,8 @@ pub(super) fn type_name(kind: ValueKind) -> &'static str {
 enum Change {
     #[default]
     None,
+    /// An absent key was deleted. That is written all the same, as another region may have the key.
+    Tombstone,
     Deadline,
     Value,
 }
@@ -207,7 +209,7 @@ impl<'a> Overlay<'a> {
     /// Whether a key is still as `WATCH` has found it.
     pub(super) fn is_unchanged(&mut self, key: &Bytes, revision: Option<Index>) -> bool {
         let slot = self.look(key);
-        slot.change == Change::None && slot.condition == Some(condition(revision))
+        slot.change <= Change::Tombstone && slot.condition == Some(condition(revision))
     }
 
     pub(super) fn put(&mut self, key: &Bytes, mut new: Item) {
@@ -218,8 +220,8 @@ impl<'a> Overlay<'a> {
     }
 
     pub(super) fn remove(&mut self, key: &Bytes) -> Option<Item> {
-        self.get(key)?;
-        self.change(key, Change::Value, Option::take)
+        let change = if self.get(key).is_some() { Change::Value } else { Change::Tombstone };
+        self.change(key, change, Option::take)
     }
 
     pub(super) fn retime(&mut self, key: &Bytes, expiry: Expiry) {
@@ -322,7 +324,7 @@ impl<'a> Overlay<'a> {
         let steps = self.slots.iter().map(|(key, slot)| {
             let action = match (slot.change, &slot.item) {
                 (Change::None, _) => Action::Check,
-                (_, None) => Action::Delete,
+                (Change::Tombstone, _) | (_, None) => Action::Delete,
                 (Change::Deadline, Some(item)) => Action::Retime(item.expiry),
                 (Change::Value, Some(Item { value, expiry })) => {
                     let stored = match value {

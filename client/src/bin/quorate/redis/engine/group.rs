@@ -226,7 +226,17 @@ impl<'a> Group<'a> {
             || !runner.has_left_slot && units.iter().all(|unit| unit.suits_shards(splits));
         // Its deletion follows the write at once, so that the two can share a sync.
         self.ticket = None;
-        let written = self.write(steps, suits_shards).await?;
+        let written = match (self.write(steps, suits_shards).await, units) {
+            // Keys that regions share may take no condition.
+            (Err(Setback::Failed(error)), [unit])
+                if error.reason() == Reason::Other && unit.only_sets_and_deletes() =>
+            {
+                let steps =
+                    overlay.steps().into_iter().flatten().map(|step| Step { condition: None, ..step });
+                self.write(steps.collect(), suits_shards).await?
+            }
+            (written, _) => written?,
+        };
         match written.result {
             Some(WriteResult::ConditionFailed { mutation: step, .. }) => {
                 Err(Setback::Conflict(overlay.key_of_step(step as usize).unwrap_or(key).clone()))

@@ -95,6 +95,12 @@ impl Unit {
         self.commands().any(Command::may_write)
     }
 
+    /// Whether the unit writes the same whatever its keys hold. Only the count of a `DEL` depends on them.
+    pub(super) fn only_sets_and_deletes(&self) -> bool {
+        self.watched().next().is_none()
+            && self.commands().all(|command| !command.reads() || matches!(command.name(), "del" | "unlink"))
+    }
+
     /// The memory that the unit takes.
     pub(in crate::redis) fn weight(&self) -> usize {
         match self {
