@@ -5,7 +5,8 @@ use quorate_client::blocking::Wait;
 use quorate_server::testing::TestCluster;
 
 use super::{Face, kinds};
-use crate::programs::{text_of, wait_for};
+use crate::programs::{quorate, text_of, wait_for};
+use crate::proxy::Proxy;
 use crate::shards::{builder, connect};
 
 /// Two regions that share `s/`, and whose exchanges do not run yet.
@@ -39,4 +40,32 @@ fn the_delete_of_a_key_that_has_not_arrived_is_written_whatever_is_sent_with_it(
 fn the_delete_of_an_absent_key_is_no_change_for_a_watch() {
     let (_cluster, face) = super::small(&[]);
     assert!(face.connect().ask("WATCH a ; DEL a ; MULTI ; INCR a ; EXEC").ends_with("*[:1]"));
+}
+
+#[test]
+fn a_shared_key_takes_a_new_value_under_its_old_deadline() {
+    let (clusters, _) = regions();
+    let face = Face::start(&clusters[0], &[]);
+    assert_eq!(face.connect().ask("SET s/a 1 EXAT 4000000000"), "+OK");
+    assert_eq!(face.connect().ask("SET s/a 2 KEEPTTL ; GET s/a ; EXPIRETIME s/a"), "+OK ; $2 ; :4000000000");
+}
+
+/// A value that was written again would win against a logout in another region.
+#[test]
+fn a_renewal_does_not_send_the_value_again() {
+    let cluster = builder(1).start().unwrap();
+    let network = Proxy::to(&cluster);
+    let face = Face::of(quorate(&network.addresses().join(","), &["redis", "--listen", "127.0.0.1:0"]));
+    let mut raw = face.connect();
+    assert_eq!(raw.ask("SET a logged-in"), "+OK");
+    let sent = network.requests_with("logged-in");
+    for (commands, replies) in [
+        ("EXPIRE a 900", ":1"),
+        ("GET a ; EXPIRE a 900 ; SET b 1", "$logged-in ; :1 ; +OK"),
+        ("GETEX a EX 900 ; PERSIST a", "$logged-in ; :1"),
+        ("MULTI ; STRLEN a ; PEXPIRE a 900000 NX ; EXEC", "+OK ; +QUEUED ; +QUEUED ; *[:9 :1]"),
+    ] {
+        assert_eq!(raw.ask(commands), replies);
+    }
+    assert!(sent > 0 && network.requests_with("logged-in") == sent);
 }

@@ -2,13 +2,13 @@
 //! and cannot lose against another face, however hot their key is.
 
 use quorate_client::internal::{self, Action, Step};
-use quorate_client::{Client, ErrorKind, Written};
+use quorate_client::{Client, ErrorKind, ValueKind, Written};
 use quorate_protocol::extension::{Expiry, WriteResult};
 use quorate_protocol::limits::{BATCH_MUTATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::Unit;
 use super::group::{Answers, Group, Setback};
-use crate::redis::commands::{amount, plain_expiry};
+use crate::redis::commands::{amount, is, plain_expiry};
 use crate::redis::errors::{NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE};
 use crate::redis::resp::{Bytes, Reply};
 
@@ -18,6 +18,8 @@ const PART_KEYS: usize = VALUE_BYTES_MAX / KEY_BYTES_MAX;
 pub(super) enum Direct<'a> {
     Add(&'a Bytes, i64),
     Retime(&'a Bytes, Expiry),
+    /// A new value under the old deadline.
+    Replace(&'a Bytes, &'a Bytes),
     Delete(&'a [Bytes]),
 }
 
@@ -27,6 +29,9 @@ pub(super) fn of(unit: &Unit) -> Option<Direct<'_>> {
         "incr" | "decr" | "incrby" | "decrby" => Direct::Add(&command[1], amount(command).ok()?),
         "expire" | "pexpire" | "expireat" | "pexpireat" if command.len() == 3 => {
             Direct::Retime(&command[1], plain_expiry(command).ok()?)
+        }
+        "set" if command.len() == 4 && is(&command[3], "keepttl") => {
+            Direct::Replace(&command[1], &command[2])
         }
         "del" | "unlink" => Direct::Delete(&command[1..]),
         _ => return None,
@@ -50,6 +55,11 @@ impl Direct<'_> {
             Self::Retime(key, expiry) => {
                 let written = group.write(vec![step(key, Action::Retime(expiry))], true).await?;
                 existed(key, written, &mut answers).into()
+            }
+            Self::Replace(key, value) => {
+                let put = Action::Put { value: value.into(), kind: ValueKind::STRING, expiry: Expiry::Keep };
+                answers.written.push((key.clone(), group.write(vec![step(key, put)], true).await?.receipt));
+                Reply::OK
             }
             Self::Delete(keys) if fit_one_write(keys) => {
                 let written =
