@@ -84,6 +84,22 @@ fn a_signal_closes_the_connections_and_ends_the_face_with_code_0() {
 }
 
 #[test]
+fn commands_that_wait_in_the_socket_at_a_signal_are_answered() {
+    let (mut cluster, face) = small(&[]);
+    let (mut busy, mut idle, node) = (face.connect(), face.connect(), cluster.leader().unwrap());
+    assert_eq!([idle.ask("INCR a"), busy.ask("INCR a")], [":1", ":2"]);
+    cluster.pause(node).unwrap();
+    // The first reply leaves when the face begins to wait for the second, and reads no further.
+    busy.send("CLIENT GETNAME\r\nINCR a\r\n");
+    assert_eq!(busy.reply(), "$-1");
+    busy.send("INCR a\r\n");
+    kill_process(Pid::from_child(&face.process), Signal::TERM).unwrap();
+    assert_eq!(idle.reply(), "");
+    cluster.resume(node).unwrap();
+    assert_eq!([(); 3].map(|()| busy.reply()), [":3", ":4", ""]);
+}
+
+#[test]
 fn a_port_that_is_in_use_is_named_with_its_option() {
     let (node, taken) = (socket(), socket());
     for option in ["--listen", "--http"] {
