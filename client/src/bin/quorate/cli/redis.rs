@@ -61,7 +61,9 @@ pub(super) async fn run(
         }
         // The face serves even if nothing reads this.
         let _ = io::stdout().write_all(lines.as_bytes());
-        listener.run(socket, &warn).await;
+        // Outside a task, it would try to accept whenever the executor wakes.
+        let (listener, warn) = (listener.clone(), warn.clone());
+        executor.spawn(async move { listener.run(socket, &warn).await }).await;
     };
     let follow_files = async {
         match &listener.certificate {

@@ -10,8 +10,8 @@ use std::rc::Rc;
 
 use futures_lite::future::yield_now;
 use quorate_client::internal::join_all;
-use smol::channel::{Sender, bounded};
 
+use super::mailbox::Mailbox;
 use super::user::User;
 use super::{Job, group};
 use crate::redis::resp::Bytes;
@@ -31,7 +31,7 @@ struct Lane {
     /// Counts in the order of opening.
     number: u64,
     /// Each job with the way back to its connection.
-    waiting: RefCell<Vec<(Job, Sender<Job>)>>,
+    waiting: RefCell<Vec<(Job, Mailbox)>>,
     keys: RefCell<Vec<Bytes>>,
 }
 
@@ -46,7 +46,7 @@ impl Lanes {
         job.keys().filter_map(|key| of_keys.get(key)).min_by_key(|lane| lane.number).cloned()
     }
 
-    fn enter(&self, lane: &Rc<Lane>, job: Job, back: Sender<Job>) {
+    fn enter(&self, lane: &Rc<Lane>, job: Job, back: Mailbox) {
         let mut of_keys = self.of_keys.borrow_mut();
         for key in job.keys() {
             if !of_keys.insert(key.clone(), lane.clone()).is_some_and(|before| Rc::ptr_eq(&before, lane)) {
@@ -68,14 +68,14 @@ impl Lanes {
 
 /// Runs a job in the lane of its keys, which is opened if there is none.
 pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
-    let (lanes, (back, answered)) = (&user.lanes, bounded(1));
+    let (lanes, back) = (&user.lanes, Mailbox::default());
     let lane = lanes.oldest(&job).unwrap_or_else(|| {
         let lane = Rc::new(Lane { number: lanes.opened.replace(lanes.opened.get() + 1), ..Lane::default() });
         user.common.executor.spawn(drive(user.clone(), lane.clone())).detach();
         lane
     });
-    lanes.enter(&lane, job, back);
-    answered.recv().await.expect("a lane answers all of its jobs")
+    lanes.enter(&lane, job, back.clone());
+    back.take().await
 }
 
 /// Runs one group after the other, until no job waits.
@@ -104,7 +104,7 @@ async fn drive(user: Rc<User>, lane: Rc<Lane>) {
         let later = lane.waiting.take();
         for (job, back) in jobs.into_iter().zip(backs).chain(later) {
             if job.is_over(&user) {
-                _ = back.try_send(job);
+                back.put(job);
             } else {
                 let older = user.lanes.oldest(&job).filter(|other| other.number < lane.number);
                 user.lanes.enter(older.as_ref().unwrap_or(&lane), job, back);

@@ -8,6 +8,7 @@ mod direct;
 mod group;
 mod lanes;
 mod layout;
+mod mailbox;
 mod pools;
 mod snapshot;
 mod tickets;

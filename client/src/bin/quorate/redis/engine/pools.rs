@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use futures_lite::future::yield_now;
-use smol::channel::{Sender, bounded};
 
+use super::mailbox::Mailbox;
 use super::{Job, Place, Unit, User, group};
 
 /// A job that would make a pool larger runs alone. Little would be saved, and small commands would wait for large ones.
@@ -21,7 +21,7 @@ pub(super) struct Pools(RefCell<BTreeMap<(Place, bool), Pool>>);
 
 struct Pool {
     /// The jobs after the first, each with the way back to its connection.
-    joined: Vec<(Job, Sender<Job>)>,
+    joined: Vec<(Job, Mailbox)>,
     bytes: usize,
 }
 
@@ -39,14 +39,14 @@ pub(super) async fn run(user: &User, job: Job, writes: bool) -> Job {
         }
         Entry::Occupied(pool) if pool.get().bytes + bytes > POOL_BYTES_MAX => return job,
         Entry::Occupied(pool) => {
-            let (pool, (back, returned)) = (pool.into_mut(), bounded(1));
+            let (pool, back) = (pool.into_mut(), Mailbox::default());
             pool.bytes += bytes;
-            pool.joined.push((job, back));
-            Ok(returned)
+            pool.joined.push((job, back.clone()));
+            Ok(back)
         }
     };
     match joined {
-        Ok(returned) => returned.recv().await.expect("a pool returns all of its jobs"),
+        Ok(back) => back.take().await,
         Err(first) => Box::pin(lead(user, first, name)).await,
     }
 }
@@ -58,6 +58,6 @@ async fn lead(user: &User, first: Job, name: (Place, bool)) -> Job {
     let (mut jobs, backs): (Vec<_>, Vec<_>) = pool.joined.into_iter().unzip();
     jobs.insert(0, first);
     group::run(user, &mut jobs, None).await;
-    jobs.drain(1..).zip(backs).for_each(|(job, back)| _ = back.try_send(job));
+    jobs.drain(1..).zip(backs).for_each(|(job, back)| back.put(job));
     jobs.remove(0)
 }
