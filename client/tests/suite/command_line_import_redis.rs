@@ -237,9 +237,9 @@ fn the_import_logs_in_selects_its_database_and_names_the_others() {
         ]);
         let (from, lines) = source(&[b"a"], script);
         let (code, _, stderr) = import(&servers(&cluster), &format!("redis://{from}/3"), "secret", more);
-        let notice =
-            format!("quorate: database 0 has keys, which are not copied: redis://{from}/0 names it\n")
-                + "quorate: the keys go into database 3 of the Redis proxy: --database chooses another\n";
+        let notice = format!(
+            "quorate: database 0 has keys, which are not copied: redis://{from}/0 names it\n"
+        ) + "quorate: the keys go into database 0: for a library that selects database 3, add --database 3\n";
         assert_eq!((code, stderr), (Some(0), notice));
         assert_eq!(lines.iter().take(4).collect::<Vec<_>>(), ["PING", expected, "INFO", "SELECT 3"]);
     }
@@ -337,10 +337,10 @@ fn a_face_serves_what_was_imported_from_another() {
 }
 
 #[test]
-fn keys_go_into_the_database_that_they_come_from_unless_another_is_chosen() {
+fn keys_go_into_database_0_unless_another_is_chosen() {
     let (cluster, face) = small(&[]);
     for (key, number, more, code) in
-        [(b"a", 3, &[][..], 0), (b"b", 16, &["--database", "0"], 0), (b"c", 16, &[], 2)]
+        [(b"a", 16, &["--database", "3"][..], 0), (b"b", 3, &[], 0), (b"c", 16, &["--database", "16"], 2)]
     {
         let (from, _) = source(&[key], answers(vec![("SELECT", Reply::OK)]));
         assert_eq!(import(&servers(&cluster), &format!("redis://{from}/{number}"), "", more).0, Some(code));

@@ -13,7 +13,7 @@ pub(in crate::cli) struct RedisSource {
     /// database N. Stop its writers first
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "skip_bad")]
     pub(in crate::cli) from_redis: Option<String>,
-    /// The database of the Redis proxy that gets the keys [default: the one that they come from]
+    /// The database of the Redis proxy that gets the keys [default: 0]
     #[arg(long, value_name = "N", requires = "from_redis")]
     pub(in crate::cli) database: Option<Database>,
     /// The user in Redis, if it is not `default`

@@ -49,11 +49,7 @@ impl Source {
     /// Connects, logs in, and selects the database. Says which keys the import will not see.
     pub(super) async fn open(url: &str, options: &RedisSource, time_max: Duration) -> Result<Self, Failure> {
         let ((address, database), password) = (parse(url).map_err(wrong)?, password(options)?);
-        let target = options.database.or(Database::new(database.into())).ok_or_else(|| {
-            wrong(
-                "the Redis proxy has the databases 0 to 15: choose one for these keys with --database".into(),
-            )
-        })?;
+        let target = options.database.unwrap_or_default();
         let stream = within(time_max, TcpStream::connect(&address)).await.map_err(|error| {
             Failure::new(Exit::Later, format!("Redis at {address} cannot be reached: {error}"))
         })?;
@@ -87,9 +83,9 @@ impl Source {
                 other => return Err(source.refusal("SELECT", &other)),
             }
         }
-        if options.database.is_none() && database != 0 {
+        if options.database.is_none() && Database::new(database.into()).is_some_and(|its| its != target) {
             say(format_args!(
-                "the keys go into database {database} of the Redis proxy: --database chooses another"
+                "the keys go into database 0: for a library that selects database {database}, add --database {database}"
             ));
         }
         Ok(source)
