@@ -56,6 +56,18 @@ pub enum ProblemKind {
     ClockDiffers = 9,
     /// The node has freed its keys to load a checkpoint, and serves none until that is done.
     Loading = 10,
+    /// The node's region takes no writes to shared keys, as it is being added or removed.
+    RegionWaits = 11,
+    /// The data of the node's region is an earlier copy, so it shares no changes until it is added again.
+    RegionEarlierCopy = 12,
+    /// The node's region has other shared keys than another, and lag does not explain it.
+    RegionDiffers = 13,
+    /// The clock of another region, or the stamps of new keys, are far ahead of the node's time.
+    RegionClock = 14,
+    /// Tombstones that wait for another region are filling the node's memory.
+    RegionFills = 15,
+    /// Changes do not get from another region to that of the node, or back.
+    RegionLags = 16,
     /// A kind of a later release.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]

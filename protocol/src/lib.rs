@@ -78,3 +78,7 @@ pub const STEPS_VERSION: u16 = 8;
 /// The first protocol version whose replicas know the log entries of [`shard::Step`] and [`region::Step`]. Replicas
 /// with an earlier version are accepted until the log has such an entry.
 pub const SHARDS_VERSION: u16 = 9;
+
+/// The first protocol version whose replicas know the steps that [upgrade](region::Step::Upgrade) a region. Replicas
+/// with an earlier version are accepted until the log has such an entry.
+pub const PARCELS_VERSION: u16 = 10;

@@ -4,8 +4,10 @@
 //! changes, and an *exchange* carries them to the others in [`Page`]s. A leaderless client writes versions to
 //! several regions itself. `docs/internals/architecture.md` has an outline.
 
+mod parcel;
 mod roster;
 mod stamp;
+mod survey;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +17,10 @@ use crate::request::check_key;
 use crate::response::Refusal;
 use crate::{ClusterId, limits, user};
 
+pub use parcel::{Parcel, SKEW_MS_MAX};
 pub use roster::{NAME_BYTES_MAX, Occupant, REGIONS_MAX, Region, Roster, Seat, Turns};
 pub use stamp::{Content, Micros, Stamp, Version};
+pub use survey::{Conditions, Size, Survey};
 
 /// The number of a change in its region. Changes are numbered from 1.
 pub type Position = u64;
@@ -58,6 +62,30 @@ pub enum Request {
     Step(Step),
     /// Is refused if the step would be, and otherwise gets a [`Report`].
     Check(Step),
+    /// Asks for a [`Survey`]. Release 0.1.2 knows neither this request nor the later ones.
+    Survey,
+    /// Like [`Read`](Self::Read), for a [`Parcel`].
+    Fetch {
+        /// The receiver.
+        to: Occupant,
+        /// The last change that the exchange has read.
+        after: Position,
+        /// Whether the leader waits for up to a second if nothing has changed.
+        waits: bool,
+        /// Whether a last page comes with the digest.
+        compares: bool,
+    },
+    /// Measures some of the keys with a prefix, in any cluster. The answer is [`Answer::Measured`].
+    Measure {
+        /// The prefix.
+        #[serde(with = "serde_bytes")]
+        prefix: Vec<u8>,
+        /// The first key; empty at first.
+        #[serde(with = "serde_bytes")]
+        from: Vec<u8>,
+    },
+    /// Asks how much memory any cluster would need with further records. The answer is [`Answer::Room`].
+    Room(Size),
 }
 
 /// A log entry that concerns regions. It needs no session, as it does no harm if it is applied twice.
@@ -84,6 +112,17 @@ pub enum Step {
     /// Does some of the region's slow work: it stamps the keys from before [`Join`](Self::Join), removes
     /// tombstones up to this change, or removes all stamps after the region has lost its seat.
     Tidy(Position),
+    /// Lets the region go by the rules that came after release 0.1.2, and so does each later kind of step. Only
+    /// replicas from [`PARCELS_VERSION`](crate::PARCELS_VERSION) on know them.
+    Upgrade,
+    /// Like [`Merge`](Self::Merge), with the checks that a parcel allows.
+    Deliver(Box<Parcel>),
+    /// Removes the tombstones up to this change that all others have applied, because the memory is full.
+    Purge(Position),
+    /// Like [`Close`](Self::Close), if the region is still this one. The others have removed it.
+    Dismiss(Occupant),
+    /// Says what this region does with conditions from now on.
+    SetConditions(Conditions),
 }
 
 /// The keys that a region has changed between two positions, each in its latest version.
@@ -139,6 +178,27 @@ pub enum Answer {
         /// Who answers; none if the cluster is no region.
         view: Option<View>,
     },
+    /// The answer to [`Request::Survey`].
+    Survey(Survey),
+    /// The answer to [`Request::Fetch`].
+    Parcel(Parcel),
+    /// The answer to [`Request::Measure`].
+    Measured {
+        /// What a new region needs for these keys and their stamps.
+        copy: Size,
+        /// What this cluster needs for the stamps that they lack.
+        stamps: Size,
+        /// The key with which to go on; none after the last.
+        #[serde(with = "serde_bytes")]
+        next: Option<Vec<u8>>,
+    },
+    /// The answer to [`Request::Room`].
+    Room {
+        /// The memory that the leader would need in all.
+        bytes: u64,
+        /// Its limit.
+        bytes_max: u64,
+    },
 }
 
 /// What a step did.
@@ -156,6 +216,17 @@ pub enum Outcome {
     Superseded,
     /// The client's value is not stored, as it may be older than a delete that the region has forgotten.
     BelowFloor,
+    /// The region has applied the sender's deletes, but lacks values. They must be sent again.
+    Swept {
+        /// The change up to which it has applied the deletes.
+        through: Position,
+        /// Whether it has had no room for this parcel.
+        is_full: bool,
+    },
+    /// Nothing, as the sender's clock is more than [`SKEW_MS_MAX`] ahead.
+    ClockAhead,
+    /// Nothing, as the region lacks changes that it once had.
+    EarlierCopy,
 }
 
 /// Which region answers a leaderless client, and which others it knows. So an answer of a replaced member never
@@ -243,9 +314,18 @@ impl Step {
     pub fn versions(&self) -> &[Version] {
         match self {
             Self::Merge(page) => &page.versions,
+            Self::Deliver(parcel) => &parcel.page.versions,
             Self::Put(version) => std::slice::from_ref(version),
             _ => &[],
         }
+    }
+
+    /// Whether the step [upgrades](Self::Upgrade) its region.
+    pub fn upgrades(&self) -> bool {
+        !matches!(
+            self,
+            Self::Join { .. } | Self::Learn(_) | Self::Close | Self::Merge(_) | Self::Put(_) | Self::Tidy(_)
+        )
     }
 
     /// Whether all keys, values, times and names are within their limits.
@@ -261,12 +341,25 @@ impl Step {
             && match self {
                 Self::Join { roster, own, .. } => roster.is_valid() && roster.occupant(*own).is_some(),
                 Self::Learn(roster) => roster.is_valid(),
-                Self::Merge(page) => {
-                    page.roster.iter().all(Roster::is_valid)
-                        && page.end.iter().all(|end| end.floor.is_valid())
-                }
+                Self::Merge(page) => page.is_valid(),
+                Self::Deliver(parcel) => parcel.page.is_valid(),
                 Self::Close | Self::Put(_) | Self::Tidy(_) => true,
+                Self::Upgrade | Self::Purge(_) | Self::Dismiss(_) | Self::SetConditions(_) => true,
             }
+    }
+}
+
+impl Page {
+    fn is_valid(&self) -> bool {
+        self.roster.iter().all(Roster::is_valid) && self.end.iter().all(|end| end.floor.is_valid())
+    }
+}
+
+impl Peer {
+    /// The milliseconds since the region last had all changes of the other; none if it never had. A clock that was
+    /// set back since then counts as lag, as it would otherwise hide any.
+    pub fn lag_ms(&self, now: Timestamp) -> Option<u64> {
+        self.caught_up_at.map(|at| now.abs_diff(at))
     }
 }
 
@@ -279,7 +372,9 @@ impl Outcome {
             Self::BelowFloor => {
                 "the write is older than deletes that a member has forgotten: set this machine's clock"
             }
-            Self::Done | Self::Merged(_) | Self::Superseded => return None,
+            Self::ClockAhead => "the sender's clock is far ahead of the receiver's: set both, as by NTP",
+            Self::EarlierCopy => "the data of a region is an earlier copy: see 'quorate regions'",
+            Self::Done | Self::Merged(_) | Self::Superseded | Self::Swept { .. } => return None,
         };
         Some(Refusal::BadRequest(why.into()))
     }

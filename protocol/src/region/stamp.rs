@@ -11,13 +11,16 @@ pub type Micros = u64;
 /// The latest time of a stamp. It leaves room for all later writes.
 const TIME_MAX: Micros = 1 << 62;
 
+/// The lowest writer of a [renewal](Stamp::renewed). Those of clients begin below it.
+const RENEWAL: u64 = 1 << 63;
+
 /// Says when and where a version was written, and which writes it has replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Stamp {
     /// The writer's clock, or just above the latest time that the writer has seen. It is 0 for a key from before
     /// there were regions.
     pub time: Micros,
-    /// The seat of a region, or a higher number that only this write of a leaderless client has.
+    /// The seat of a region, or a higher number that only this write of a leaderless client, or this renewal, has.
     pub writer: u64,
     /// For each seat, the time of its latest write that this version includes.
     pub seen: [Micros; REGIONS_MAX],
@@ -51,6 +54,20 @@ impl Stamp {
     /// The seat of the region that has written the version; none if a client has.
     pub fn seat(&self) -> Option<Seat> {
         (self.writer < REGIONS_MAX as u64).then_some(self.writer as Seat)
+    }
+
+    /// Like [`seat`](Self::seat), but a renewal has the seat of the write that it renews.
+    pub fn author(&self) -> Option<Seat> {
+        let renewed = || (0..).zip(self.seen).find(|(_, time)| *time == self.time && self.writer >= RENEWAL);
+        self.seat().or_else(|| Some(renewed()?.0))
+    }
+
+    /// The stamp of the same value after a region has given it a new deadline. Only the writer rises. So a renewal
+    /// beats earlier renewals and their expiry, and loses against each write that has replaced the value.
+    pub fn renewed(self, seat: Seat, now: Micros) -> Self {
+        const SEATS: u64 = REGIONS_MAX as u64;
+        let turn = (self.writer / SEATS + 1).max((RENEWAL / SEATS).saturating_add(now));
+        Self { writer: turn.saturating_mul(SEATS) | u64::from(seat), ..self }
     }
 
     /// Whether the version knows of another. A client's version counts as known, as nobody keeps track of those.
