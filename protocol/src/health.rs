@@ -99,6 +99,11 @@ impl Problem {
 }
 
 impl ProblemKind {
+    /// Whether problems of this kind are about the keys that the node's region shares. Only its leader has them.
+    pub fn is_of_region(self) -> bool {
+        (Self::RegionWaits as u8..=Self::RegionLags as u8).contains(&(self as u8))
+    }
+
     /// Whether problems of this kind are about the link to or from one other member.
     pub fn is_of_link(self) -> bool {
         matches!(self, Self::Refused | Self::NotReached | Self::NotHeard)

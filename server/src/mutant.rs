@@ -213,6 +213,8 @@ pub(crate) enum Mutant {
     TombstoneGoesOnceAllHaveIt,
     /// A region merges the versions of a page although it has merged a later page.
     LatePageMerged,
+    /// A region takes a value from another that had not applied the deletes which this one has forgotten.
+    StaleValueMerged,
     /// A region takes a client's value although it may be older than a tombstone that was removed.
     NoFloor,
     /// A write is stamped with its leader's clock, although its region has seen a later stamp.

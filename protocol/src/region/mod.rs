@@ -41,6 +41,9 @@ pub const LOST_BYTES_MAX: usize = 4 << 10;
 /// its time has come.
 pub const AHEAD_MAX: Micros = 1_000_000;
 
+/// An exchange sends a page each second, so a lag above this is a problem. The alert has the same limit.
+pub const LAG_MS_MAX: u64 = 10_000;
+
 /// What a client asks of a region's leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -8,7 +8,7 @@ use quorate_protocol::response::Status;
 use quorate_protocol::{NodeSet, frame, parse, region};
 
 use super::EventLoop;
-use crate::node::{CallFigures, Effects, ShardFigures};
+use crate::node::{CallFigures, ShardFigures};
 
 /// The status and the request metrics of a node at one moment.
 pub(crate) struct Figures {
@@ -22,8 +22,8 @@ pub(crate) struct Figures {
     /// The number of keys that have a deadline, and of those that have expired.
     pub(crate) expiry: (u64, u64),
     pub(crate) shard: Option<ShardFigures>,
-    /// The state of the node's region, and the time of its clock.
-    pub(crate) region: Option<(region::State, Timestamp)>,
+    /// The state of the node's region, the node's time, and the milliseconds by which the latest stamp is ahead.
+    pub(crate) region: Option<(region::State, Timestamp, u64)>,
     /// How far the node is behind its leader; `None` if it has not caught up since it started.
     pub(crate) behind: Option<Duration>,
     /// Whether the node refuses requests because it is about to stop.
@@ -87,7 +87,9 @@ impl EventLoop {
             clients: ClientFigures { connections, connections_max, certificate_expiry },
             expiry: node.expiry_figures(),
             shard: node.shard_figures(now),
-            region: node.region().map(|state| (state, effects.wall_clock())),
+            region: node
+                .region(now, &*effects)
+                .map(|(own, time)| (own.state(), time, own.stamps_ahead_ms(time))),
             behind: node.behind(now),
             is_stopping: node.is_stopping(),
         }

@@ -137,6 +137,7 @@ impl EventLoop {
     fn too_old(&self, node: NodeId) -> String {
         let entries = match self.node.borrow().replica_version_min() {
             CONFIGURATION_VERSION => "that change the members and the quorum",
+            quorate_protocol::PARCELS_VERSION => "of an upgraded region",
             _ => "for deadlines, increments and the newer conditions",
         };
         format!(

@@ -33,8 +33,9 @@ pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> Str
     if let Some(its) = &figures.shard {
         shard(&mut text, its, calls);
     }
-    if let Some((state, now)) = &figures.region {
-        region(&mut text, state, *now);
+    if let Some((state, now, ahead_ms)) = &figures.region {
+        region(&mut text, state, *now, *ahead_ms);
+        region_problems(&mut text, &figures.health);
     }
     followers(&mut text, status);
     text.into_text()
@@ -257,7 +258,7 @@ fn shard(text: &mut Exposition, shard: &ShardFigures, calls: &CallFigures) {
     batches.labelled(&[("outcome", "refused")], calls.across_slots);
 }
 
-fn region(text: &mut Exposition, own: &State, now: Timestamp) {
+fn region(text: &mut Exposition, own: &State, now: Timestamp, ahead_ms: u64) {
     let mut stages = text.gauge("quorate_region_stage", "Whether the region is in this stage.");
     for (name, stage) in
         [("copying", Stage::Copying), ("serving", Stage::Serving), ("leaving", Stage::Closed)]
@@ -267,12 +268,32 @@ fn region(text: &mut Exposition, own: &State, now: Timestamp) {
     let mut lags = text
         .gauge("quorate_region_lag_seconds", "The time since the region last had all changes of another.");
     for (other, peer) in own.others() {
-        let lag = peer.caught_up_at.map(|at| seconds(now.saturating_sub(at) * 1000).to_string());
+        let lag = peer.lag_ms(now).map(|ms| seconds(ms * 1000).to_string());
         lags.labelled(&[("from", &other.name)], lag.as_deref().unwrap_or("+Inf"));
     }
     text.gauge("quorate_region_tombstones", "Deleted keys that the region remembers.").value(own.tombstones);
     text.counter("quorate_region_conflicts_total", "Conflicts that the region has found since it was added.")
         .value(own.conflicts);
+    text.gauge(
+        "quorate_region_stamps_ahead_seconds",
+        "How far the latest stamp is ahead of the node's time.",
+    )
+    .value(seconds(ahead_ms * 1000));
+}
+
+fn region_problems(text: &mut Exposition, health: &Health) {
+    let mut problems =
+        text.gauge("quorate_region_problem", "Whether this node leads, and finds this problem.");
+    for (name, kind) in [
+        ("waits", ProblemKind::RegionWaits),
+        ("earlier-copy", ProblemKind::RegionEarlierCopy),
+        ("differs", ProblemKind::RegionDiffers),
+        ("clock", ProblemKind::RegionClock),
+        ("fills", ProblemKind::RegionFills),
+        ("lags", ProblemKind::RegionLags),
+    ] {
+        problems.labelled(&[("kind", name)], u8::from(health.problem(kind).is_some()));
+    }
 }
 
 /// What the leader knows of its followers. Other nodes have no values here.

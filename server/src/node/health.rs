@@ -9,6 +9,7 @@ use quorate_protocol::response::Obstacle;
 use quorate_protocol::{ClusterId, NodeSet};
 
 use super::base::Base;
+use super::regions::Regions;
 use crate::replica::Replica;
 
 /// The command for which a shard waits before it serves keys.
@@ -48,7 +49,7 @@ pub(super) fn of_forming(base: &Base) -> Health {
     judge(base, base.members.formation.nodes(), false, Vec::new())
 }
 
-pub(super) fn of_running(base: &Base, replica: &Replica) -> Health {
+pub(super) fn of_running(base: &Base, replica: &Replica, regions: &Regions) -> Health {
     let members = &base.members;
     let mut problems = Vec::from_iter(members.divergence(replica).map(|found| {
         let kind = if found.is_outvoted { ProblemKind::Outvoted } else { ProblemKind::Diverged };
@@ -71,15 +72,22 @@ pub(super) fn of_running(base: &Base, replica: &Replica) -> Health {
         problems.push(Problem::new(ProblemKind::Loading, None, text));
     }
     problems.extend(members.clocks.problem());
-    judge(base, replica.nodes(), replica.is_leader(), problems)
+    let mut health = judge(base, replica.nodes(), replica.is_leader(), problems);
+    health.problems.extend(regions.problems(base, replica));
+    health
+}
+
+/// The problem of the disk or the memory.
+pub(super) fn obstacle(Base { storage, .. }: &Base, leads: bool) -> Option<Problem> {
+    let is_full = storage.memory.is_reached(&storage.store);
+    let found = storage.obstacle(leads).or(is_full.then_some(Obstacle::MemoryFull))?;
+    Some(Problem::new(ProblemKind::Obstacle, None, found.to_string()))
 }
 
 /// Adds the problems of disk, memory and the links to the members, which are `nodes`.
 fn judge(base: &Base, nodes: NodeSet, leads: bool, mut problems: Vec<Problem>) -> Health {
-    let Base { members, storage, .. } = base;
-    let is_full = storage.memory.is_reached(&storage.store);
-    let obstacle = storage.obstacle(leads).or(is_full.then_some(Obstacle::MemoryFull));
-    problems.extend(obstacle.map(|found| Problem::new(ProblemKind::Obstacle, None, found.to_string())));
+    let members = &base.members;
+    problems.extend(obstacle(base, leads));
     let others = members.others(nodes);
     problems.extend(others.iter().filter_map(|node| members.links.problem(node)));
     let reached = others.iter().filter_map(|node| members.links.reached(node));

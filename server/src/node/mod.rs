@@ -35,7 +35,7 @@ mod moves;
 mod operation;
 mod reads;
 mod redirects;
-mod regions;
+pub(crate) mod regions;
 mod requester;
 mod running;
 mod settings;
@@ -200,7 +200,7 @@ impl Node {
     pub(crate) fn health(&self) -> Health {
         match &self.phase {
             Phase::Forming(_) => health::of_forming(&self.base),
-            Phase::Running(running) => health::of_running(&self.base, &running.replica),
+            Phase::Running(running) => health::of_running(&self.base, &running.replica, &running.regions),
         }
     }
 
@@ -221,9 +221,9 @@ impl Node {
         self.phase.running()?.moves.figures(&self.base, now)
     }
 
-    /// What the log says about this node's region; none if its cluster is no region.
-    pub(crate) fn region(&self) -> Option<quorate_protocol::region::State> {
-        self.base.storage.store.region().map(|own| own.state())
+    /// What the log says about this node's region, and the node's time; none if its cluster is no region.
+    pub(crate) fn region(&self, now: Time, effects: &impl Effects) -> Option<(&crate::store::Region, u64)> {
+        Some((self.base.storage.store.region()?, self.base.members.clocks.time(now, effects)))
     }
 
     /// Requests that take at least this time are logged as slow; zero if none are logged.

@@ -40,15 +40,21 @@ fn region_step(step: &region::Step, full: bool) -> String {
         format!("{} {value} at {} µs", quoted(key, full), stamp.time)
     };
     let versions = step.versions().iter().map(version).collect::<Vec<_>>().join(", ");
+    let merges = |page: &region::Page| {
+        format!("merges seat {} up to change {} [{versions}]", page.from.seat, page.through)
+    };
     match step {
         Join { roster, own, .. } => {
             format!("shares {} as the region in seat {own}", quoted(&roster.prefix, full))
         }
         Learn(_) => "merges a roster of the regions".into(),
-        Close => "takes no more writes to shared keys".into(),
-        Merge(page) => format!("merges seat {} up to change {} [{versions}]", page.from.seat, page.through),
+        Close | Dismiss(_) => "takes no more writes to shared keys".into(),
+        Merge(page) => merges(page),
+        Deliver(parcel) => merges(&parcel.page),
+        Upgrade => "upgrades the region".into(),
+        SetConditions(to) => format!("sets conditions on shared keys to {to:?}").to_lowercase(),
         Put(_) => format!("merges {versions}"),
-        Tidy(_) => "tidies up the stamps of shared keys".into(),
+        Tidy(_) | Purge(_) => "tidies up the stamps of shared keys".into(),
         _ => UNKNOWN.into(),
     }
 }

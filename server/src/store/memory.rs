@@ -17,6 +17,7 @@
 use std::mem::size_of;
 
 use quorate_protocol::extension::Record;
+use quorate_protocol::region::Size;
 
 use super::Store;
 use super::map::{DEADLINE_BYTES, KEYS_MAX, ORDER_KEY_BYTES, SLOT_BYTES, record_bytes, table_bytes};
@@ -39,7 +40,30 @@ pub struct Growth {
 impl Growth {
     /// The growth that a new key with its value causes.
     pub fn of(key: &[u8], value: &[u8]) -> Self {
-        Self { keys: 1, bytes: record_bytes(key, value.len()), ..Self::default() }
+        Self::of_plain(key, value.len())
+    }
+
+    pub(super) fn of_plain(key: &[u8], value_bytes: usize) -> Self {
+        Self { keys: 1, bytes: record_bytes(key, value_bytes), ..Self::default() }
+    }
+
+    pub(super) fn of_record(key: &[u8], record: &Record<'_>) -> Self {
+        let bytes = record_bytes(key, stored_bytes(record)) + record.deadline.map_or(0, |_| DEADLINE_BYTES);
+        Self { keys: 1, bytes, ..Self::default() }
+    }
+
+    /// The growth by a size that a client names. It is cut so that no sum overflows.
+    pub(crate) fn of_size(size: Size) -> Self {
+        Self { keys: size.records.min(1 << 48), bytes: size.bytes.min(1 << 60), ..Self::default() }
+    }
+
+    pub(crate) fn size(self) -> Size {
+        Size::new(self.keys, self.bytes)
+    }
+
+    /// The same memory, as a growth that may go beyond the limit like the result of a delete.
+    pub(super) fn in_margin(self) -> Self {
+        Self { keys: 0, bytes: self.bytes + self.keys * (ORDER_KEY_BYTES + SLOT_BYTES), ..self }
     }
 
     /// The growth that a new key causes if it has a deadline, and a value of this size.
@@ -50,9 +74,7 @@ impl Growth {
 
     /// The growth that a record causes in the place of `old`; none if it takes more memory.
     pub(super) fn of_replacing(key: &[u8], old: &Record<'_>, new: &Record<'_>) -> Option<Self> {
-        let bytes = |record: &Record<'_>| {
-            record_bytes(key, stored_bytes(record)) + record.deadline.map_or(0, |_| DEADLINE_BYTES)
-        };
+        let bytes = |record: &Record<'_>| Self::of_record(key, record).bytes;
         (bytes(new) <= bytes(old))
             .then(|| Self { replacing_bytes: bytes(new) + ORDER_KEY_BYTES, ..Self::default() })
     }

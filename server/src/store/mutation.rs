@@ -242,16 +242,17 @@ impl Store {
                 self.reserved = index;
             }
             let target = Target { index, now, hash, key };
-            existed += u32::from(match action {
+            let has_existed = match action {
                 Action::Check => false,
                 Action::Put { value, kind, expiry } => self.set(target, value, kind, expiry),
                 Action::Delete => self.delete(target),
                 Action::Retime(expiry) => self.retime(target, expiry),
                 Action::Add { amount, expiry } => return self.add(target, amount, expiry), // It stands alone.
                 _ => unknown(),
-            });
-            if self.region.is_some() && action != Action::Check {
-                self.stamp_write(key, now);
+            };
+            existed += u32::from(has_existed);
+            if self.region.is_some() {
+                self.stamp_step(key, action, has_existed, now);
             }
         }
         WriteResult::Applied { existed }
@@ -363,6 +364,9 @@ impl Store {
         let Some(old) = old else { return WriteResult::NotANumber };
         let Some(sum) = old.checked_add(amount) else { return WriteResult::Overflow };
         self.set(target, sum.to_string().as_bytes(), ValueKind::STRING, expiry);
+        if self.region.is_some() {
+            self.stamp_write(target.key, target.now);
+        }
         WriteResult::Counted(sum)
     }
 }

@@ -151,7 +151,10 @@ fn cluster_change(operation: &Operation<'_>) -> Option<String> {
                     let names: Vec<_> = roster.regions().map(|(_, region)| &region.name[..]).collect();
                     format!("share keys among the regions [{}]", names.join(", "))
                 }
-                Request::Step(Step::Close) => "take no more writes to shared keys".into(),
+                Request::Step(Step::Close | Step::Dismiss(_)) => "take no more writes to shared keys".into(),
+                Request::Step(Step::SetConditions(to)) => {
+                    format!("set conditions on shared keys to {to:?}").to_lowercase()
+                }
                 _ => return None,
             }
         }

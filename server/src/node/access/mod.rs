@@ -31,9 +31,8 @@ use std::sync::Arc;
 
 use quorate_protocol::request::Consistency;
 use quorate_protocol::response::{Refusal, SessionError};
-use quorate_protocol::shard;
 use quorate_protocol::user::{self, ANONYMOUS, User};
-use quorate_protocol::{Index, NodeId, SessionId, Term};
+use quorate_protocol::{Index, NodeId, SessionId, Term, region, shard};
 
 use super::effects::ClientId;
 use super::members::Members;
@@ -356,7 +355,7 @@ fn is_change(operation: &Operation<'_>) -> bool {
             | Operation::HandOver { .. }
             | Operation::Configure(_)
     ) || matches!(operation, Operation::Shard(request) if **request != shard::Request::Report)
-        || matches!(operation, Operation::Region(request) if **request != quorate_protocol::region::Request::Report)
+        || matches!(operation, Operation::Region(request) if !matches!(**request, region::Request::Report | region::Request::Survey))
 }
 
 /// Whether only the leader can carry out an operation.

@@ -67,7 +67,11 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         {
             known(user).map(|_| ())
         }
-        Operation::Region(request) if **request == region::Request::Report => known(user).map(|_| ()),
+        Operation::Region(request)
+            if matches!(**request, region::Request::Report | region::Request::Survey) =>
+        {
+            known(user).map(|_| ())
+        }
         Operation::Region(request) if let region::Request::Step(region::Step::Put(version)) = &**request => {
             may_write(known(user)?, &version.key)
         }

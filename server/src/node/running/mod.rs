@@ -33,7 +33,7 @@ pub(super) struct Running {
     redirects: Redirects,
     expiry: Expiry,
     pub(super) moves: Moves,
-    regions: Regions,
+    pub(super) regions: Regions,
     pub(super) administration: Administration,
     /// The term in which this node led at the end of the last turn of the event loop; `None` if it did not
     /// lead.

@@ -150,7 +150,7 @@ impl Running {
             Operation::Warnings => base.tell_warnings(requester, effects),
             Operation::Health => {
                 requester.tell_result(
-                    extension::Outcome::Health(health::of_running(base, &self.replica)),
+                    extension::Outcome::Health(health::of_running(base, &self.replica, &self.regions)),
                     effects,
                 );
             }

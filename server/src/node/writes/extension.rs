@@ -3,18 +3,18 @@
 //! Releases before 0.1.2 cannot read entries that have the leader's time. So the log has none until a client
 //! sends steps, and the leader takes the first steps only if all members know them. From then on the cluster is
 //! *extended*: older replicas are refused, and each write has the time, because any key may have a deadline. The
-//! same rule guards the entries of a shard and of a region.
+//! same rule guards the entries of a shard, of a region, and of an upgraded region.
 
 use quorate_protocol::entry::Payload;
 use quorate_protocol::extension::{self, Write};
 use quorate_protocol::request::SessionSequence;
 use quorate_protocol::response::Refusal;
-use quorate_protocol::{Index, SHARDS_VERSION, STEPS_VERSION};
+use quorate_protocol::{Index, PARCELS_VERSION, SHARDS_VERSION, STEPS_VERSION, region};
 
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
 use crate::node::effects::Effects;
-use crate::store::Store;
+use crate::store::{Region, Store};
 
 /// The entries of extensions that this node has appended, or has found in its log when it began to lead.
 #[derive(Debug, Default)]
@@ -23,11 +23,16 @@ pub(crate) struct ExtensionInLog {
     first: Option<Index>,
     /// The first entry of a shard or a region.
     first_of_shard_or_region: Option<Index>,
+    /// The first entry that upgrades a region.
+    first_upgrade: Option<Index>,
 }
 
 impl ExtensionInLog {
     /// The earliest protocol version whose replicas know all extensions in the log; none if it has none.
     pub(crate) fn version(&self, store: &Store) -> Option<u16> {
+        if self.first_upgrade.is_some() || store.region().is_some_and(Region::is_upgraded) {
+            return Some(PARCELS_VERSION);
+        }
         if self.first_of_shard_or_region.is_some() || store.shard().is_some() || store.region().is_some() {
             return Some(SHARDS_VERSION);
         }
@@ -38,11 +43,13 @@ impl ExtensionInLog {
     pub(super) fn skipped(&mut self, through: Index) {
         self.first.take_if(|index| *index <= through);
         self.first_of_shard_or_region.take_if(|index| *index <= through);
+        self.first_upgrade.take_if(|index| *index <= through);
     }
 
     pub(super) fn truncated(&mut self, after: Index) {
         self.first.take_if(|index| *index > after);
         self.first_of_shard_or_region.take_if(|index| *index > after);
+        self.first_upgrade.take_if(|index| *index > after);
     }
 
     /// Appends a write to the log of this leader.
@@ -67,10 +74,10 @@ impl ExtensionInLog {
         self.append(turn, &payload)
     }
 
-    /// Refuses the first step of a shard or a region unless all members know these.
-    pub(crate) fn check_members_know(&self, turn: &Turn<'_>, what: &str) -> Result<(), Refusal> {
-        let is_first = self.version(&turn.base.storage.store) < Some(SHARDS_VERSION);
-        if is_first { check_versions(turn, SHARDS_VERSION, what) } else { Ok(()) }
+    /// Refuses the first step of a shard or a region that needs a protocol version, unless all members have it.
+    pub(crate) fn check_members_know(&self, turn: &Turn<'_>, needed: u16, what: &str) -> Result<(), Refusal> {
+        let is_first = self.version(&turn.base.storage.store) < Some(needed);
+        if is_first { check_versions(turn, needed, what) } else { Ok(()) }
     }
 
     #[inline]
@@ -91,8 +98,20 @@ impl ExtensionInLog {
         self.first.get_or_insert(index);
         if matches!(payload, extension::Payload::Shard(_) | extension::Payload::Region { .. }) {
             self.first_of_shard_or_region.get_or_insert(index);
+            if version_of(payload) == PARCELS_VERSION {
+                self.first_upgrade.get_or_insert(index);
+            }
         }
     }
+}
+
+/// The first protocol version that knows an entry of a shard or a region.
+pub(super) fn version_of(payload: &extension::Payload<'_>) -> u16 {
+    if let extension::Payload::Region { step, .. } = payload { version_of_step(step) } else { SHARDS_VERSION }
+}
+
+pub(crate) fn version_of_step(step: &region::Step) -> u16 {
+    if step.upgrades() { PARCELS_VERSION } else { SHARDS_VERSION }
 }
 
 /// Refuses the first use of `what` unless each member has last connected with a release that knows it.

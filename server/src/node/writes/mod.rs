@@ -28,7 +28,8 @@ use extension::ExtensionInLog;
 use placement::{Intake, Placement};
 use sessions::{EndingSessions, IdleSessions};
 
-pub(super) use placement::{is_across_slots, serving_region};
+pub(super) use extension::version_of_step;
+pub(super) use placement::{check_copied, is_across_slots, serving_region};
 
 /// The writes that are in the log and not answered, and what the leader knows about the ends of sessions.
 #[derive(Debug)]

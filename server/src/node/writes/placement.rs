@@ -3,15 +3,17 @@
 //! The store knows only the applied steps of its shard or region, but a new write comes after all steps in the log.
 //! So the leader notes the steps that matter. The store checks the slot again when it applies the write (R33).
 
-use quorate_protocol::extension::{Payload, Write};
-use quorate_protocol::region::{self, Stage};
+use quorate_protocol::extension::{Action, Expiry, Payload, Write};
+use quorate_protocol::region::{self, Conditions, Stage};
 use quorate_protocol::response::Refusal;
-use quorate_protocol::{Index, shard};
+use quorate_protocol::{Index, shard, user};
 
 use super::ack_level::AckLevel;
+use super::extension::version_of;
 use super::{Writes, check_renewals};
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Turn;
+use crate::node::operation::Query;
 use crate::node::requester::Requester;
 use crate::store::mutation::is_blind;
 use crate::store::{Region, Shard, Store};
@@ -102,7 +104,7 @@ impl Writes {
         feature: &str,
         step: &Payload<'_>,
     ) -> Result<Index, Refusal> {
-        self.extension.check_members_know(turn, feature)?;
+        self.extension.check_members_know(turn, version_of(step), feature)?;
         self.begin_to_lead(turn.replica);
         let index = self.extension.append(turn, step)?;
         self.placement.note(index, step);
@@ -116,14 +118,37 @@ fn check_shared(store: &Store, own: &Region, write: &Write<'_>) -> Result<(), Re
     let mut shared = write.steps().filter(|step| own.shares(step.key)).peekable();
     shared.peek().map(|step| serving_region(store, step.key)).transpose()?;
     // A condition on a local key is decided in this region alone.
-    if shared.all(|step| is_blind(&step)) {
-        return Ok(());
+    for step in shared.filter(|_| own.conditions() == Conditions::Refused) {
+        if !is_blind(&step) {
+            return Err(Refusal::BadRequest(format!(
+                "keys that begin with {:?} are shared with other regions, which could change them at the same time. So \
+                 they can only be set and deleted: use another key for a condition, an increment, a lock or a new deadline",
+                String::from_utf8_lossy(&own.roster().prefix)
+            )));
+        } else if matches!(step.action, Action::Put { expiry: Expiry::Keep, .. })
+            && store.get(step.key).is_none()
+        {
+            let why = "the shared key is absent here, so its deadline in another region cannot be kept: name a deadline";
+            return Err(Refusal::BadRequest(why.into()));
+        }
     }
-    Err(Refusal::BadRequest(format!(
-        "keys that begin with {:?} are shared with other regions, which could change them at the same time. So they \
-         can only be set and deleted: use another key for a condition, an increment, a lock or a new deadline",
-        String::from_utf8_lossy(&own.roster().prefix)
-    )))
+    Ok(())
+}
+
+/// Refuses to read shared keys in a new region, which would call those absent that it has not copied yet.
+#[inline]
+pub(crate) fn check_copied(store: &Store, query: &Query<'_>) -> Result<(), Refusal> {
+    let Some(own) = store.region().filter(|own| own.stage() == Stage::Copying) else { return Ok(()) };
+    let check = |key| if own.shares(key) { serving_region(store, key).map(drop) } else { Ok(()) };
+    match query {
+        Query::Key(key) => check(key),
+        Query::Version(key) => check(key),
+        Query::Keys { keys, .. } => keys.iter().try_for_each(|key| check(key)),
+        Query::Range(range, ..) => {
+            let first = range.start.max(user::common_prefix(range)).max(&own.roster().prefix);
+            if range.end.includes(first) { check(first) } else { Ok(()) }
+        }
+    }
 }
 
 /// The region, if it shares this key and has all that is needed to answer for it.
@@ -155,7 +180,7 @@ pub(crate) fn is_across_slots(write: &Write<'_>) -> bool {
 }
 
 fn refuses_more(step: &region::Step) -> bool {
-    matches!(step, region::Step::Join { .. } | region::Step::Close)
+    matches!(step, region::Step::Join { .. } | region::Step::Close | region::Step::Dismiss(_))
 }
 
 fn begins_era(step: &shard::Step) -> bool {

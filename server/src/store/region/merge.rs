@@ -2,14 +2,15 @@
 //!
 //! A write gets its stamp when it is applied: the time in its entry, or just above the latest that the store has
 //! seen. The higher time wins, then the higher writer, then a tombstone. A merge is a *conflict* if the winner's
-//! stamp does not include the loser.
+//! stamp does not include the loser, and the two have different values.
 
-use quorate_protocol::extension::{Expiry, Timestamp};
+use quorate_protocol::extension::{Action, Expiry, Timestamp};
 use quorate_protocol::region::{
-    CONFLICTS, CONFLICTS_KEPT, Conflict, Content, LOST_BYTES_MAX, Occupant, Outcome, Stamp, Version,
+    CONFLICTS, CONFLICTS_KEPT, Conflict, Content, LOST_BYTES_MAX, Micros, Occupant, Outcome, SKEW_MS_MAX,
+    Stamp, Version,
 };
 
-use super::{COUNTS_KEY, Change, Counts, Region};
+use super::{COUNTS_KEY, Change, Counts, Region, micros};
 use crate::mutant::{Mutant, is_on};
 use crate::store::Store;
 use crate::store::mutation::Target;
@@ -20,18 +21,42 @@ struct Merged {
     stamp: Stamp,
     /// Whether the version replaces that of the key.
     wins: bool,
-    /// Whether the version that loses was unknown to the one that wins.
-    is_conflict: bool,
+    /// The stamps of the winner and of the loser, if the key has had a version.
+    rivals: Option<(Stamp, Stamp)>,
     has_effect: bool,
 }
 
 impl Store {
-    /// Stamps a key that a write of this region has just set or deleted. A delete leaves a tombstone even if the key
-    /// was absent, as another region may have it.
+    /// Stamps a key after a step of a write in this region. A delete leaves a tombstone even if the key was absent, as
+    /// another region may have it.
+    #[cold]
+    pub(in crate::store) fn stamp_step(
+        &mut self,
+        key: &[u8],
+        action: Action<'_>,
+        existed: bool,
+        now: Timestamp,
+    ) {
+        match action {
+            Action::Check => {}
+            Action::Retime(_) if !existed => {}
+            Action::Retime(_) if self.get(key).is_some() => self.restamp(key, |own, old| {
+                Some(old.unwrap_or_default().renewed(own.standing.own.seat, micros(now)))
+            }),
+            _ => self.stamp_write(key, now),
+        }
+    }
+
+    /// The time that a write to a key gets at `now`.
+    pub(crate) fn next_time_of(&self, own: &Region, key: &[u8], now: Timestamp) -> Micros {
+        time_after(own, self.change_of(key).map(|(_, change)| change.stamp), now)
+    }
+
     #[cold]
     pub(in crate::store) fn stamp_write(&mut self, key: &[u8], now: Timestamp) {
         self.restamp(key, |own, old| {
-            let time = if is_on(Mutant::StampFromWallClock) { now * 1000 } else { own.next_time(now) };
+            own.counts.time = own.time_seen(now);
+            let time = if is_on(Mutant::StampFromWallClock) { now * 1000 } else { time_after(own, old, now) };
             let seat = own.standing.own.seat;
             let mut stamp = Stamp { time, writer: seat.into(), ..old.unwrap_or_default() };
             stamp.seen[usize::from(seat)] = time;
@@ -45,9 +70,9 @@ impl Store {
         self.restamp(key, |_, old| old);
     }
 
-    fn restamp(&mut self, key: &[u8], new: impl FnOnce(&Region, Option<Stamp>) -> Option<Stamp>) {
+    fn restamp(&mut self, key: &[u8], new: impl FnOnce(&mut Region, Option<Stamp>) -> Option<Stamp>) {
         let Some(mut own) = self.region.take_if(|own| own.shares(key)) else { return };
-        if let Some(stamp) = new(&own, self.change_of(key).map(|(_, change)| change.stamp)) {
+        if let Some(stamp) = new(&mut own, self.change_of(key).map(|(_, change)| change.stamp)) {
             self.record(&mut own.counts, key, stamp, None);
             self.save(COUNTS_KEY, &own.counts);
         }
@@ -61,46 +86,75 @@ impl Store {
 
     /// Merges the version of a leaderless client.
     pub(super) fn put_version(&mut self, own: &mut Region, version: &Version, now: Timestamp) -> Outcome {
-        // A tombstone that is left may be older than one that was removed, so only a value proves that none was.
-        let may_be_deleted = self.get(&version.key).is_none() && version.stamp.time <= own.floor();
-        let Merged { stamp, wins, .. } = self.compare(version);
-        if wins && version.content.is_some() && may_be_deleted && !is_on(Mutant::NoFloor) {
+        if self.may_be_deleted(own, version) && !is_on(Mutant::NoFloor) {
             return Outcome::BelowFloor;
         }
-        self.merge(&mut own.counts, version, None, now);
+        let Merged { stamp, .. } = self.compare(version);
+        self.merge(own, version, None, now);
         if stamp.rank(false) > version.stamp.rank(false) { Outcome::Superseded } else { Outcome::Done }
+    }
+
+    /// Whether a version would bring a value that is perhaps older than a forgotten delete. A tombstone that is left
+    /// may be older than one that was removed, so only a value proves that none was.
+    pub(super) fn may_be_deleted(&self, own: &Region, version: &Version) -> bool {
+        let is_below_floor = version.content.is_some() && version.stamp.time <= own.floor();
+        is_below_floor && self.get(&version.key).is_none() && self.compare(version).wins
+    }
+
+    /// Returns whether a version is the expiry of a value that still has long to live. It is from a clock that was
+    /// wrong, so the value is renewed, and goes back to that region.
+    pub(super) fn undo_early_expiry(&mut self, own: &mut Region, version: &Version, now: Timestamp) -> bool {
+        let Version { key, stamp, content: None } = version else { return false };
+        if self.get(key).and_then(|its| its.deadline) <= Some(now.saturating_add(SKEW_MS_MAX)) {
+            return false;
+        }
+        let old = self.change_of(key).map(|(_, change)| change.stamp);
+        let Some(old) = old.filter(|old| old.rank(true) == version.rank()) else { return false };
+        self.record(&mut own.counts, key, old.including(stamp).renewed(own.standing.own.seat, 0), None);
+        true
     }
 
     /// Merges a version. The history must have room for it.
     pub(super) fn merge(
         &mut self,
-        counts: &mut Counts,
+        own: &mut Region,
         version: &Version,
         from: Option<Occupant>,
         now: Timestamp,
     ) {
-        let Merged { stamp, wins, is_conflict, has_effect: true } = self.compare(version) else { return };
-        if is_conflict
+        let Merged { stamp, wins, rivals, has_effect: true } = self.compare(version) else { return };
+        if rivals.is_some_and(|rivals| self.is_conflict(own, rivals, version))
             && let Some(lost) = if wins { self.version(&version.key) } else { Some(version.clone()) }
         {
-            self.keep_conflict(counts, now, stamp, lost);
+            self.keep_conflict(&mut own.counts, now, stamp, lost);
         }
         let key = &version.key[..];
         let target = Target { index: self.applied, now, hash: self.map.hash(key), key };
+        let is_expiry = rivals.is_some_and(|(winner, loser)| winner.rank(true) == loser.rank(true));
         match &version.content {
             Some(Content { kind, deadline, value }) if wins => {
                 self.set(target, value, *kind, deadline.map_or(Expiry::Never, Expiry::At));
             }
+            None if wins && is_expiry => _ = self.expire(target.index, target.hash, key),
             None if wins => _ = self.delete(target),
             _ => {}
         }
         let is_unchanged = stamp == version.stamp && self.get(key).is_some() == version.content.is_some();
-        self.record(counts, key, stamp, from.filter(|_| is_unchanged));
+        self.record(&mut own.counts, key, stamp, from.filter(|_| is_unchanged));
+    }
+
+    fn is_conflict(&self, own: &Region, (winner, loser): (Stamp, Stamp), version: &Version) -> bool {
+        if !own.is_upgraded {
+            return !winner.includes(&loser);
+        }
+        let new = version.content.as_ref().map(|its| (its.kind, &its.value[..]));
+        loser.author().is_some_and(|seat| winner.seen[usize::from(seat)] < loser.time)
+            && new != self.get(&version.key).map(|old| (old.kind, old.value))
     }
 
     fn compare(&self, version: &Version) -> Merged {
         let Some((_, Change { stamp: old, is_tombstone, .. })) = self.change_of(&version.key) else {
-            return Merged { stamp: version.stamp, wins: true, is_conflict: false, has_effect: true };
+            return Merged { stamp: version.stamp, wins: true, rivals: None, has_effect: true };
         };
         let is_tie = is_on(Mutant::NoWriterInOrder)
             && version.stamp.time == old.time
@@ -108,7 +162,7 @@ impl Store {
         let wins = version.rank() > old.rank(is_tombstone) && !is_tie;
         let (winner, loser) = if wins { (version.stamp, old) } else { (old, version.stamp) };
         let stamp = winner.including(&loser);
-        Merged { stamp, wins, is_conflict: !winner.includes(&loser), has_effect: wins || stamp != old }
+        Merged { stamp, wins, rivals: Some((winner, loser)), has_effect: wins || stamp != old }
     }
 
     #[cold]
@@ -122,4 +176,8 @@ impl Store {
         }
         counts.conflicts += 1;
     }
+}
+
+fn time_after(own: &Region, old: Option<Stamp>, now: Timestamp) -> Micros {
+    own.next_time(now).max(old.map_or(0, |old| old.time + 1))
 }

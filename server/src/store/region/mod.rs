@@ -5,52 +5,56 @@
 //! | after `\0quorate\0region\0` | holds |
 //! |---|---|
 //! | `standing`, `counts` | [`Standing`] and [`Counts`] |
+//! | `links` | [`Links`], once the region is upgraded |
 //! | `#`, position | the [`Change`] with that number. Each key has one, its latest |
 //! | `=`, hash of a key | the position of that change |
 //! | `conflict\0`, number | one of the latest conflicts |
 //!
+//! Until a step *upgrades* the region, each entry must do exactly what it does in release 0.1.2, which other replicas
+//! may still run.
+//!
 //! # Invariants
 //!
-//! - The rank of a key's version never falls, and a write beats all that its region has seen (R36).
+//! - The rank of a key's version never falls, and a write beats all that its region has seen of the key (R36).
 //! - A region that has merged another up to a position has all its changes until then, or later versions (R37).
 //! - A tombstone goes only when no older version can arrive, other than from a client below the floor (R38).
 
+mod digest;
 mod merge;
+mod pages;
+mod sizes;
 mod steps;
 
 use quorate_protocol::extension::{Record, Timestamp};
 use quorate_protocol::region::{
-    CONFLICTS_KEPT, Content, End, Micros, Occupant, PAGE_VERSIONS_MAX, Page, Peer, Position, REGIONS_MAX,
-    Roster, Stage, Stamp, State, Version, View,
+    CONFLICTS_KEPT, Conditions, Content, Micros, Occupant, Peer, Position, REGIONS_MAX, Roster, SKEW_MS_MAX,
+    Stage, Stamp, State, Version, View,
 };
 use quorate_protocol::request::{Range, RangeEnd};
 use quorate_protocol::{limits, parse};
 use serde::{Deserialize, Serialize};
 
-use super::{Growth, Store};
+use super::Store;
+use digest::Digest;
 
 const ALL: &[u8] = b"\0quorate\0region\0";
 const STANDING_KEY: &[u8] = b"\0quorate\0region\0standing";
+const LINKS_KEY: &[u8] = b"\0quorate\0region\0links";
 const COUNTS_KEY: &[u8] = b"\0quorate\0region\0counts";
 
 /// No two keys have the same hash of this size. A whole key may be too long for a prefix.
 const HASH_BYTES: usize = 20;
 
-/// The most bytes of a [`Change`] besides its key.
-const CHANGE_BYTES_MAX: usize = 10 * (REGIONS_MAX + 4);
-
-/// A page ends with the version that brings it to this size.
-const PAGE_BYTES: usize = if cfg!(test) { 64 } else { 128 << 10 };
-
-const _: () = assert!(
-    limits::REQUEST_BYTES_MAX > PAGE_BYTES + limits::VALUE_BYTES_MAX + PAGE_VERSIONS_MAX * 128 + (64 << 10)
-);
+/// The most keys that one step of tidying handles. That takes about a millisecond.
+const TIDY_KEYS: usize = if cfg!(test) { 4 } else { 512 };
 
 /// What the log says about a cluster that is a region.
 #[derive(Debug)]
 pub struct Region {
     standing: Standing,
     counts: Counts,
+    links: Links,
+    is_upgraded: bool,
 }
 
 /// What only steps change. [`State`] explains most fields.
@@ -68,15 +72,40 @@ struct Standing {
     floor: Stamp,
 }
 
+/// What only the steps of an upgraded region change.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Links {
+    conditions: Conditions,
+    is_earlier_copy: bool,
+    seats: [Link; REGIONS_MAX],
+}
+
+/// What a region knows of another, besides its [`Peer`]. The module `pages` explains sweeping and dropping.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Link {
+    /// The other's last change that this region has swept without merging it.
+    pub(crate) swept: Position,
+    /// No tombstone after this change of the other was dropped.
+    dropped: Position,
+    /// The last change of this region that the other has swept.
+    acknowledged: Position,
+    /// By how much the other's clock was ahead in its last parcel; none if it has sent only pages.
+    pub(crate) ahead_ms: Option<u64>,
+    /// When this region last heard that the other had merged more of its changes, or all.
+    pub(crate) taken_at: Option<Timestamp>,
+}
+
 /// What each write changes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Counts {
     last: Position,
-    /// The latest time in any stamp that the region has seen.
+    /// The latest time in any stamp that the region has seen. An upgraded one forgets a time that is far ahead.
     time: Micros,
     changes: u64,
     tombstones: u64,
     conflicts: u64,
+    #[serde(skip)]
+    digest: Digest,
 }
 
 /// The latest change of a key.
@@ -111,9 +140,60 @@ impl Region {
         self.counts.last
     }
 
-    /// The time that a write at `now` gets.
+    /// The time that a write at `now` gets, unless its key has a later one.
     pub fn next_time(&self, now: Timestamp) -> Micros {
-        (now.min(limits::DEADLINE_MAX) * 1000).max(self.counts.time + 1)
+        micros(now).max(self.time_seen(now).max(self.floor()) + 1)
+    }
+
+    /// One stamp from a wrong clock would otherwise turn those of all keys into counters.
+    fn time_seen(&self, now: Timestamp) -> Micros {
+        if self.is_upgraded && is_far_ahead(self.counts.time, micros(now)) { 0 } else { self.counts.time }
+    }
+
+    /// Whether a tombstone may go. One from a wrong clock stays until its time, as all writes must beat the floor.
+    fn may_forget(&self, stamp: &Stamp, now: Timestamp) -> bool {
+        !self.is_upgraded || !is_far_ahead(stamp.time, micros(now).max(self.floor()))
+    }
+
+    /// Raises the floor to a tombstone that goes. Later writes include it only if the region `has_earlier_writes`, as
+    /// they would otherwise hide their conflicts with these.
+    fn raise_floor(&mut self, to: &Stamp, has_earlier_writes: bool) {
+        let floor = self.standing.floor;
+        let seen = if has_earlier_writes { floor.including(to) } else { floor };
+        self.standing.floor = Stamp { time: floor.time.max(to.time), ..seen };
+    }
+
+    /// How many milliseconds the latest stamp is ahead of `now`.
+    pub(crate) fn stamps_ahead_ms(&self, now: Timestamp) -> u64 {
+        (self.counts.digest.latest.max(self.floor()) / 1000).saturating_sub(now)
+    }
+
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.is_upgraded
+    }
+
+    pub(crate) fn conditions(&self) -> Conditions {
+        self.links.conditions
+    }
+
+    /// Whether another region has shown that this one lacks changes that it once had.
+    pub(crate) fn is_earlier_copy(&self) -> bool {
+        self.links.is_earlier_copy
+    }
+
+    pub(crate) fn link(&self, other: Occupant) -> &Link {
+        &self.links.seats[usize::from(other.seat)]
+    }
+
+    /// At least this number of keys differ from those of another region, and lag does not explain it.
+    pub(crate) fn differences(&self, other: Occupant) -> usize {
+        self.counts.digest.differences(other.seat)
+    }
+
+    /// Whether the region may sweep a parcel of `sender`. Mere pages of a third region would be stale for ever.
+    pub(crate) fn may_sweep(&self, sender: Occupant) -> bool {
+        self.others()
+            .all(|seat| seat == usize::from(sender.seat) || self.links.seats[seat].ahead_ms.is_some())
     }
 
     /// The latest time of a tombstone that was removed.
@@ -123,7 +203,16 @@ impl Region {
 
     /// The last change up to which tombstones are of no use to other regions; none if there is no such tombstone.
     pub fn horizon(&self) -> Option<Position> {
-        let horizon = self.others().map(|peer| peer.confirmed).fold(self.last(), Position::min);
+        self.horizon_by(|seat| self.standing.peers[seat].confirmed)
+    }
+
+    /// The same for a region whose memory is full.
+    pub(crate) fn swept_horizon(&self) -> Option<Position> {
+        self.horizon_by(|seat| self.acknowledged(seat)).filter(|_| self.is_upgraded)
+    }
+
+    fn horizon_by(&self, of_seat: impl Fn(usize) -> Position) -> Option<Position> {
+        let horizon = self.others().map(of_seat).fold(self.last(), Position::min);
         (self.counts.tombstones > 0 && horizon > self.tidied()).then_some(horizon)
     }
 
@@ -154,9 +243,23 @@ impl Region {
         self.stage() != Stage::Left && self.roster().has(other) && other != self.standing.own
     }
 
-    fn others(&self) -> impl Iterator<Item = &Peer> {
+    /// The seats of the other regions.
+    fn others(&self) -> impl Iterator<Item = usize> {
         let others = self.roster().regions().filter(|(other, _)| *other != self.standing.own);
-        others.map(|(other, _)| &self.standing.peers[usize::from(other.seat)])
+        others.map(|(other, _)| other.seat.into())
+    }
+
+    /// The change of the region in a seat up to which this one has applied its deletes.
+    fn swept(&self, seat: usize) -> Position {
+        match seat == usize::from(self.standing.own.seat) {
+            true => self.last(),
+            false => self.links.seats[seat].swept.max(self.standing.peers[seat].merged),
+        }
+    }
+
+    /// The change of this region up to which that in a seat has applied its deletes.
+    fn acknowledged(&self, seat: usize) -> Position {
+        self.links.seats[seat].acknowledged.max(self.standing.peers[seat].confirmed)
     }
 }
 
@@ -169,7 +272,9 @@ impl Store {
 
     /// The number of reserved keys that the store has because it is a region.
     pub fn region_keys(&self) -> u64 {
-        self.region().map_or(0, |own| 2 + 2 * own.counts.changes + own.counts.conflicts.min(CONFLICTS_KEPT))
+        self.region().map_or(0, |own| {
+            2 + u64::from(own.is_upgraded) + 2 * own.counts.changes + own.counts.conflicts.min(CONFLICTS_KEPT)
+        })
     }
 
     /// The version of a shared key; none if there is neither a value nor a tombstone.
@@ -183,50 +288,24 @@ impl Store {
         })
     }
 
-    /// The changes after a position, for a region that this one [knows](Region::knows).
-    pub fn page(&self, own: &Region, to: Occupant, after: Position) -> Page {
-        let (mut versions, mut bytes, mut through) = (Vec::new(), 0, after);
-        for (position, change) in self.changes_after(after).take(PAGE_VERSIONS_MAX) {
-            if bytes >= PAGE_BYTES {
-                break;
-            }
-            through = position;
-            if change.from != Some(to) {
-                let content = self.content(change.key);
-                bytes += change.key.len() + content.as_ref().map_or(0, |its| its.value.len());
-                versions.push(Version { key: change.key.into(), stamp: change.stamp, content });
-            }
-        }
-        let Standing { ref roster, own: from, ref peers, ref unstamped, floor, .. } = own.standing;
-        let is_last = self.changes_after(through).next().is_none();
-        let end = End { merged: peers[usize::from(to.seat)].merged, floor };
-        Page {
-            roster: Some(roster.clone()),
-            from,
-            to,
-            after,
-            through: if is_last { own.last() } else { through },
-            versions,
-            end: (is_last && unstamped.is_none()).then_some(end),
-        }
-    }
-
-    /// The most that a write to a key adds to the store besides its value. That is nothing if it has a stamp, so a
-    /// full region can still delete.
-    #[cold]
-    pub(crate) fn growth_of_stamp(&self, key: &[u8]) -> Growth {
-        if !self.region().is_some_and(|own| own.shares(key)) || self.change_of(key).is_some() {
-            return Growth::default();
-        }
-        let change = Growth::of_expiring(&change_key(0), key.len() + CHANGE_BYTES_MAX);
-        change.and(Growth::of(&twin_key(key), &[0; size_of::<Position>()]))
-    }
-
     /// Reads the region from its keys, after a checkpoint was loaded.
     pub(super) fn load_region(&mut self) {
-        let region =
-            || Some(Box::new(Region { standing: self.load(STANDING_KEY)?, counts: self.load(COUNTS_KEY)? }));
-        self.region = self.is_extended.then(region).flatten();
+        self.region = self.is_extended.then(|| self.stored_region()).flatten();
+    }
+
+    fn stored_region(&self) -> Option<Box<Region>> {
+        let (standing, mut counts): (Standing, Counts) = (self.load(STANDING_KEY)?, self.load(COUNTS_KEY)?);
+        for (position, mut change) in self.changes_after(0) {
+            change.from.take_if(|from| !standing.roster.has(*from));
+            counts.digest.add(position, &change);
+        }
+        let links = self.load(LINKS_KEY);
+        Some(Box::new(Region {
+            standing,
+            counts,
+            is_upgraded: links.is_some(),
+            links: links.unwrap_or_default(),
+        }))
     }
 
     fn content(&self, key: &[u8]) -> Option<Content> {
@@ -261,14 +340,17 @@ impl Store {
         (counts.changes, counts.tombstones) =
             (counts.changes + 1, counts.tombstones + u64::from(is_tombstone));
         self.save(&twin, &counts.last);
-        self.save(&change_key(counts.last), &Change { stamp, is_tombstone, from, key });
+        let change = Change { stamp, is_tombstone, from, key };
+        counts.digest.add(counts.last, &change);
+        self.save(&change_key(counts.last), &change);
     }
 
     fn forget(&mut self, counts: &mut Counts, position: Position) {
         let key = change_key(position);
-        let was_tombstone = self.load(&key).is_some_and(|change: Change<'_>| change.is_tombstone);
+        let change: Change<'_> = self.load(&key).expect("each stamped key has its change");
+        counts.digest.remove(&change);
         (counts.changes, counts.tombstones) =
-            (counts.changes - 1, counts.tombstones - u64::from(was_tombstone));
+            (counts.changes - 1, counts.tombstones - u64::from(change.is_tombstone));
         self.discard(&key);
     }
 
@@ -280,6 +362,14 @@ impl Store {
     fn shared_from<'a>(&'a self, start: &'a [u8], prefix: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         self.scan_shown(&Range { start, end: RangeEnd::Prefix(prefix) }, false).map(|item| item.key)
     }
+}
+
+fn micros(now: Timestamp) -> Micros {
+    now.min(limits::DEADLINE_MAX) * 1000
+}
+
+fn is_far_ahead(time: Micros, of: Micros) -> bool {
+    time > of + SKEW_MS_MAX * 1000
 }
 
 fn change_key(position: Position) -> [u8; ALL.len() + 1 + size_of::<Position>()] {

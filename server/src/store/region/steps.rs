@@ -1,35 +1,17 @@
 //! Applies the steps of [`Step`]. One that does not fit the region's state changes nothing.
 
 use quorate_protocol::extension::Timestamp;
-use quorate_protocol::region::{Outcome, Page, Peer, Position, Roster, Stage, Stamp, Step, Version};
+use quorate_protocol::region::{Outcome, Peer, Position, Roster, Stage, Stamp, Step, Version};
 use quorate_protocol::request::{Range, RangeEnd};
 
-use super::{ALL, COUNTS_KEY, Counts, Region, STANDING_KEY, Standing, twin_key};
+use super::{
+    ALL, COUNTS_KEY, Counts, LINKS_KEY, Link, Links, Region, STANDING_KEY, Standing, TIDY_KEYS, twin_key,
+};
 use crate::mutant::{Mutant, is_on};
 use crate::store::stored::ATTRIBUTES_BYTES;
-use crate::store::{Growth, History, Key, Store};
-
-/// The most keys that one [`Step::Tidy`] handles. That takes about a millisecond.
-const TIDY_KEYS: usize = if cfg!(test) { 4 } else { 512 };
+use crate::store::{History, Key, Store};
 
 impl Store {
-    /// The most that a step can add to the store. The conflicts and the region's other keys are bounded, and do not
-    /// count.
-    pub(crate) fn growth_by_region(&self, step: &Step) -> Growth {
-        if let Step::Tidy(_) = step
-            && let Some(Standing { unstamped: Some(from), roster, .. }) =
-                self.region().map(|own| &own.standing)
-        {
-            let keys = self.shared_from(from, &roster.prefix).take(TIDY_KEYS);
-            return keys.map(|key| self.growth_of_stamp(key)).fold(Growth::default(), Growth::and);
-        }
-        let growth = |Version { key, content, .. }: &Version| {
-            let value = content.as_ref().map(|its| Growth::of_expiring(key, its.value.len()));
-            value.unwrap_or_default().and(self.growth_of_stamp(key))
-        };
-        step.versions().iter().map(growth).fold(Growth::default(), Growth::and)
-    }
-
     /// Whether the store has keys of applications that begin with a prefix.
     pub fn has_keys_in(&self, prefix: &[u8]) -> bool {
         self.shared_from(prefix, prefix).next().is_some()
@@ -54,28 +36,44 @@ impl Store {
             History::record_bytes(key, content.as_ref().map_or(0, |its| its.value.len() + ATTRIBUTES_BYTES))
         };
         self.history.make_room(self.applied, step.versions().iter().map(bytes).sum());
+        own.is_upgraded |= step.upgrades();
         let outcome = match step {
             Step::Tidy(_) if own.stage() == Stage::Left && !self.remove_stamps() => return Outcome::Done,
             _ if own.stage() == Stage::Left => Outcome::Unfit,
             Step::Join { roster, .. } | Step::Learn(roster) => own.learn(roster),
-            Step::Close => {
+            Step::Upgrade => Outcome::Done,
+            Step::SetConditions(conditions) => {
+                own.links.conditions = *conditions;
+                Outcome::Done
+            }
+            Step::Dismiss(region) if *region != own.standing.own => Outcome::Unfit,
+            Step::Close | Step::Dismiss(_) => {
                 own.standing.stage = Stage::Closed;
                 Outcome::Done
             }
-            Step::Merge(page) => self.merge_page(&mut own, page, now),
+            Step::Merge(page) => self.merge_page(&mut own, page, None, now),
+            Step::Deliver(parcel) => self.merge_page(&mut own, &parcel.page, Some(parcel), now),
             Step::Put(version) if own.stage() == Stage::Serving && own.shares(&version.key) => {
                 self.put_version(&mut own, version, now)
             }
             Step::Put(_) => Outcome::Unfit,
             Step::Tidy(_) if own.standing.unstamped.is_some() => self.stamp_old_keys(&mut own),
-            Step::Tidy(through) => self.remove_tombstones(&mut own, *through),
+            Step::Tidy(through) => self.remove_tombstones(own.horizon().min(Some(*through)), &mut own, now),
+            Step::Purge(through) => {
+                self.remove_tombstones(own.swept_horizon().min(Some(*through)), &mut own, now)
+            }
             _ => unreachable!("the server is built with the same version of the protocol's crate"),
         };
-        if own.stage() == Stage::Copying && own.others().all(|peer| peer.caught_up_at.is_some()) {
+        if own.stage() == Stage::Copying
+            && own.others().all(|seat| own.standing.peers[seat].caught_up_at.is_some())
+        {
             own.standing.stage = Stage::Serving;
         }
         if !matches!(step, Step::Put(_)) {
             self.save(STANDING_KEY, &own.standing);
+            if own.is_upgraded {
+                self.save(LINKS_KEY, &own.links);
+            }
         }
         self.save(COUNTS_KEY, &own.counts);
         self.region = Some(own);
@@ -101,37 +99,15 @@ impl Store {
             tidied: 0,
             floor: Stamp::default(),
         };
-        Some(Box::new(Region { standing, counts: Counts::default() }))
+        Some(Box::new(Region {
+            standing,
+            counts: Counts::default(),
+            links: Links::default(),
+            is_upgraded: false,
+        }))
     }
 
-    fn merge_page(&mut self, own: &mut Region, page: &Page, now: Timestamp) -> Outcome {
-        let is_ours = page.roster.as_ref().is_none_or(|roster| own.learn(roster) == Outcome::Done);
-        let is_shared = page.versions.iter().all(|version| own.shares(&version.key));
-        if !(is_ours && is_shared && page.to == own.standing.own && own.knows(page.from)) {
-            return Outcome::Unfit;
-        }
-        let Region { standing: Standing { peers, stage, floor, .. }, counts } = own;
-        let peer = &mut peers[usize::from(page.from.seat)];
-        // A page that comes late may have a value whose tombstone is gone (R38).
-        if (page.after..=page.through).contains(&peer.merged) {
-            page.versions.iter().for_each(|version| self.merge(counts, version, Some(page.from), now));
-            peer.merged = page.through;
-            if let Some(end) = page.end {
-                (peer.caught_up_at, peer.confirmed) = (Some(now), peer.confirmed.max(end.merged));
-                if *stage == Stage::Copying {
-                    *floor = raised(*floor, &end.floor);
-                    counts.time = counts.time.max(floor.time);
-                }
-            }
-        } else if is_on(Mutant::LatePageMerged) && page.through < peer.merged {
-            page.versions.iter().for_each(|version| self.merge(counts, version, Some(page.from), now));
-        } else if is_on(Mutant::TombstoneGoesOnceAllHaveIt) {
-            peer.confirmed = peer.confirmed.max(page.end.map_or(0, |end| end.merged));
-        }
-        Outcome::Merged(peer.merged)
-    }
-
-    fn stamp_old_keys(&mut self, Region { standing, counts }: &mut Region) -> Outcome {
+    fn stamp_old_keys(&mut self, Region { standing, counts, .. }: &mut Region) -> Outcome {
         let from = standing.unstamped.take().unwrap_or_default();
         let mut keys: Vec<_> = self
             .shared_from(&from, &standing.roster.prefix)
@@ -148,20 +124,25 @@ impl Store {
         Outcome::Done
     }
 
-    fn remove_tombstones(&mut self, own: &mut Region, through: Position) -> Outcome {
-        let Some(through) = own.horizon().map(|horizon| horizon.min(through)) else { return Outcome::Done };
-        let Region { standing, counts } = own;
+    fn remove_tombstones(&mut self, through: Option<Position>, own: &mut Region, now: Timestamp) -> Outcome {
+        let Some(through) = through else { return Outcome::Done };
+        let (confirmed, standing) = (own.horizon(), &mut own.standing);
         let mut changes =
             self.changes_after(standing.tidied).take_while(|(position, _)| *position <= through);
         let tombstones = changes.by_ref().take(TIDY_KEYS).filter(|(_, change)| change.is_tombstone);
-        let gone: Vec<_> = tombstones.map(|(at, change)| (at, twin_key(change.key), change.stamp)).collect();
+        let gone: Vec<_> =
+            tombstones.map(|(at, change)| (at, Key::from_slice(change.key), change.stamp)).collect();
         standing.tidied = standing.tidied.max(changes.next().map_or(through, |(next, _)| next - 1));
         drop(changes);
         self.walked += gone.len() as u64;
-        for (position, twin, stamp) in gone {
-            self.forget(counts, position);
-            self.discard(&twin);
-            standing.floor = raised(standing.floor, &stamp);
+        for (position, key, stamp) in gone {
+            if own.may_forget(&stamp, now) {
+                self.forget(&mut own.counts, position);
+                self.discard(&twin_key(&key));
+                own.raise_floor(&stamp, Some(position) <= confirmed);
+            } else {
+                self.record(&mut own.counts, &key, stamp, None);
+            }
         }
         Outcome::Done
     }
@@ -177,13 +158,14 @@ impl Store {
 }
 
 impl Region {
-    fn learn(&mut self, roster: &Roster) -> Outcome {
+    pub(super) fn learn(&mut self, roster: &Roster) -> Outcome {
         let Standing { roster: known, own, stage, peers, .. } = &mut self.standing;
         let before = known.turns();
         known.merge(roster);
         for (seat, peer) in peers.iter_mut().enumerate() {
             if known.turns()[seat] != before[seat] {
-                *peer = Peer::default();
+                (*peer, self.links.seats[seat]) = (Peer::default(), Link::default());
+                self.counts.digest.reseat(seat, self.counts.last);
             }
         }
         if !known.has(*own) {
@@ -191,8 +173,4 @@ impl Region {
         }
         if known.id == roster.id { Outcome::Done } else { Outcome::Unfit }
     }
-}
-
-fn raised(floor: Stamp, by: &Stamp) -> Stamp {
-    Stamp { time: floor.time.max(by.time), ..floor.including(by) }
 }

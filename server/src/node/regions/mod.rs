@@ -8,21 +8,27 @@
 //! then waits for the roster's time by its own timer, which a new leader begins again, and appends `Tidy`. That
 //! removes the tombstones, and raises the store's *floor* to their stamps. Only a client can still bring an older
 //! value. So a client's value at or below the floor is refused, unless the key has a value (R38).
+//!
+//! A leader whose memory is full waits neither for last pages nor for the timer. It appends `Purge` for the tombstones
+//! that all others have swept, and itself sweeps the parcels for which it has no room (R41).
+
+pub(crate) mod health;
 
 use quorate_protocol::extension::{self, Timestamp};
+use quorate_protocol::health::Problem;
 use quorate_protocol::region::{
-    AHEAD_MAX, Answer, Occupant, Outcome, Position, Report, Request, Stage, Step,
+    AHEAD_MAX, Answer, Occupant, Outcome, Page, Position, Report, Request, SKEW_MS_MAX, Stage, Step, Survey,
 };
 use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::{Index, Term};
 
-use super::base::Turn;
+use super::base::{Base, Turn};
 use super::effects::{ClientId, Effects};
 use super::operation::Operation;
 use super::requester::Requester;
-use super::writes::{Writes, serving_region};
-use crate::replica::Time;
-use crate::store::{Region, Store};
+use super::writes::{Writes, serving_region, version_of_step};
+use crate::replica::{Replica, Time};
+use crate::store::{Growth, Region, Store};
 
 /// How long an exchange waits for a change before it gets an empty page.
 const READ_WAIT: Time = Time::from_secs(1);
@@ -40,6 +46,10 @@ pub(super) struct Regions {
     ripening: Option<(Position, Time)>,
     /// Whether the memory has no room for the stamps of the keys from before the cluster was a region.
     is_full: bool,
+    /// The change up to which tombstones go at once, because the memory has been full.
+    purging: Option<Position>,
+    /// The node's time at its last tick.
+    time: Timestamp,
 }
 
 /// An exchange that waits for a page.
@@ -49,6 +59,13 @@ struct Reader {
     to: Occupant,
     after: Position,
     until: Time,
+    wants: Wanted,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Wanted {
+    Page,
+    Parcel { compares: bool },
 }
 
 impl Regions {
@@ -69,27 +86,51 @@ impl Regions {
         if !turn.replica.has_applied_earlier_terms() {
             return Err(Refusal::NotReady("it has just been elected: try again".into()));
         }
+        let store = &turn.base.storage.store;
         match request {
-            Request::Report | Request::Check(_) => {
-                if let Request::Check(step) = request {
-                    prepare(&turn.base.storage.store, &mut step.clone(), turn.time(effects)?)?;
-                    writes.extension.check_members_know(turn, "regions")?;
+            Request::Report => tell(requester, Answer::Report(report(turn, effects)?), effects),
+            Request::Check(step) => {
+                // A command checks its setting before the cluster has joined.
+                if !matches!(step, Step::SetConditions(_)) {
+                    prepare(store, &mut step.clone(), turn.time(effects)?)?;
                 }
-                let cluster = turn.base.members.identity().cluster_id().expect("the cluster has formed");
-                let state = turn.base.storage.store.region().map(Region::state);
-                tell(requester, Answer::Report(Report { cluster, now: turn.time(effects)?, state }), effects);
+                writes.extension.check_members_know(turn, version_of_step(step), feature(step))?;
+                tell(requester, Answer::Report(report(turn, effects)?), effects);
             }
-            Request::Read { .. } if self.readers.len() >= READERS_MAX => {
+            Request::Survey => {
+                tell(requester, Answer::Survey(survey(turn.base, report(turn, effects)?)), effects)
+            }
+            Request::Measure { prefix, from } => tell(requester, store.measure(prefix, from), effects),
+            Request::Room(size) => {
+                let (bytes, bytes_max) =
+                    (store.memory_bytes_with(Growth::of_size(*size)), turn.base.storage.memory.bytes_max());
+                tell(requester, Answer::Room { bytes, bytes_max }, effects);
+            }
+            Request::Read { .. } | Request::Fetch { .. } if self.readers.len() >= READERS_MAX => {
                 return Err(Refusal::Overloaded("too many exchanges wait for changes: stop some".into()));
             }
-            Request::Read { .. } if self.is_full => return Err(Obstacle::MemoryFull.into()),
-            Request::Read { to, after, waits } => {
+            Request::Read { .. } | Request::Fetch { .. } if self.is_full => {
+                return Err(Obstacle::MemoryFull.into());
+            }
+            Request::Read { to, after, waits } | Request::Fetch { to, after, waits, .. } => {
                 let until = turn.now + if *waits { READ_WAIT } else { Time::ZERO };
-                self.readers.push(Reader { requester, to: *to, after: *after, until });
+                let wants = if let Request::Fetch { compares, .. } = *request {
+                    Wanted::Parcel { compares }
+                } else {
+                    Wanted::Page
+                };
+                self.readers.push(Reader { requester, to: *to, after: *after, until, wants });
             }
             Request::Step(step) => {
                 let index = propose(turn, writes, step.clone(), effects)?;
-                if matches!(step, Step::Join { .. } | Step::Learn(_) | Step::Close) {
+                if matches!(
+                    step,
+                    Step::Join { .. }
+                        | Step::Learn(_)
+                        | Step::Close
+                        | Step::Dismiss(_)
+                        | Step::SetConditions(_)
+                ) {
                     turn.base
                         .access
                         .audit_change(requester.client, &Operation::Region(request.clone().into()));
@@ -117,12 +158,18 @@ impl Regions {
     #[inline]
     pub(super) fn answer_due(&mut self, turn: &Turn<'_>, effects: &mut impl Effects) {
         let store = &turn.base.storage.store;
-        self.readers.retain(|&Reader { requester, to, after, until }| {
+        self.readers.retain(|&Reader { requester, to, after, until, wants }| {
             match store.region().filter(|own| own.knows(to)) {
                 _ if !turn.goes_on_leading() => requester.refuse(turn.not_leader(), effects),
+                Some(own) if own.is_earlier_copy() => Self::applied(store, requester, Outcome::EarlierCopy, effects),
                 Some(own) if own.last() == after && turn.now < until => return true,
                 Some(own) if own.last() >= after => {
-                    tell(requester, Answer::Page(store.page(own, to, after)), effects)
+                    let now = turn.base.members.clocks.time(turn.now, effects);
+                    let answer = match wants {
+                        Wanted::Page => Answer::Page(store.page(own, to, after)),
+                        Wanted::Parcel { compares } => Answer::Parcel(store.parcel(own, to, after, now, compares)),
+                    };
+                    tell(requester, answer, effects);
                 }
                 Some(_) => {
                     let why =
@@ -138,6 +185,14 @@ impl Regions {
         });
     }
 
+    /// What is wrong with the region, if this node leads it.
+    pub(super) fn problems(&self, Base { storage, .. }: &Base, replica: &Replica) -> Vec<Problem> {
+        match replica.is_leader() && replica.has_applied_earlier_terms() && self.time > 0 {
+            true => health::problems(&storage.store, storage.memory.bytes_max(), self.time),
+            false => Vec::new(),
+        }
+    }
+
     pub(super) fn forget(&mut self, client: ClientId) {
         self.readers.retain(|reader| reader.requester.client != client);
     }
@@ -145,8 +200,9 @@ impl Regions {
     /// Goes on with the region's slow work, one entry at a time.
     pub(super) fn tick(&mut self, turn: &mut Turn<'_>, writes: &mut Writes, effects: &impl Effects) {
         let Some(own) = turn.base.storage.store.region() else {
-            return self.ripening = None;
+            return (self.ripening, self.purging, self.is_full, self.time) = Default::default();
         };
+        self.time = turn.base.members.clocks.time(turn.now, effects);
         let term = turn.replica.term();
         if !turn.replica.is_leader() || self.tidied > (term, turn.replica.applied()) {
             return;
@@ -157,8 +213,13 @@ impl Regions {
                 .filter(|_| own.horizon().is_some())
                 .or(own.horizon().map(|horizon| (horizon, turn.now + keep)));
         let ripe = self.ripening.filter(|(_, at)| turn.now >= *at).map(|(through, _)| through);
-        let through = ripe.or(own.has_chores().then_some(0));
-        let proposed = through.map(|through| propose(turn, writes, Step::Tidy(through), effects));
+        let is_reached = turn.base.storage.memory.is_reached(&turn.base.storage.store);
+        self.purging = match is_reached {
+            true => own.swept_horizon(),
+            false => own.swept_horizon().and(self.purging).filter(|through| *through > own.tidied()),
+        };
+        let step = self.purging.map(Step::Purge).or(ripe.or(own.has_chores().then_some(0)).map(Step::Tidy));
+        let proposed = step.map(|step| propose(turn, writes, step, effects));
         // After a refusal, a later tick tries again.
         self.is_full = proposed == Some(Err(Obstacle::MemoryFull.into()));
         if let Some(Ok(index)) = proposed {
@@ -171,6 +232,31 @@ fn tell(requester: Requester, answer: Answer, effects: &mut impl Effects) {
     requester.tell_result(extension::Outcome::Region(answer.into()), effects);
 }
 
+fn report(turn: &Turn<'_>, effects: &impl Effects) -> Result<Report, Refusal> {
+    let cluster = turn.base.members.identity().cluster_id().expect("the cluster has formed");
+    Ok(Report {
+        cluster,
+        now: turn.time(effects)?,
+        state: turn.base.storage.store.region().map(Region::state),
+    })
+}
+
+fn survey(base: &Base, report: Report) -> Survey {
+    let (store, now, mut survey) = (&base.storage.store, report.now, Survey::new(report));
+    if let Some(own) = store.region() {
+        (survey.is_upgraded, survey.conditions) = (own.is_upgraded(), own.conditions());
+        survey.stamps_ahead_ms = own.stamps_ahead_ms(now);
+    }
+    survey.problems.extend(super::health::obstacle(base, true));
+    survey.problems.extend(health::problems(store, base.storage.memory.bytes_max(), now));
+    survey
+}
+
+/// What a member lacks if it does not know a step.
+fn feature(step: &Step) -> &'static str {
+    if step.upgrades() { "the newer rules of regions" } else { "regions" }
+}
+
 fn propose(
     turn: &mut Turn<'_>,
     writes: &mut Writes,
@@ -181,10 +267,18 @@ fn propose(
     prepare(&turn.base.storage.store, &mut step, now)?;
     turn.base.check_disk(turn.now, turn.replica)?;
     let storage = &mut turn.base.storage;
-    let growth = storage.store.growth_by_region(&step);
-    storage.memory.admit(turn.now, &storage.store, growth, false)?;
+    let mut growth = storage.store.growth_by_region(&step);
+    match (storage.memory.admit(turn.now, &storage.store, growth, false), &mut step, storage.store.region()) {
+        (Err(refusal), Step::Deliver(parcel), Some(own))
+            if refusal == Obstacle::MemoryFull.into() && own.may_sweep(parcel.page.from) =>
+        {
+            growth = storage.store.make_partial(own, parcel, now);
+            storage.memory.admit(turn.now, &storage.store, growth, growth.size().bytes > 0)?;
+        }
+        (admitted, ..) => admitted?,
+    }
     let index =
-        writes.propose_step(turn, "regions", &extension::Payload::Region { now, step: step.into() })?;
+        writes.propose_step(turn, feature(&step), &extension::Payload::Region { now, step: step.into() })?;
     turn.base.storage.memory.appended(index, growth);
     Ok(index)
 }
@@ -196,7 +290,8 @@ fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal
         (_, step) if !step.is_valid() => refuse("a key, a value or a name in the step is over its limit"),
         (_, Step::Put(version)) => {
             // The region's own time may be ahead of its clock, and a write in two rounds must get above it.
-            let is_next = version.stamp.time <= serving_region(store, &version.key)?.next_time(now);
+            let is_next = version.stamp.time
+                <= store.next_time_of(serving_region(store, &version.key)?, &version.key, now);
             let ahead = version.stamp.time.saturating_sub(now.saturating_mul(1000));
             match ahead > AHEAD_MAX && !is_next {
                 true => refuse(&format!(
@@ -211,8 +306,15 @@ fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal
             Err(Refusal::NotReady("it was a region, and still removes its stamps: try again".into()))
         }
         (Some(own), Step::Merge(page)) => {
-            page.versions.retain(|version| store.is_news(version));
-            page.roster.take_if(|roster| roster == own.roster());
+            shorten(store, own, page);
+            Ok(())
+        }
+        (Some(own), Step::Deliver(parcel)) => {
+            // The store refuses such a parcel, and needs no versions for that.
+            if own.is_earlier_copy() || parcel.now.saturating_sub(now) > SKEW_MS_MAX {
+                parcel.page.versions.clear();
+            }
+            shorten(store, own, &mut parcel.page);
             Ok(())
         }
         (Some(_), _) => Ok(()),
@@ -225,4 +327,9 @@ fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal
         (None, Step::Join { .. }) => Ok(()),
         (None, _) => refuse("it is no region: see 'quorate regions'"),
     }
+}
+
+fn shorten(store: &Store, own: &Region, page: &mut Page) {
+    page.versions.retain(|version| store.is_news(version));
+    page.roster.take_if(|roster| roster == own.roster());
 }

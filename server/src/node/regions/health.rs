@@ -1,0 +1,139 @@
+//! Judges what keeps shared keys from being written, read or sent.
+//!
+//! `quorate status`, `quorate regions` and the metrics all show this judgement. Only a leader makes it, as a follower
+//! that is behind would take its own lag for that of the region.
+
+use quorate_protocol::extension::Timestamp;
+use quorate_protocol::health::{Problem, ProblemKind};
+use quorate_protocol::region::{self, LAG_MS_MAX, Occupant, SKEW_MS_MAX, Stage, State};
+
+use crate::store::{Region, Store};
+
+/// The problems of a store's region, the most important first. `bytes_max` is the memory limit.
+pub(crate) fn problems(store: &Store, bytes_max: u64, now: Timestamp) -> Vec<Problem> {
+    let Some(own) = store.region() else { return Vec::new() };
+    let state = &own.state();
+    let Some((_, this)) = state.roster.regions().find(|(its, _)| *its == state.own) else {
+        return Vec::new();
+    };
+    let judge = Judge { own, state, this, free_bytes: bytes_max.saturating_sub(store.memory_bytes()), now };
+    if let Some(problem) = judge.stage() {
+        return vec![problem];
+    }
+    let others = state.roster.regions().filter(|(other, _)| *other != state.own);
+    let of_links = others.flat_map(|(other, region)| {
+        let lag = judge.lag(other, &region.name);
+        let fills = lag.as_ref().and_then(|_| judge.fills(&region.name));
+        [judge.difference(other, region), fills, judge.clock(other, &region.name).or(lag)]
+    });
+    let mut problems: Vec<_> = of_links.chain([judge.floor()]).flatten().collect();
+    problems.sort_by_key(|problem| problem.kind as u8);
+    problems
+}
+
+struct Judge<'a> {
+    own: &'a Region,
+    state: &'a State,
+    this: &'a region::Region,
+    free_bytes: u64,
+    now: Timestamp,
+}
+
+impl Judge<'_> {
+    fn stage(&self) -> Option<Problem> {
+        let (name, servers) = (&self.this.name, self.this.addresses.join(","));
+        if self.own.is_earlier_copy() {
+            let (other, _) = self.state.others().next().unzip();
+            let steps = self.replacement(self.this, other.unwrap_or(self.this));
+            let text = format!(
+                "the data of {name} is an earlier copy, so it neither takes nor sends changes: {steps}"
+            );
+            return found(ProblemKind::RegionEarlierCopy, text);
+        }
+        let text = match self.state.stage {
+            Stage::Copying => format!(
+                "{name} is being added: run `quorate --servers {servers} regions add {name}={servers}`"
+            ),
+            Stage::Closed => {
+                format!("{name} is being removed: run `quorate --servers {servers} regions remove {name}`")
+            }
+            _ => return None,
+        };
+        found(ProblemKind::RegionWaits, text)
+    }
+
+    fn difference(&self, other: Occupant, region: &region::Region) -> Option<Problem> {
+        let keys = Some(self.own.differences(other)).filter(|keys| *keys > 0)?;
+        let (name, other, steps) = (&self.this.name, &region.name, self.replacement(region, self.this));
+        let text = format!(
+            "{name} and {other} differ in {keys} or more shared keys, and lag does not explain it. To keep those of \
+             {name}, {steps}"
+        );
+        found(ProblemKind::RegionDiffers, text)
+    }
+
+    /// The commands that give one region the keys of another.
+    fn replacement(&self, wrong: &region::Region, right: &region::Region) -> String {
+        let (name, servers, others) = (&wrong.name, wrong.addresses.join(","), right.addresses.join(","));
+        let prefix = String::from_utf8_lossy(&self.state.roster.prefix).replace('\'', r"'\''");
+        format!(
+            "run `quorate --servers {servers} regions remove {name} --force`, then `quorate --servers {servers} delete \
+             --prefix '{prefix}'`, then `quorate --servers {others} regions add {name}={servers}`"
+        )
+    }
+
+    fn clock(&self, other: Occupant, other_name: &str) -> Option<Problem> {
+        let seconds = self.own.link(other).ahead_ms.filter(|ms| *ms > SKEW_MS_MAX)? / 1000;
+        let text = format!(
+            "{} takes no changes from {other_name}, whose clock was last {seconds} s ahead of its own: set both clocks, \
+             as by NTP",
+            self.this.name
+        );
+        found(ProblemKind::RegionClock, text)
+    }
+
+    fn floor(&self) -> Option<Problem> {
+        let ahead_ms = (self.own.floor() / 1000).checked_sub(self.now).filter(|ms| *ms > SKEW_MS_MAX)?;
+        let text = format!(
+            "{} stamps all writes {} s ahead of its clock, so the later write may lose a conflict: set the clock. If it \
+             is right, wait that long, or remove all regions and add them again",
+            self.this.name,
+            ahead_ms / 1000
+        );
+        found(ProblemKind::RegionClock, text)
+    }
+
+    fn lag(&self, other: Occupant, other_name: &str) -> Option<Problem> {
+        let (name, peer, link) = (&self.this.name, self.state.peer(other)?, self.own.link(other));
+        let text = if peer.lag_ms(self.now).is_some_and(|ms| ms <= LAG_MS_MAX) {
+            link.taken_at.filter(|at| at.abs_diff(self.now) > LAG_MS_MAX)?;
+            format!("{other_name} does not take the changes of {name}: see its status")
+        } else if link.swept > peer.merged {
+            format!(
+                "{name} lags behind {other_name}, as its memory has been full: if this lasts, raise --memory-mib"
+            )
+        } else {
+            format!("{name} lags behind {other_name}: does `quorate regions exchange` run there?")
+        };
+        found(ProblemKind::RegionLags, text)
+    }
+
+    /// Warns once tombstones have a quarter of the memory that the keys leave. That is a quarter of the time, too.
+    fn fills(&self, other_name: &str) -> Option<Problem> {
+        let bytes = self.own.tombstone_bytes();
+        let percent =
+            (100 * bytes).checked_div(bytes.saturating_add(self.free_bytes)).filter(|its| *its >= 25)?;
+        let text = format!(
+            "tombstones that wait for {other_name} take {percent} % of the spare memory of {}, which refuses new keys at \
+             100 %: bring {other_name} back, raise --memory-mib, or run `quorate --servers {} regions remove \
+             {other_name} --force`",
+            self.this.name,
+            self.this.addresses.join(",")
+        );
+        found(ProblemKind::RegionFills, text)
+    }
+}
+
+fn found(kind: ProblemKind, text: String) -> Option<Problem> {
+    Some(Problem::new(kind, None, text))
+}
