@@ -13,7 +13,7 @@ use crate::node::base::Turn;
 use crate::node::effects::Effects;
 use crate::node::operation::{Paging, Query};
 use crate::node::requester::Requester;
-use crate::node::writes::serving_region;
+use crate::node::writes::{check_copied, serving_region};
 use crate::store::Store;
 
 /// Each key of an answer counts as this many bytes, besides its own and those of its value. They stand for the
@@ -81,7 +81,7 @@ impl OwnedQuery {
 /// Refuses a read unless this cluster owns all that it asks for (R33).
 #[inline]
 pub(super) fn check_owned(store: &Store, query: &Query<'_>) -> Result<(), Refusal> {
-    let Some(own) = store.shard() else { return Ok(()) };
+    let Some(own) = store.shard() else { return check_copied(store, query) };
     let is_owned = match query {
         Query::Key(key) => store.owns(key),
         Query::Version(_) => true, // A shard is no region, and says so.
