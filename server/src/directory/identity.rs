@@ -20,7 +20,8 @@
 //!
 //! The version is 3 if the node is not among `members`, because it [joined](super::create_joined) the cluster
 //! later. Older releases, which know no such nodes, refuse this version. All other identities have version 2.
-//! The version becomes 4, with the same payload, once the store [is extended](store_extended).
+//! The version becomes 4, with the same payload, once the store [is extended](store_extended), and 5 once its
+//! [region is upgraded](store_upgraded).
 //! Files of version 1 are refused, because they lack the field `origin`.
 
 use std::path::Path;
@@ -39,8 +40,11 @@ use super::error::{DirectoryError, failed};
 use super::small_file::SmallFile;
 use super::{IDENTITY, IDENTITY_TEMPORARY, load_members, refuse_if_not_ours};
 
+/// The version of the format for a node of an upgraded region.
+const VERSION: u32 = 5;
+
 /// The version of the format for a node whose log or checkpoints have entries with the leader's time.
-const VERSION: u32 = 4;
+const VERSION_OF_EXTENDED: u32 = 4;
 
 /// The version of the format for a node that joined a cluster after it had formed.
 const VERSION_OF_JOINERS: u32 = 3;
@@ -149,9 +153,18 @@ pub fn open_or_create(
 /// Makes releases before 0.1.2 refuse a directory by its version. They would take log entries that have the
 /// leader's time for damage, and set the whole log aside.
 pub(crate) fn store_extended(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
+    raise_version(disk, directory, VERSION_OF_EXTENDED)
+}
+
+/// The same for release 0.1.2, and the entries of an upgraded region.
+pub(crate) fn store_upgraded(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
+    raise_version(disk, directory, VERSION)
+}
+
+fn raise_version(disk: &dyn Disk, directory: &Path, version: u32) -> Result<(), DirectoryError> {
     match FILE.load_since(VERSION_OF_FOUNDERS, disk, directory)? {
-        (VERSION, _) => Ok(()),
-        (_, payload) => FILE.store(disk, directory, &payload),
+        (stored, _) if stored >= version => Ok(()),
+        (_, payload) => SmallFile { version, ..FILE }.store(disk, directory, &payload),
     }
 }
 

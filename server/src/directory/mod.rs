@@ -59,8 +59,8 @@ use crate::disk::Disk;
 
 pub use boot::{BootId, begin_run, end_run};
 pub use error::{DirectoryError, DirectoryErrorKind};
-pub(crate) use identity::store_extended;
 pub use identity::{DirectorySettings, Identity, open_or_create, random_incarnation};
+pub(crate) use identity::{store_extended, store_upgraded};
 pub use joined::create_joined;
 pub(crate) use joined::{JoinedCluster, load_joined};
 pub use lock::DirectoryLock;

@@ -316,7 +316,7 @@ fn an_identity_of_another_version_is_refused_with_both_versions() {
     open(directory.path()).unwrap();
     let path = directory.path().join("identity");
     for (version, words) in
-        [(5, "only up to version 4: use the program"), (1, "only version 2 and later: use the program")]
+        [(6, "only up to version 5: use the program"), (1, "only version 2 and later: use the program")]
     {
         let mut bytes = fs::read(&path).unwrap();
         bytes[8] = version;
@@ -438,6 +438,11 @@ fn an_extended_directory_has_the_same_identity_in_a_version_that_older_releases_
     for _ in 0..2 {
         store_extended(&RealDisk, directory.path()).unwrap();
         assert!(fs::read(directory.path().join(IDENTITY)).unwrap().starts_with(b"QRMIDENT\x04\0\0\0"));
+        assert_eq!(Identity::load(&RealDisk, directory.path()).unwrap(), formed);
+    }
+    for store in [store_upgraded, store_extended] {
+        store(&RealDisk, directory.path()).unwrap();
+        assert!(fs::read(directory.path().join(IDENTITY)).unwrap().starts_with(b"QRMIDENT\x05\0\0\0"));
         assert_eq!(Identity::load(&RealDisk, directory.path()).unwrap(), formed);
     }
 }

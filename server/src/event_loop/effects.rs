@@ -242,6 +242,11 @@ impl Effects for IoEffects {
             .store("record the difference in", move || directory::store_diverged(&*disk, &directory))?
     }
 
+    fn store_upgraded(&mut self) -> Result<(), DirectoryError> {
+        let (disk, directory) = (self.writer.disk.clone(), self.writer.directory.clone());
+        self.writer.store("store an identity in", move || directory::store_upgraded(&*disk, &directory))?
+    }
+
     fn store_extended(&mut self) -> Result<(), DirectoryError> {
         let (disk, directory) = (self.writer.disk.clone(), self.writer.directory.clone());
         self.writer.store("store an identity in", move || directory::store_extended(&*disk, &directory))?

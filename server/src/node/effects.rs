@@ -98,6 +98,11 @@ pub trait Effects {
         Ok(())
     }
 
+    /// The same for release 0.1.2, because the node's region is upgraded.
+    fn store_upgraded(&mut self) -> Result<(), DirectoryError> {
+        Ok(())
+    }
+
     /// Stores the protocol version of each other member. Returns when this is durable.
     fn store_versions(&mut self, _: &BTreeMap<NodeId, u16>) -> Result<(), DirectoryError> {
         Ok(())

@@ -63,6 +63,8 @@ pub(super) struct Storage {
     pressure: Pressure,
     /// When to record in the directory that the store is extended, if it is; `None` once that is done.
     mark_at: Option<Time>,
+    /// Whether that record also has to say that the store's region is upgraded.
+    marks_upgrade: bool,
 }
 
 impl Storage {
@@ -90,6 +92,7 @@ impl Storage {
             has_keys: true,
             pressure: Pressure::None,
             mark_at: Some(Time::ZERO),
+            marks_upgrade: false,
         };
         (storage, identity, recovered)
     }
@@ -118,8 +121,12 @@ impl Storage {
         now: Time,
         effects: &mut impl Effects,
     ) -> Result<(), NodeError> {
+        if self.store.region().is_some_and(|own| own.is_upgraded()) && !self.marks_upgrade {
+            (self.marks_upgrade, self.mark_at) = (true, Some(now));
+        }
         if self.store.is_extended() && self.mark_at.take_if(|at| now >= *at).is_some() {
-            match effects.store_extended() {
+            let stored = if self.marks_upgrade { effects.store_upgraded() } else { effects.store_extended() };
+            match stored {
                 Err(error) if error.is_shortage() => self.mark_at = Some(now + Time::from_secs(1)),
                 stored => stored?,
             }
