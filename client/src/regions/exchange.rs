@@ -3,14 +3,22 @@
 //! The exchange runs near the sender, and sends pages without waiting for their answers. So a change needs the
 //! link's delay once. It keeps no state: the receiver stores its position with each page, and refuses a page that
 //! does not follow. So an exchange can die at any time, and a second one does no harm.
+//!
+//! A receiver without room still applies the deletes. The exchange then goes on to the last page, and only then fails.
+//!
+//! The exchange upgrades its sender once all nodes there allow it. Until the receiver is upgraded, too, it sends the
+//! pages of release 0.1.2 instead of parcels.
 
 use std::mem::replace;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use quorate_protocol::region::{Answer, Occupant, Outcome, Page, Position, Request, State, Step};
+use quorate_protocol::region::{
+    Answer, Occupant, Outcome, Page, Parcel, Position, Request, Stage, State, Step,
+};
+use quorate_protocol::response::{Obstacle, Refusal};
 
-use super::{Calls, Network, Place, report, step};
+use super::{Calls, Network, Place, report, step, survey};
 use crate::model::error::Error;
 use crate::shards::Boxed;
 
@@ -26,6 +34,19 @@ const SILENCE: Duration = Duration::from_millis(900);
 
 /// The most pages without an answer. At the [`PACE`], they fill a round trip of 320 ms.
 const PAGES_MAX: usize = 64;
+
+/// The most bytes without an answer. A stream begins with one page, and each answer allows some more bytes.
+const WINDOW_BYTES_MAX: usize = 4 << 20;
+const WINDOW_STEP_BYTES: usize = 128 << 10;
+
+/// A page gets this time for each byte that is on its way. Its first try has half, which is enough for 1 Mbit/s.
+const TIME_PER_BYTE: Duration = Duration::from_micros(18);
+
+/// About the size of a version besides its key and value.
+const VERSION_BYTES: usize = 48;
+
+/// How often the two regions compare their digests, or are asked whether they can be upgraded.
+const CHECK_EVERY: Duration = Duration::from_secs(3);
 
 /// When an exchange ends, if nothing fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,99 +64,205 @@ pub async fn exchange(
     until: Until,
     merged: &(dyn Fn(Position) + Send + Sync),
 ) -> Result<(), Error> {
-    let (sender, receiver) = (state(network, from).await?, state(network, to).await?);
-    if sender.roster.id != receiver.roster.id {
-        return Err(Error::bad_request("the two clusters share their keys with different regions"));
+    loop {
+        let (link, position) = Link::open(network, from, to).await?;
+        if link.has_parcels || until == Until::CaughtUp {
+            return link.carry(position, until, merged).await;
+        }
+        or(link.carry(position, until, merged), link.upgraded()).await?;
     }
-    if receiver.roster.turns()[usize::from(sender.own.seat)] > sender.own.turn {
-        return Err(Error::bad_request(
-            "the others have removed this region: run 'quorate regions remove' for it here, too",
-        ));
-    }
-    // A receiver that has not heard of the sender yet learns of it from the first page.
-    let mut position = receiver.peer(sender.own).map_or(0, |peer| peer.merged);
-    while let Some(stored) =
-        stream(network, (from, to), (sender.own, receiver.own), position, until, merged).await?
-    {
-        position = stored;
-    }
-    Ok(())
 }
 
 pub(super) async fn state(network: &dyn Network, at: Place) -> Result<State, Error> {
-    let state = report(network, at, PATIENCE).await?.state;
-    state.ok_or_else(|| Error::bad_request("it is no region: add it with 'quorate regions add'"))
+    report(network, at, PATIENCE).await?.state.ok_or_else(no_region)
+}
+
+fn no_region() -> Error {
+    Error::bad_request("it is no region: add it with 'quorate regions add'")
+}
+
+/// The way from one region to another.
+struct Link<'a> {
+    network: &'a dyn Network,
+    from: Place,
+    to: Place,
+    sender: Occupant,
+    receiver: Occupant,
+    /// Whether both regions are upgraded.
+    has_parcels: bool,
 }
 
 enum Event {
-    Read(Result<Page, Error>),
-    /// The answer to a page, the page's last change, and whether that was the sender's last.
-    Sent(Result<Outcome, Error>, Position, bool),
+    Read(Result<Box<Parcel>, Error>),
+    Answered(Result<Outcome, Error>, Sent),
 }
 
-/// Sends the pages after a position. Returns the receiver's position if it has refused one, as pages can overtake
-/// each other after a failover.
-async fn stream(
-    network: &dyn Network,
-    (from, to): (Place, Place),
-    (sender, receiver): (Occupant, Occupant),
-    mut sent: Position,
-    until: Until,
-    merged: &(dyn Fn(Position) + Send + Sync),
-) -> Result<Option<Position>, Error> {
-    let read = |after, pause: Duration| -> Boxed<'_, Event> {
-        Box::pin(async move {
-            let waits = !pause.is_zero();
-            if waits {
-                network.pause(pause).await;
+/// A page that was sent.
+struct Sent {
+    through: Position,
+    /// Whether it has the sender's last change.
+    is_end: bool,
+    bytes: usize,
+}
+
+impl<'a> Link<'a> {
+    /// Also returns the position from which the receiver needs the changes.
+    async fn open(network: &'a dyn Network, from: Place, to: Place) -> Result<(Self, Position), Error> {
+        let (here, there) = (survey(network, from, PATIENCE).await?, survey(network, to, PATIENCE).await?);
+        let (sender, receiver) = here.report.state.zip(there.report.state).ok_or_else(no_region)?;
+        if sender.roster.id != receiver.roster.id {
+            return Err(Error::bad_request("the two clusters share their keys with different regions"));
+        }
+        if receiver.roster.turns()[usize::from(sender.own.seat)] > sender.own.turn {
+            if sender.stage != Stage::Closed {
+                // Its writes would reach no other region. After a failure, the next exchange tries again.
+                _ = step(network, from, Step::Dismiss(sender.own), PATIENCE).await;
             }
-            Event::Read(
-                match network.ask(from, Request::Read { to: receiver, after, waits }, PATIENCE).await {
-                    Ok(Answer::Page(page)) if page.from == sender => Ok(page),
-                    // The positions of its successor begin again.
-                    Ok(Answer::Page(_)) => Err(Error::bad_request("the sender was removed and added again")),
-                    answer => answer.and(Err(Error::BadAnswer)),
-                },
-            )
-        })
-    };
-    let (mut reading, mut sending) = (read(sent, Duration::ZERO), Calls::new(Vec::new()));
-    let (mut stored, mut end_due) = (sent, network.now());
-    loop {
-        let has_room = sending.len() < PAGES_MAX;
-        match if has_room { or(sending.next(), &mut reading).await } else { sending.next().await } {
-            Event::Read(page) => {
-                let mut page = page?;
-                // The pages since the last one that was sent have had nothing for the receiver.
-                let (after, through, is_end) =
-                    (replace(&mut page.after, sent), page.through, page.end.is_some());
-                let has_more = !is_end && through > after;
-                // Another exchange may be ahead.
-                reading = read(through.max(stored), if has_more { Duration::ZERO } else { PACE });
-                if !page.versions.is_empty()
-                    || is_end && (until == Until::CaughtUp || network.now() >= end_due)
-                {
-                    end_due = if is_end { network.now() + SILENCE } else { end_due };
-                    let answer = step(network, to, Step::Merge(page), PATIENCE);
-                    sending.running.push(Box::pin(async move { Event::Sent(answer.await, through, is_end) }));
-                    sent = through;
-                }
-            }
-            Event::Sent(answer, through, is_end) => {
-                let Outcome::Merged(position) = answer? else { return Err(Error::BadAnswer) };
-                merged(position);
-                if position < through {
-                    return Ok(Some(position));
-                } else if is_end && until == Until::CaughtUp {
-                    // Another exchange may always be ahead, so that no last page of this one is merged.
-                    let has_had_end =
-                        |its: State| its.peer(sender).is_some_and(|peer| peer.caught_up_at.is_some());
-                    if position == through || has_had_end(state(network, to).await?) {
-                        return Ok(None);
-                    }
-                }
-                stored = stored.max(position);
+            return Err(Error::bad_request(
+                "the others have removed this region: run 'quorate regions remove' for it here, too",
+            ));
+        }
+        // An upgrade ends the way back to release 0.1.2, so a region that serves gets it from its own exchange.
+        let upgrade = async |at| step(network, at, Step::Upgrade, PATIENCE).await.is_ok();
+        let has_parcels = (here.is_upgraded || upgrade(from).await)
+            && (there.is_upgraded || receiver.stage == Stage::Copying && upgrade(to).await);
+        // A receiver that has not heard of the sender yet learns of it from the first page.
+        let position = receiver.peer(sender.own).map_or(0, |peer| peer.merged);
+        Ok((Self { network, from, to, sender: sender.own, receiver: receiver.own, has_parcels }, position))
+    }
+
+    /// Waits until both regions are upgraded.
+    async fn upgraded(&self) -> Result<(), Error> {
+        loop {
+            self.network.pause(CHECK_EVERY).await;
+            if Self::open(self.network, self.from, self.to).await.is_ok_and(|(link, _)| link.has_parcels) {
+                return Ok(());
             }
         }
     }
+
+    async fn carry(
+        &self,
+        mut position: Position,
+        until: Until,
+        merged: &(dyn Fn(Position) + Send + Sync),
+    ) -> Result<(), Error> {
+        let mut is_full = false;
+        while let Some(next) = self.stream(position, until, &mut is_full, merged).await? {
+            position = next;
+        }
+        Ok(())
+    }
+
+    /// Sends the pages after a position. Returns another if the receiver needs those from there: pages can overtake
+    /// each other after a failover, and a receiver that `was_full` may have swept later ones already.
+    async fn stream(
+        &self,
+        mut sent: Position,
+        until: Until,
+        was_full: &mut bool,
+        merged: &(dyn Fn(Position) + Send + Sync),
+    ) -> Result<Option<Position>, Error> {
+        let (mut reading, mut sending) = (self.read(sent, Duration::ZERO, true), Calls::new(Vec::new()));
+        let (mut stored, mut end_due, mut digest_due) = (sent, self.network.now(), self.network.now());
+        let (mut bytes_under_way, mut window) = (0, 0);
+        loop {
+            let has_room = sending.len() < PAGES_MAX && bytes_under_way <= window;
+            match if has_room { or(sending.next(), &mut reading).await } else { sending.next().await } {
+                Event::Read(parcel) => {
+                    let (mut parcel, now) = (parcel?, self.network.now());
+                    // The pages since the last one that was sent have had nothing for the receiver.
+                    let after = replace(&mut parcel.page.after, sent);
+                    let page @ Sent { through, is_end, bytes } = Sent::of(&parcel.page);
+                    if bytes > 0 || is_end && (until == Until::CaughtUp || now >= end_due) {
+                        end_due = if is_end { now + SILENCE } else { end_due };
+                        digest_due = if parcel.digest.is_empty() { digest_due } else { now + CHECK_EVERY };
+                        (sent, bytes_under_way) = (through, bytes_under_way + bytes);
+                        sending.running.push(self.send(parcel, page, bytes_under_way));
+                    }
+                    let pause = if !is_end && through > after { Duration::ZERO } else { PACE };
+                    // Another exchange may be ahead.
+                    reading = self.read(through.max(stored), pause, now >= digest_due);
+                }
+                Event::Answered(answer, page) => {
+                    bytes_under_way -= page.bytes;
+                    window = WINDOW_BYTES_MAX.min(window + WINDOW_STEP_BYTES);
+                    match answer? {
+                        Outcome::Merged(position) => {
+                            merged(position);
+                            if position < page.through {
+                                return Ok(Some(position));
+                            } else if until == Until::CaughtUp && self.has_caught_up(&page, position).await? {
+                                return Ok(None);
+                            }
+                            stored = stored.max(position);
+                        }
+                        Outcome::Swept { through, is_full } => {
+                            *was_full |= is_full;
+                            if page.is_end {
+                                return Err(lacks_values(*was_full));
+                            } else if through > sent {
+                                return Ok(Some(through));
+                            }
+                        }
+                        _ => return Err(Error::BadAnswer),
+                    }
+                }
+            }
+        }
+    }
+
+    fn read(&self, after: Position, pause: Duration, compares: bool) -> Boxed<'_, Event> {
+        let (to, waits) = (self.receiver, !pause.is_zero());
+        let request = match self.has_parcels {
+            true => Request::Fetch { to, after, waits, compares },
+            false => Request::Read { to, after, waits },
+        };
+        Box::pin(async move {
+            if waits {
+                self.network.pause(pause).await;
+            }
+            let parcel = match self.network.ask(self.from, request, PATIENCE).await {
+                Ok(Answer::Parcel(parcel)) => parcel,
+                Ok(Answer::Page(page)) if !self.has_parcels => Parcel::new(page, 0),
+                answer => return Event::Read(answer.and(Err(Error::BadAnswer))),
+            };
+            Event::Read(match parcel.page.from == self.sender {
+                true => Ok(parcel.into()),
+                // The positions of its successor begin again.
+                false => Err(Error::bad_request("the sender was removed and added again")),
+            })
+        })
+    }
+
+    fn send(&self, parcel: Box<Parcel>, page: Sent, bytes_under_way: usize) -> Boxed<'_, Event> {
+        let merge = if self.has_parcels { Step::Deliver(parcel) } else { Step::Merge(parcel.page) };
+        let answer = step(self.network, self.to, merge, PATIENCE + TIME_PER_BYTE * bytes_under_way as u32);
+        Box::pin(async move { Event::Answered(answer.await, page) })
+    }
+
+    /// Whether the receiver has had all changes, if it has answered a page with this position.
+    async fn has_caught_up(&self, page: &Sent, position: Position) -> Result<bool, Error> {
+        // Another exchange may always be ahead, so that no last page of this one is merged.
+        let has_had_end = |its: State| its.peer(self.sender).is_some_and(|peer| peer.caught_up_at.is_some());
+        Ok(page.is_end && (position == page.through || has_had_end(state(self.network, self.to).await?)))
+    }
+}
+
+impl Sent {
+    fn of(page: &Page) -> Self {
+        let sizes = page.versions.iter().map(|version| {
+            VERSION_BYTES + version.key.len() + version.content.as_ref().map_or(0, |its| its.value.len())
+        });
+        Self { through: page.through, is_end: page.end.is_some(), bytes: sizes.sum() }
+    }
+}
+
+fn lacks_values(is_full: bool) -> Error {
+    Error::Refused(match is_full {
+        true => Obstacle::MemoryFull.into(),
+        false => Refusal::NotReady(
+            "it takes some values only once their sender has the deletes of all others".into(),
+        ),
+    })
 }

@@ -16,7 +16,8 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt;
-use quorate_protocol::region::{Answer, Micros, Outcome, Report, Request, Step};
+use quorate_protocol::region::{Answer, Micros, Outcome, Report, Request, Step, Survey};
+use quorate_protocol::response::Refusal;
 
 use crate::model::error::Error;
 use crate::shards::Boxed;
@@ -52,6 +53,15 @@ pub async fn report(network: &dyn Network, at: Place, within: Duration) -> Resul
     match network.ask(at, Request::Report, within).await? {
         Answer::Report(report) => Ok(report),
         _ => Err(Error::BadAnswer),
+    }
+}
+
+/// Asks a cluster what it is, and what is wrong with it. Release 0.1.2 only tells the former.
+pub async fn survey(network: &dyn Network, at: Place, within: Duration) -> Result<Survey, Error> {
+    match network.ask(at, Request::Survey, within).await {
+        Ok(Answer::Survey(survey)) => Ok(survey),
+        Err(Error::Refused(Refusal::Unsupported(_))) => report(network, at, within).await.map(Survey::new),
+        answer => answer.and(Err(Error::BadAnswer)),
     }
 }
 

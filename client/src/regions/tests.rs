@@ -17,6 +17,10 @@ struct Scripted<F>(Mutex<F>);
 
 impl<F: FnMut(Place, Request) -> Option<Answer> + Send> Network for Scripted<F> {
     fn ask(&self, to: Place, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
+        // They are of release 0.1.2.
+        if matches!(request, Request::Survey | Request::Step(Step::Upgrade)) {
+            return Box::pin(async { Err(Error::Refused(Refusal::Unsupported(String::new()))) });
+        }
         match self.0.lock().unwrap()(to, request) {
             Some(answer) => Box::pin(async { Ok(answer) }),
             None => Box::pin(pending()),

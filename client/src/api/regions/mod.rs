@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use async_io::Timer;
 use futures_lite::future::{or, pending};
 use quorate_protocol::parse;
-use quorate_protocol::region::{CONFLICTS, Conflict, Occupant, Position, Region, Report, Roster};
+use quorate_protocol::region::{CONFLICTS, Conflict, Occupant, Position, Region, Report, Roster, Survey};
 
 use super::address::all_checked;
 use crate::regions::{self, Named, Until, merged, state};
@@ -80,6 +80,8 @@ pub struct RegionReport {
     pub region: Region,
     /// Its answer.
     pub report: Result<Report, Error>,
+    /// The same answer, with the region's settings and its own judgement.
+    pub survey: Option<Survey>,
     /// This machine's time, halfway between the question and the answer.
     pub asked_at: SystemTime,
 }
@@ -123,7 +125,7 @@ impl Regions {
             for _ in 0..2 {
                 let began = SystemTime::now();
                 report = async {
-                    regions::report(network.as_ref().map_err(Error::clone)?, 0, self.home.deadline).await
+                    regions::survey(network.as_ref().map_err(Error::clone)?, 0, self.home.deadline).await
                 }
                 .await;
                 asked_at = began + began.elapsed().unwrap_or_default() / 2;
@@ -131,7 +133,8 @@ impl Regions {
                     break;
                 }
             }
-            RegionReport { occupant, region: region.clone(), report, asked_at }
+            let (survey, report) = (report.clone().ok(), report.map(|survey| survey.report));
+            RegionReport { occupant, region: region.clone(), report, survey, asked_at }
         };
         Ok(join_all(roster.regions().map(ask).collect()).await)
     }

@@ -4,7 +4,8 @@ use std::io::Write;
 use std::time::SystemTime;
 
 use quorate_client::{RegionReport, Regions};
-use quorate_protocol::region::{AHEAD_MAX, Stage};
+use quorate_protocol::health::ProblemKind;
+use quorate_protocol::region::{AHEAD_MAX, Conditions, LAG_MS_MAX, SKEW_MS_MAX, Stage, Survey};
 use serde_json::{Map, Value as Json, json};
 
 use super::super::arguments::Format;
@@ -14,8 +15,7 @@ use super::super::output::table;
 use super::super::safety::count;
 use super::super::status::wrapped;
 
-/// An exchange sends a page each second, so a lag above this is a problem. The alert has the same limit.
-const LAG_MS_MAX: u64 = 10_000;
+const EARLIER_COPY: &str = "earlier copy";
 
 pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write) -> Result<(), Failure> {
     let Some(roster) = regions.roster().await? else {
@@ -26,27 +26,40 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
     let state = |its: &RegionReport| state(its, &reports, roster.id);
     // These come first, as they cause lag.
     let mut problems: Vec<_> = reports.iter().filter_map(|its| state(its).1).collect();
+    let mut notes = Vec::new();
     let mut table = table(["region", "state", "lag behind", "clock", "tombstones", "conflicts"]);
     let row = |its: &RegionReport| {
         let (name, (state, _)) = (&its.region.name, state(its));
         let mut json = json!({ "region": name, "servers": its.region.addresses, "state": state,
-            "lag_ms": null, "clock_ahead_ms": null, "tombstones": null, "conflicts": null });
+            "lag_ms": null, "clock_ahead_ms": null, "tombstones": null, "conflicts": null,
+            "upgraded": null, "conditions": null, "stamps_ahead_ms": null });
         let mut cells = vec![name.clone(), state.into()];
-        if let Ok(report) = &its.report
+        if let Some(survey @ Survey { report, .. }) = &its.survey
             && let Some(own) = report.state.as_ref().filter(|own| own.stage != Stage::Left)
         {
             let mut lags = Vec::new();
             for (other, peer) in own.others() {
-                let (other, lag) = (&other.name, peer.caught_up_at.map(|at| report.now.saturating_sub(at)));
+                let (other, lag) = (&other.name, peer.lag_ms(report.now));
                 let words = lag.map_or("nothing yet".into(), |ms| format!("{:.1} s", ms as f64 / 1e3));
                 lags.push(format!("{other}: {words}"));
                 json["lag_ms"][other] = lag.into();
-                if state == "serving" && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
+                // Release 0.1.2 does not judge itself.
+                if state == "serving" && survey.problems.is_empty() && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
                     problems.push(format!(
                         "{name} lags behind {other}: does `quorate regions exchange` run there?"
                     ));
                 }
             }
+            problems.extend(survey.problems.iter().filter_map(|problem| match problem.kind {
+                ProblemKind::Obstacle => Some(format!("{name} refuses writes: {}", problem.text)),
+                // Otherwise the state says more, as it also draws on the other regions.
+                _ => ["serving", EARLIER_COPY].contains(&state).then(|| problem.text.clone()),
+            }));
+            notes.extend(notes_on(name, survey));
+            (json["upgraded"], json["stamps_ahead_ms"]) =
+                (survey.is_upgraded.into(), survey.stamps_ahead_ms.into());
+            json["conditions"] =
+                if survey.conditions == Conditions::Local { "local" } else { "refused" }.into();
             let asked_at = its.asked_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             let ahead_ms = report.now as i64 - asked_at.as_millis() as i64;
             if ahead_ms.unsigned_abs() > AHEAD_MAX / 1000 {
@@ -74,7 +87,26 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
     writeln!(out, "{verdict}: the keys that begin with \"{prefix}\" are shared by {regions}\n{table}")?;
     Ok(problems
         .iter()
+        .chain(&notes)
         .try_for_each(|problem| write!(out, "{}", wrapped("- ", &escaped(problem.as_bytes()))))?)
+}
+
+/// What an operator should know about a region, although nothing has to be mended.
+fn notes_on(name: &str, survey: &Survey) -> impl Iterator<Item = String> {
+    let ahead = format!(
+        "has keys that a wrong clock has stamped {} s ahead: in their conflicts, the later write may lose",
+        survey.stamps_ahead_ms / 1000
+    );
+    let is_alone = survey.report.state.as_ref().is_some_and(|own| own.others().next().is_none());
+    let notes = [
+        (
+            !survey.is_upgraded && !is_alone,
+            "goes by the rules of release 0.1.2 until its nodes and its exchange are newer".into(),
+        ),
+        (survey.conditions == Conditions::Local, "decides conditions by its own copy".into()),
+        (survey.stamps_ahead_ms > SKEW_MS_MAX, ahead),
+    ];
+    notes.into_iter().filter(|(applies, _)| *applies).map(move |(_, note)| format!("{name} {note}"))
 }
 
 /// The state of a region, and what is wrong with it.
@@ -93,11 +125,15 @@ fn state(its: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static 
     // A cluster that shares keys with other regions by now has left these.
     let stage =
         report.state.as_ref().map(|own| if own.roster.id == roster_id { own.stage } else { Stage::Left });
+    let mut problems = its.survey.iter().flat_map(|survey| &survey.problems);
     let (state, what, command) = match stage {
         _ if report.cluster.0 != its.region.cluster => {
             let problem =
                 format!("another cluster is in the place of {name}: run `quorate regions remove {name}`");
             return ("replaced", Some(problem));
+        }
+        Some(Stage::Closed) if problems.any(|its| its.kind == ProblemKind::RegionEarlierCopy) => {
+            return (EARLIER_COPY, None);
         }
         Some(Stage::Serving) if !is_out => return ("serving", None),
         Some(Stage::Copying) if !is_out => {

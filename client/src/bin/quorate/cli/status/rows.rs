@@ -172,6 +172,9 @@ impl Row<'_> {
             _ if has(ProblemKind::Obstacle) => obstacle(Obstacle::MemoryFull),
             _ if has(ProblemKind::ShardWaits) || has(ProblemKind::Loading) => "serves no key",
             _ if has(ProblemKind::ClockDiffers) => "clock differs",
+            _ if self.health.is_some_and(|its| its.problems.iter().any(|its| its.kind.is_of_region())) => {
+                "see below"
+            }
             _ if has(ProblemKind::Other) => "see below",
             _ => UP,
         };
