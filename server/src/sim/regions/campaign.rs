@@ -39,6 +39,13 @@ const COMMON_EVENTS: &[&str] = &[
 const EVENTS: &[&str] = &[
     "keys from before the regions",
     "lost disks",
+    "long absences",
+    "sweeps",
+    "purges",
+    "renewals",
+    "pages of release 0.1.2",
+    "earlier copies that are found",
+    "differences that only the digest finds",
     "regions that are removed by force while they run",
     "regions that hand over their writes",
     "dropped commands",

@@ -4,13 +4,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_client::Error;
-use quorate_client::regions::{Mode, Place, Quorum};
+use quorate_client::regions::{Mode, Network, Place, Quorum};
 use quorate_protocol::extension::{Action, Expiry, ValueKind};
+use quorate_protocol::region::{Conditions, Request, Step};
 
 use super::site::{Site, cluster};
-use super::{ONE_ROUND_KEYS, PLAIN_KEYS, REGIONS, TWO_ROUNDS_KEYS, key, world};
+use super::{ONE_ROUND_KEYS, PLAIN_KEYS, PREFIX, REGIONS, TWO_ROUNDS_KEYS, key, world};
 use crate::sim::world::network::Kind;
-use crate::sim::world::seed::{among, any, below, count, count_if, note, one_in, one_of};
+use crate::sim::world::seed::{MILLISECOND, among, any, below, count, count_if, note, now, one_in, one_of};
 use crate::sim::world::tasks::sleep;
 
 /// No two values are the same.
@@ -45,6 +46,32 @@ pub(super) async fn write_in_region(home: Place) {
             _ => vec![(number, set(Expiry::After(1 + below(400))))],
         };
         count_if(site.write(Kind::Write, &steps).await.is_ok(), "plain writes");
+    }
+}
+
+/// Creates, renews and deletes sessions in one region, for ever. Each has a new key, and soon leaves a tombstone.
+pub(super) async fn fill_region(home: Place) {
+    const ROUND: u64 = 150 * MILLISECOND;
+    let site = Site::new(home);
+    let session =
+        |of: Place, round: u64, number: usize| [PREFIX, &[of as u8, round as u8, number as u8]].concat();
+    loop {
+        sleep(ROUND).await;
+        if !world(|world| world.oracle.is_region(cluster(home))) {
+            continue;
+        }
+        let (round, expiry) = (now() / ROUND, Expiry::After(1 + below(600)));
+        let actions = [Action::Put { value: b"", kind: ValueKind::STRING, expiry }, Action::Delete];
+        let steps: Vec<_> =
+            (0..among(40) + 1).map(|at| (session(home, round, at), one_of(&actions))).collect();
+        _ = site.write_keys(Kind::Write, &steps).await;
+        let renewal = [(session(among(REGIONS), round - 1, 0), Action::Retime(expiry))];
+        if site.write_keys(Kind::Write, &renewal).await.is_ok() {
+            count("renewals");
+        } else {
+            let allow = Request::Step(Step::SetConditions(Conditions::Local));
+            _ = site.ask(home, allow, Duration::from_micros(ROUND)).await;
+        }
     }
 }
 

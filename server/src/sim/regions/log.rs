@@ -1,11 +1,11 @@
 //! A region that is only a store. The test writes its entries, and carries its pages.
 
 use quorate_protocol::entry::{self, Entry};
-use quorate_protocol::extension::{Payload, Timestamp};
+use quorate_protocol::extension::{self, Action, Keys, Payload, Timestamp};
 use quorate_protocol::region::{
-    Answer, Outcome, Page, Position, Report, Request, Roster, State, Step, Version,
+    Answer, Outcome, Page, Parcel, Position, Report, Request, Roster, State, Step, Survey, Version,
 };
-use quorate_protocol::request::{Mutation, Write};
+use quorate_protocol::request::{Mutation, Range, RangeEnd, Write};
 use quorate_protocol::response::Refusal;
 use quorate_protocol::{ClusterId, Index};
 
@@ -36,12 +36,21 @@ pub(super) fn regions<const COUNT: usize>() -> [Log; COUNT] {
     logs
 }
 
+/// The same, with the rules that came after release 0.1.2.
+pub(super) fn upgraded<const COUNT: usize>() -> [Log; COUNT] {
+    let mut logs = regions();
+    logs.iter_mut().for_each(|log| _ = log.step(Step::Upgrade));
+    exchange_all(&mut logs);
+    logs
+}
+
 /// Lets one region merge all changes of another.
 pub(super) fn carry(from: &Log, to: &mut Log) {
     loop {
-        let page = from.page(to, to.merged(from));
-        let (through, is_last) = (page.through, page.end.is_some());
-        assert_eq!(to.step(Step::Merge(page)), Outcome::Merged(through));
+        let parcel = from.parcel(to, to.merged(from));
+        let (through, is_last) = (parcel.page.through, parcel.page.end.is_some());
+        let step = if to.own().is_upgraded() { Step::Deliver(parcel) } else { Step::Merge(parcel.page) };
+        assert_eq!(to.step(step), Outcome::Merged(through));
         if is_last {
             return;
         }
@@ -85,6 +94,27 @@ impl Log {
         self.apply(&Payload::Write { now: self.now, session: None, write });
     }
 
+    pub(super) fn act(&mut self, key: &[u8], action: Action<'_>) {
+        let write =
+            extension::Write::Steps([extension::Step { key, condition: None, action }].into_iter().collect());
+        self.apply(&Payload::Write { now: self.now, session: None, write });
+    }
+
+    /// Removes the key if it is due.
+    pub(super) fn expire(&mut self) {
+        self.apply(&Payload::Expire { now: self.now, keys: Keys(vec![KEY]) });
+    }
+
+    /// The same region, loaded from a checkpoint.
+    pub(super) fn copy(&self) -> Self {
+        let mut store = Store::default();
+        store.make_room(self.store.keys());
+        store.restore_extended();
+        self.store.scan(&Range { start: b"", end: RangeEnd::Open }).for_each(|item| store.restore(item));
+        store.restored(self.index);
+        Self { store, ..*self }
+    }
+
     pub(super) fn step(&mut self, step: Step) -> Outcome {
         match self.apply(&Payload::Region { now: self.now, step: step.into() }) {
             Applied::Region(outcome) => outcome,
@@ -107,6 +137,10 @@ impl Log {
         self.store.page(self.own(), to.state().own, after)
     }
 
+    pub(super) fn parcel(&self, to: &Self, after: Position) -> Box<Parcel> {
+        self.store.parcel(self.own(), to.state().own, after, self.now, true).into()
+    }
+
     /// Answers as a leader that checks nothing before it appends a step.
     pub(super) fn answer(&mut self, request: Request) -> Result<Answer, Refusal> {
         Ok(match request {
@@ -121,15 +155,25 @@ impl Log {
                 Answer::Stepped { outcome, view: self.store.region().map(Region::view) }
             }
             Request::Read { to, after, .. } => Answer::Page(self.store.page(self.own(), to, after)),
-            _ => Answer::Report(Report {
-                cluster: self.cluster,
-                now: self.now,
-                state: self.store.region().map(Region::state),
-            }),
+            Request::Fetch { to, after, compares, .. } => {
+                Answer::Parcel(self.store.parcel(self.own(), to, after, self.now, compares))
+            }
+            Request::Survey => {
+                let mut survey = Survey::new(self.report());
+                survey.is_upgraded = self.store.region().is_some_and(Region::is_upgraded);
+                Answer::Survey(survey)
+            }
+            Request::Measure { prefix, from } => self.store.measure(&prefix, &from),
+            Request::Room(_) => Answer::Room { bytes: 0, bytes_max: u64::MAX },
+            _ => Answer::Report(self.report()),
         })
     }
 
-    fn own(&self) -> &Region {
+    fn report(&self) -> Report {
+        Report { cluster: self.cluster, now: self.now, state: self.store.region().map(Region::state) }
+    }
+
+    pub(super) fn own(&self) -> &Region {
         self.store.region().expect("it is a region")
     }
 

@@ -3,9 +3,10 @@
 //!
 //! - `site`: how the client's code reaches the regions. `clients`: what applications do.
 //! - `operator`: adds the regions, runs exchanges and drops them, cuts links, replaces regions, and waits for the end.
+//! - `copies`: some runs end with an earlier copy of a region.
 //! - `oracle`: follows the logs, and knows each write and what its writer had seen. `register`: the order of ABD's calls.
 //! - `campaign`: many seeds, and the known bugs.
-//! - `log`: one store without a node. `merges` and `schedules` use it for tests that need no lucky seed.
+//! - `log`: one store without a node. `merges`, `schedules` and `parcels` use it for tests without a lucky seed.
 //!
 //! # What must hold
 //!
@@ -16,21 +17,25 @@
 //!   version of a key.
 //! - Calls with two rounds are linearizable. A refused leaderless write never happens, and one that two members
 //!   hold outlives a disk.
-//! - After the faults, all regions have the highest version that any of them had. Then all tombstones go.
+//! - After the faults, all regions have the highest version that any of them had. Then all tombstones go. That also
+//!   holds under a memory limit that stays, and that tombstones have reached.
+//! - No region says that it differs, or is an earlier copy. Once a copy is put back, they are equal or say so.
 //!
 //! # Omissions
 //!
 //! - Disks that break or rot, and sessions. `cluster` has these.
-//! - Regions that stay at their memory limit.
+//! - Clocks that are more than a few seconds apart. `parcels` has these.
 //! - Two regions that are replaced at once, and a `Join` or a `Close` that arrives long after its command has ended.
 //! - The client's connections. `site` and `operator` join its pure parts as `client/src/api/regions` does.
 
 mod campaign;
 mod clients;
+mod copies;
 mod log;
 mod merges;
 mod operator;
 mod oracle;
+mod parcels;
 mod register;
 mod schedules;
 mod site;
@@ -41,7 +46,7 @@ use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
 use quorate_protocol::region::Step;
 
-use super::world::seed::{MILLISECOND, Moment, count, count_if, note, one_in, one_of};
+use super::world::seed::{MILLISECOND, Moment, below, count, count_if, note, one_in, one_of};
 use super::world::{Cluster, Notice, Plan, Scenario, Trouble};
 use crate::store::Store;
 use oracle::Oracle;
@@ -73,6 +78,12 @@ struct Habits {
     /// The longest pause of an application between two calls.
     pause: Moment,
     replaces_regions: bool,
+    /// Whether applications write many keys with short lives, whose tombstones fill a small memory.
+    fills_memory: bool,
+    /// Whether one region is cut off during all faults.
+    has_absence: bool,
+    /// Until then, each region goes by the rules of release 0.1.2.
+    upgrades: [Moment; REGIONS],
 }
 
 impl Scenario for Regions {
@@ -80,7 +91,7 @@ impl Scenario for Regions {
 
     fn applied(world: &mut World, cluster: Cluster, entry: &Entry<'_>) -> bool {
         world.oracle.applied(cluster, entry);
-        if matches!(entry.region_step(), Some(Step::Merge(_))) {
+        if matches!(entry.region_step(), Some(Step::Merge(_) | Step::Deliver(_))) {
             count_if(world.n_of_m(cluster) == Some((1, 3)), "merges at n = 1 of 3");
             count_if(world.n_of_m(cluster) == Some((3, 3)), "merges at n = 3 of 3");
         }
@@ -89,6 +100,10 @@ impl Scenario for Regions {
 
     fn check_store(&self, cluster: Cluster, applied: Index, store: &Store) {
         self.oracle.check_store(cluster, applied, store);
+    }
+
+    fn memory_bytes_max(&self) -> u64 {
+        if self.habits.fills_memory { 32 << 10 } else { u64::MAX }
     }
 
     fn notice(world: &mut World, notice: Notice) {
@@ -124,6 +139,11 @@ fn key(number: usize) -> Vec<u8> {
     [PREFIX, &[b'0' + number as u8]].concat()
 }
 
+/// Whether this is a [`key`], and not one of those that only fill the memory.
+fn is_followed(key: &[u8]) -> bool {
+    key.len() == PREFIX.len() + 1
+}
+
 /// The number of a [`key`].
 fn number_of(key: &[u8]) -> usize {
     usize::from(key[PREFIX.len()] - b'0')
@@ -131,6 +151,8 @@ fn number_of(key: &[u8]) -> usize {
 
 /// Runs the seed that has begun, with faults for this time.
 fn run(faulty: Moment) {
+    let has_absence = one_in(4);
+    let faulty = if has_absence && one_in(4) { 4 * faulty } else { faulty };
     let plan = Plan {
         quorums: one_of(&[[1, 1, 1], [1, 1, 1], [1, 3, 1], [3, 3, 3]]).map(Plan::some_quorums).into(),
         has_lease: one_in(4),
@@ -142,13 +164,16 @@ fn run(faulty: Moment) {
         fault_pause: one_of(&[600, 1500, 4000]) * MILLISECOND,
         faulty,
     };
-    let quorums = one_of(&[(2, 2), (2, 2), (2, 2), (2, 2), (3, 1), (1, 3)]);
+    let quorums = one_of(&[(2, 2), (2, 2), (2, 2), (2, 2), (3, 1), (1, 3), (2, 3), (3, 2), (3, 3)]);
     let habits = Habits {
         keep_ms: one_of(&[0, 0, 50, 600]),
         quorums,
         pause: one_of(&[80, 200, 500]) * MILLISECOND,
         // A write with W = 1 does not outlive its only disk.
         replaces_regions: quorums.0 > 1 && !one_in(3),
+        fills_memory: one_in(if has_absence { 2 } else { 4 }),
+        has_absence,
+        upgrades: [one_in(4); REGIONS].map(|is_late| if is_late { below(faulty) } else { 0 }),
     };
     note(|| format!("{habits:?}"));
     World::run(plan, Regions { habits, oracle: Oracle::default() }, operator::run());

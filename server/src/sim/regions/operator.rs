@@ -6,9 +6,9 @@ use quorate_client::regions::{self, Mode, Named, Place, Until, exchange};
 use quorate_protocol::extension::{Action, Expiry, ValueKind};
 use quorate_protocol::region::Roster;
 
-use super::clients::{call_members, some_value, write_in_region};
+use super::clients::{call_members, fill_region, some_value, write_in_region};
 use super::site::{Site, cluster};
-use super::{KEYS, PREFIX, REGIONS, World, key, world};
+use super::{KEYS, PREFIX, REGIONS, World, copies, key, world};
 use crate::sim::world::network::Kind;
 use crate::sim::world::seed::{
     MILLISECOND, Moment, SECOND, among, any, below, count, note, now, one_in, one_of,
@@ -34,10 +34,17 @@ pub(super) async fn run() {
     for home in 0..REGIONS {
         spawn_until(end, write_in_region(home));
         spawn_until(end, call_members(home, Mode::TwoRounds));
+        if world(|world| world.habits.fills_memory) {
+            spawn_until(end, fill_region(home));
+        }
     }
     spawn_until(end, call_members(among(REGIONS), Mode::OneRound));
     world(|world| {
         world.begin_faults();
+        if world.habits.has_absence {
+            count("long absences");
+            world.cut_off(among(REGIONS), world.plan.faulty);
+        }
         world.after(below(SECOND), World::disturb);
     });
     let changes = spawn(async move {
@@ -62,13 +69,16 @@ pub(super) async fn run() {
         world.oracle.check_end();
         (0..world.machines.len()).for_each(|place| world.check_store(place));
     });
+    if one_in(5) {
+        copies::put_back().await;
+    }
 }
 
 fn others(than: Place) -> impl Iterator<Item = Place> {
     (0..REGIONS).filter(move |other| *other != than)
 }
 
-async fn wait(what: &'static str, has_happened: impl Fn(&World) -> bool) {
+pub(super) async fn wait(what: &'static str, has_happened: impl Fn(&World) -> bool) {
     world(|world| world.awaited = what);
     while !world(|world| has_happened(world)) {
         sleep(POLL).await;
@@ -197,10 +207,11 @@ impl World {
         }
     }
 
-    fn cut(&mut self, from: Place, to: Place, time: Moment) {
+    pub(super) fn cut(&mut self, from: Place, to: Place, time: Moment) {
         note(|| format!("nothing gets from site {} to {} for {time} µs", cluster(from), cluster(to)));
         count("cuts");
-        self.network.cuts.insert((cluster(from), cluster(to)), now() + time);
+        let until = self.network.cuts.entry((cluster(from), cluster(to))).or_default();
+        *until = (now() + time).max(*until);
     }
 
     fn lose_disks(&mut self, place: Place) {

@@ -10,14 +10,15 @@ use quorate_client::regions::Found;
 use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::{self, Action, Expiry, Payload, Timestamp};
 use quorate_protocol::region::{
-    CONFLICTS, Conflict, Content, Micros, Occupant, Outcome, Position, Stage, Stamp, State, Step, Version,
+    CONFLICTS, Conflict, Content, Micros, Occupant, Outcome, Page, Position, Stage, Stamp, State, Step,
+    Version,
 };
 use quorate_protocol::request::{Range, RangeEnd};
 use quorate_protocol::{Index, parse, user};
 
 use super::clients::client_of;
 use super::register::Register;
-use super::{KEYS, REGIONS, TWO_ROUNDS_KEYS, key, number_of};
+use super::{KEYS, REGIONS, TWO_ROUNDS_KEYS, is_followed, key, number_of};
 use crate::sim::world::Cluster;
 use crate::sim::world::seed::{count, count_if, note};
 use crate::store::{Applied, Region, Store};
@@ -34,6 +35,10 @@ pub(super) struct Oracle {
     keys: [History; KEYS],
     /// The write that each leaderless client has sent in its present call.
     offers: BTreeMap<u64, Rank>,
+    /// Whether a full region has forgotten tombstones early. Its later writes may not include them.
+    has_purged: bool,
+    /// Whether logs may go back from now on, so that the oracle cannot follow them.
+    pub(super) has_ended: bool,
 }
 
 /// The present cluster at one place.
@@ -96,6 +101,14 @@ fn at(cluster: Cluster) -> usize {
     usize::from(cluster) - 1
 }
 
+fn check_no_alarm(cluster: Cluster, store: &Store) {
+    let Some(own) = store.region() else { return };
+    assert!(!own.is_earlier_copy(), "region {cluster} takes itself for an earlier copy (R42)");
+    for (other, _) in own.roster().regions() {
+        assert_eq!(own.differences(other), 0, "region {cluster} says that it differs from {other:?} (R42)");
+    }
+}
+
 impl Log {
     fn stage(&self) -> Option<Stage> {
         self.store.region().map(Region::stage).filter(|stage| *stage != Stage::Left)
@@ -107,6 +120,13 @@ impl Log {
 }
 
 impl History {
+    /// A tombstone that has lost against another is no loss.
+    fn is_accounted(&self, id: Id) -> bool {
+        let is_gone = |write: &Write| write.content.is_none() || write.has_expired;
+        let mut later = self.writes.range(id..).skip(1);
+        self.writes[&id].is_accounted || is_gone(&self.writes[&id]) && later.any(|(_, its)| is_gone(its))
+    }
+
     fn write(&mut self, (time, writer, _): Rank) -> &mut Write {
         self.writes.get_mut(&(time, writer)).expect("each version is from a write that was not refused")
     }
@@ -147,6 +167,9 @@ impl Oracle {
 
     /// Takes an entry that a node has applied.
     pub(super) fn applied(&mut self, cluster: Cluster, entry: &Entry<'_>) {
+        if self.has_ended {
+            return;
+        }
         let (place, index) = (at(cluster), entry.index);
         let log = &mut self.logs[place];
         if let Some(known) = log.checksums.get(index as usize - 1) {
@@ -156,6 +179,7 @@ impl Oracle {
         assert_eq!(log.checksums.len() as Index, index, "region {cluster} skips an entry");
         let (stage, had_stamps) = (log.stage(), log.store.region().is_some());
         let applied = log.store.apply_entry(entry).unwrap();
+        check_no_alarm(cluster, &log.store);
         if had_stamps && log.store.region().is_none() {
             let reserved = Range { start: b"", end: RangeEnd::Prefix(user::RESERVED) };
             assert_eq!(log.store.scan(&reserved).count(), 0, "a former region keeps stamps");
@@ -165,10 +189,16 @@ impl Oracle {
             (Some(_), None, _) => self.left(place),
             (Some(stage), _, Some(Payload::Write { now, write, .. })) => {
                 assert_eq!(stage, Stage::Serving, "region {cluster} takes a write");
-                write.steps().for_each(|step| self.written(place, now, &step));
+                write
+                    .steps()
+                    .filter(|step| is_followed(step.key))
+                    .for_each(|step| self.written(place, now, &step));
             }
             (Some(_), _, Some(Payload::Expire { now, keys })) => {
-                keys.0.iter().for_each(|key| self.observe(place, number_of(key), now));
+                keys.0
+                    .iter()
+                    .filter(|key| is_followed(key))
+                    .for_each(|key| self.observe(place, number_of(key), now));
             }
             (Some(_), _, Some(Payload::Region { now, step })) => self.stepped(place, now, &step, applied),
             _ => {}
@@ -238,9 +268,12 @@ impl Oracle {
     }
 
     fn stepped(&mut self, place: usize, now: Timestamp, step: &Step, applied: Applied) {
+        count_if(matches!(step, Step::Purge(_)), "purges");
+        self.has_purged |= matches!(step, Step::Purge(_));
+        let versions = step.versions().iter().filter(|version| is_followed(&version.key));
         match step {
-            Step::Tidy(_) => (0..KEYS).for_each(|number| self.observe(place, number, 0)),
-            _ => step.versions().iter().for_each(|version| self.observe(place, number_of(&version.key), now)),
+            Step::Tidy(_) | Step::Purge(_) => (0..KEYS).for_each(|number| self.observe(place, number, 0)),
+            _ => versions.for_each(|version| self.observe(place, number_of(&version.key), now)),
         }
         match (step, applied) {
             (Step::Put(_), Applied::Region(Outcome::BelowFloor)) => count("values below the floor"),
@@ -249,24 +282,43 @@ impl Oracle {
                 held.written = held.written.max(Some(rank(version)));
             }
             (Step::Merge(page), Applied::Region(Outcome::Merged(merged))) => {
+                count("pages of release 0.1.2");
+                self.merged(place, page, merged);
+            }
+            (Step::Deliver(parcel), Applied::Region(Outcome::Merged(merged))) => {
+                self.merged(place, &parcel.page, merged)
+            }
+            (Step::Deliver(parcel), Applied::Region(Outcome::Swept { through, is_full })) => {
                 note(|| {
-                    let (from, after, through, end) = (page.from.seat, page.after, page.through, page.end);
-                    let end = end.map(|end| end.merged);
-                    format!("region {} gets {after}..{through} of seat {from}, {end:?}: {merged}", place + 1)
+                    format!(
+                        "region {} has swept seat {} up to {through} (full: {is_full})",
+                        place + 1,
+                        parcel.page.from.seat
+                    )
                 });
-                count_if(merged < page.after, "pages that come early");
-                count_if(merged > page.through, "pages that come late");
-                self.check_merged(place, page.from, merged);
-                self.check_confirmed(place, page.from);
+                count_if(is_full, "sweeps");
             }
             _ => {}
         }
         let conflicts = self.logs[place].state().expect("it is a region").conflicts;
         for number in std::mem::replace(&mut self.logs[place].conflicts, conflicts)..conflicts {
             let record = self.logs[place].store.get(&[CONFLICTS, &number.to_be_bytes()].concat());
-            let conflict = parse(record.expect("a conflict is kept").value).unwrap();
-            self.conflict(place, &conflict);
+            let conflict: Conflict = parse(record.expect("a conflict is kept").value).unwrap();
+            if is_followed(&conflict.lost.key) {
+                self.conflict(place, &conflict);
+            }
         }
+    }
+
+    fn merged(&mut self, place: usize, &Page { from, after, through, end, .. }: &Page, merged: Position) {
+        let end = end.map(|end| end.merged);
+        note(|| {
+            format!("region {} gets {after}..{through} of seat {}, {end:?}: {merged}", place + 1, from.seat)
+        });
+        count_if(merged < after, "pages that come early");
+        count_if(merged > through, "pages that come late");
+        self.check_merged(place, from, merged);
+        self.check_confirmed(place, from);
     }
 
     /// Checks what an entry has made of a key. It may have expired if its deadline is before `now`.
@@ -333,7 +385,12 @@ impl Oracle {
         count("conflicts");
         let history = &mut self.keys[number];
         let is_concurrent = id(winner) > loser && !history.writes[&id(winner)].past.contains(&loser);
-        assert!(is_concurrent, "{:?} and {loser:?} of key {number} are no conflict", id(winner));
+        let may_be_forgotten = self.has_purged && lost.content.is_none();
+        assert!(
+            is_concurrent || may_be_forgotten,
+            "{:?} and {loser:?} of key {number} are no conflict",
+            id(winner)
+        );
         let write = history.write(rank(lost));
         assert!(
             lost.content == write.content || lost.content.is_none() && write.has_expired,
@@ -396,6 +453,10 @@ impl Oracle {
 
     /// Compares the store of a node with that of the oracle, if it has applied as much.
     pub(super) fn check_store(&self, cluster: Cluster, applied: Index, store: &Store) {
+        if self.has_ended {
+            return;
+        }
+        check_no_alarm(cluster, store);
         let (own, all) = (self.store(cluster), Range { start: b"", end: RangeEnd::Open });
         let known = |store: &Store| store.region().map(|own| (own.state(), own.floor(), own.next_time(0)));
         if applied == self.last(cluster) {
@@ -449,7 +510,7 @@ impl Oracle {
             {
                 let is_last = highest.is_some_and(|last| (last.0, last.1) == (time, writer));
                 // A key from before the regions is older than all writes, and not concurrent with any.
-                let is_accounted = history.writes[&(time, writer)].is_accounted || time == 0;
+                let is_accounted = history.is_accounted((time, writer)) || time == 0;
                 assert!(is_last || is_accounted, "({time}, {writer}) of key {number} is lost in silence");
             }
         }
@@ -457,7 +518,7 @@ impl Oracle {
             let versions = log.keys.iter().filter_map(|held| held.version.as_ref());
             let (values, tombstones): (Vec<_>, Vec<_>) =
                 versions.partition(|version| version.content.is_some());
-            assert_eq!(log.state().map(|state| state.tombstones), Some(tombstones.len() as u64));
+            assert!(log.state().map(|state| state.tombstones) >= Some(tombstones.len() as u64));
             assert_eq!(
                 log.store.keys(),
                 values.len() as u64 + log.store.region_keys(),

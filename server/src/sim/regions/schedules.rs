@@ -17,7 +17,7 @@ use quorate_protocol::region::{
 use quorate_protocol::response::Refusal;
 use smol::channel::{self, Sender};
 
-use super::log::{KEY, Log, carry, exchange_all, regions};
+use super::log::{KEY, Log, carry, exchange_all, regions, upgraded};
 use crate::mutant::{Mutant, shows};
 use crate::sim::world::seed::instant;
 
@@ -278,7 +278,7 @@ fn a_cluster_that_has_left_unknown_to_the_others_does_not_get_its_old_seat() {
 
 #[test]
 fn an_exchange_ends_if_its_sender_is_replaced_as_positions_begin_again() {
-    let (mut logs, network) = (regions(), Waiting::default());
+    let (mut logs, network) = (upgraded(), Waiting::default());
     let mut exchange = pin!(exchange(&network, (0, 1), Until::Dropped, &|_| {}));
     (0..5).for_each(|_| assert_eq!(network.answer(&mut exchange, &mut logs, &[0, 1]), None));
     replace_first(&mut logs);

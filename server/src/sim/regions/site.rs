@@ -11,6 +11,7 @@ use quorate_client::shards::Boxed;
 use quorate_protocol::extension::{self, Action, Operation, Write};
 use quorate_protocol::region::{Answer, Micros, Outcome, Page, Request, Step};
 use quorate_protocol::request::WriteOptions;
+use quorate_protocol::response::Refusal;
 
 use super::{REGIONS, Regions, key, world};
 use crate::mutant::{Mutant, is_on};
@@ -48,9 +49,13 @@ impl Site {
 
     /// Sends a plain write to the region at this site.
     pub(super) async fn write(&self, kind: Kind, steps: &[(usize, Action<'_>)]) -> Result<(), Error> {
-        let keys: Vec<_> = steps.iter().map(|(number, _)| key(*number)).collect();
-        let steps = keys.iter().zip(steps);
-        let steps = steps.map(|(key, (_, action))| extension::Step { key, condition: None, action: *action });
+        let steps: Vec<_> = steps.iter().map(|(number, action)| (key(*number), *action)).collect();
+        self.write_keys(kind, &steps).await
+    }
+
+    pub(super) async fn write_keys(&self, kind: Kind, steps: &[(Vec<u8>, Action<'_>)]) -> Result<(), Error> {
+        let steps =
+            steps.iter().map(|(key, action)| extension::Step { key, condition: None, action: *action });
         let write =
             Operation::Write { options: WriteOptions::default(), write: Write::Steps(steps.collect()) };
         self.call(self.home, extended(write), kind, RetryPolicy::Never, SECOND).await.map(drop)
@@ -59,8 +64,12 @@ impl Site {
     async fn send(&self, to: Cluster, request: Request, time: Moment) -> Result<Answer, Error> {
         let (kind, policy) = match request {
             Request::Step(Step::Put(_)) => (Kind::Write, RetryPolicy::Idempotent),
-            Request::Step(Step::Merge(_) | Step::Learn(_)) => (Kind::Step, RetryPolicy::Harmless),
-            Request::Read { waits: true, .. } => (Kind::WaitingRead, RetryPolicy::Harmless),
+            Request::Step(Step::Merge(_) | Step::Learn(_) | Step::Deliver(_) | Step::Dismiss(_)) => {
+                (Kind::Step, RetryPolicy::Harmless)
+            }
+            Request::Read { waits: true, .. } | Request::Fetch { waits: true, .. } => {
+                (Kind::WaitingRead, RetryPolicy::Harmless)
+            }
             _ => (Kind::Read, RetryPolicy::Harmless),
         };
         let time = if kind == Kind::WaitingRead { time } else { time.min(self.patience) };
@@ -90,12 +99,18 @@ impl Site {
 }
 
 impl Network for Site {
-    fn ask(&self, to: Place, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
+    fn ask(&self, to: Place, mut request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
+        let is_older = now() < world(|world| world.habits.upgrades[to]);
         let (to, time) = (cluster(to), within.as_micros() as Moment);
         Box::pin(async move {
-            match &request {
-                Request::Step(Step::Merge(page)) if is_on(Mutant::PositionBeforePage) => {
-                    let position = Page { versions: Vec::new(), end: None, ..page.clone() };
+            match &mut request {
+                Request::Step(step) if step.upgrades() && is_older => {
+                    return Err(Error::Refused(Refusal::Unsupported(String::new())));
+                }
+                // Each comparison is a chance for a false alarm.
+                Request::Fetch { compares, .. } => *compares = true,
+                Request::Step(Step::Deliver(parcel)) if is_on(Mutant::PositionBeforePage) => {
+                    let position = Page { versions: Vec::new(), end: None, ..parcel.page.clone() };
                     self.send(to, Request::Step(Step::Merge(position)), time).await?;
                 }
                 Request::Step(Step::Put(_))

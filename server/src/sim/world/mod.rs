@@ -47,6 +47,11 @@ pub(crate) trait Scenario: Sized + 'static {
     fn check_store(&self, cluster: Cluster, applied: Index, store: &Store);
 
     fn notice(world: &mut World<Self>, notice: Notice);
+
+    /// The memory limit that all nodes have without faults.
+    fn memory_bytes_max(&self) -> u64 {
+        u64::MAX
+    }
 }
 
 /// What a scenario may count, or answer with a fault.

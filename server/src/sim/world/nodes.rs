@@ -155,7 +155,7 @@ impl<S: Scenario> World<S> {
             checkpoint_interval_bytes: self.plan.checkpoint_bytes,
             log_retention_bytes: 0,
             watch_history_bytes: 64 << 10,
-            memory_bytes_max: memory_bytes_max.unwrap_or(u64::MAX),
+            memory_bytes_max: memory_bytes_max.unwrap_or(u64::MAX).min(self.scenario.memory_bytes_max()),
             disk_stall: Duration::from_millis(300),
             replica_addresses: (1..=replicas).map(node_id).map(|node| (node, address(node))).collect(),
             ..NodeSettings::new((1..=replicas).map(node_id).collect())
@@ -207,6 +207,20 @@ impl<S: Scenario> World<S> {
             self.machines[place].member.incarnation = Incarnation(any());
         }
         self.places(cluster).for_each(|place| self.start(place));
+    }
+
+    /// Copies the disks of a cluster while it runs.
+    pub(crate) fn copy_disks(&self, cluster: Cluster) -> Vec<SimDisk> {
+        self.places(cluster).map(|place| SimDisk::with(self.machines[place].disk.images())).collect()
+    }
+
+    /// Stops a cluster, and starts it with these disks after a `pause`.
+    pub(crate) fn put_back(&mut self, cluster: Cluster, disks: Vec<SimDisk>, pause: Moment) {
+        for (place, disk) in self.places(cluster).zip(disks) {
+            self.kill(place, None);
+            self.machines[place].disk = disk;
+            self.after(pause, move |world| world.start(place));
+        }
     }
 
     pub(crate) fn disconnect(&mut self, place: Place) {
