@@ -3,11 +3,13 @@
 //! With two rounds this is the register of Attiya, Bar-Noy and Dolev (ABD): a write first learns the latest stamp,
 //! and a read answers only once W members hold what it has found.
 //!
-//! # Invariant
+//! # Invariants
 //!
-//! Answers count together only if all their members have a seat by the newest view among them. A member that
-//! replaces another serves only after it has copied from all others, who knew of it by then. So it has each write
-//! that was acknowledged with the help of the member before it (R39).
+//! - An answer counts only if its member has a seat by the newest view that the call has met, in any round. A member
+//!   that replaces another serves only after it has copied from all others, who knew of it by then. So it has each
+//!   write that was acknowledged with the help of the member before it (R39).
+//! - With two rounds, a call first hears max(W, R) members. Up to W − 1 may have been removed without knowing it, so
+//!   R answers alone could all be theirs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -33,7 +35,7 @@ pub enum Mode {
     /// acknowledged before it began, and a read can see less than an earlier one.
     OneRound,
     /// Each key is linearizable, whatever the clocks show. A write takes two round trips, and a read one or two.
-    /// R + W must be more than the number of members.
+    /// R + W must be more than the number of members, and each call needs the larger of W and R to answer.
     TwoRounds,
 }
 
@@ -80,6 +82,35 @@ struct Held {
     floor: Micros,
 }
 
+/// What the rounds of one call share.
+struct Call<'a> {
+    network: &'a dyn Network,
+    deadline: Instant,
+    /// The id of the roster, once a member has answered.
+    id: Option<u64>,
+    /// The newest turn of each seat in any answer.
+    turns: Turns,
+}
+
+impl<'a> Call<'a> {
+    fn new(network: &'a dyn Network, within: Duration) -> Self {
+        Self {
+            network,
+            deadline: network.now() + within.min(DEADLINE_MAX),
+            id: None,
+            turns: Turns::default(),
+        }
+    }
+
+    fn learn(&mut self, view: &View) -> Result<(), Error> {
+        if *self.id.get_or_insert(view.id) != view.id {
+            return Err(Error::bad_request("the members share their keys with different regions"));
+        }
+        self.turns = std::array::from_fn(|seat| self.turns[seat].max(view.turns[seat]));
+        Ok(())
+    }
+}
+
 impl Held {
     fn rank(&self) -> Option<(Micros, u64, bool)> {
         self.version.as_ref().map(Version::rank)
@@ -101,9 +132,9 @@ impl Quorum {
 
     /// Reads a key.
     pub async fn get(&self, network: &dyn Network, key: &[u8], within: Duration) -> Result<Found, Error> {
-        let deadline = network.now() + within.min(DEADLINE_MAX);
+        let call = &mut Call::new(network, within);
         loop {
-            let mut versions = self.read(network, key, deadline).await?;
+            let mut versions = self.read(call, key).await?;
             versions.sort_by_key(Held::rank);
             let Some(Held { version: Some(latest), .. }) = versions.last() else {
                 return Ok(Found { value: None, stamp: None });
@@ -118,10 +149,10 @@ impl Quorum {
                     poll_once(network.ask(held.at, put(), within)).await;
                 }
             } else if may_be_deleted || versions.len() - behind.count() < self.w {
-                match self.write(network, latest.clone(), deadline).await {
+                match self.write(call, latest.clone()).await {
                     Ok(stored) if !(may_be_deleted && stored.is_superseded) => {}
                     // The exchange brings a value to the members that cannot take it from a client.
-                    _ if network.now() + REPAIR_PAUSE < deadline => {
+                    _ if network.now() + REPAIR_PAUSE < call.deadline => {
                         network.pause(REPAIR_PAUSE).await;
                         continue;
                     }
@@ -141,10 +172,10 @@ impl Quorum {
         (key, value): (&[u8], Option<&[u8]>),
         within: Duration,
     ) -> Result<Stored, Error> {
-        let deadline = network.now() + within.min(DEADLINE_MAX);
+        let call = &mut Call::new(network, within);
         let mut time = network.wall_clock();
         if self.mode == Mode::TwoRounds {
-            for Held { version, floor, .. } in self.read(network, key, deadline).await? {
+            for Held { version, floor, .. } in self.read(call, key).await? {
                 time = time.max(version.map_or(0, |its| its.stamp.time).max(floor) + 1);
             }
         } else {
@@ -157,24 +188,20 @@ impl Quorum {
         let stamp = Stamp { time, writer: self.writer.fetch_add(1, Ordering::Relaxed), ..Stamp::default() };
         let content =
             value.map(|value| Content { kind: ValueKind::STRING, deadline: None, value: value.into() });
-        self.write(network, Version { key: key.into(), stamp, content }, deadline).await
+        self.write(call, Version { key: key.into(), stamp, content }).await
     }
 
-    /// What R members have.
-    async fn read(&self, network: &dyn Network, key: &[u8], deadline: Instant) -> Result<Vec<Held>, Error> {
+    /// What at least R members have.
+    async fn read(&self, call: &mut Call<'_>, key: &[u8]) -> Result<Vec<Held>, Error> {
         let found = |at, answer| match answer? {
             Answer::Found { version, floor, view } => Ok((view, Held { at, version, floor })),
             _ => Err(Error::BadAnswer),
         };
-        self.round(network, Request::Get(key.into()), self.r, deadline, found).await
+        let needed = if self.mode == Mode::TwoRounds { self.r.max(self.w) } else { self.r };
+        self.round(call, Request::Get(key.into()), needed, found).await
     }
 
-    async fn write(
-        &self,
-        network: &dyn Network,
-        version: Version,
-        deadline: Instant,
-    ) -> Result<Stored, Error> {
+    async fn write(&self, call: &mut Call<'_>, version: Version) -> Result<Stored, Error> {
         let (stamp, mut may_be_stored) = (version.stamp, false);
         let stored = |_, answer| {
             let stored = match answer {
@@ -186,7 +213,7 @@ impl Quorum {
             may_be_stored |= matches!(stored, Ok(_) | Err(Error::OutcomeUnknown(_)));
             stored
         };
-        match self.round(network, Request::Step(Step::Put(version)), self.w, deadline, stored).await {
+        match self.round(call, Request::Step(Step::Put(version)), self.w, stored).await {
             Ok(answers) => {
                 Ok(Stored { stamp, copies: answers.len(), is_superseded: answers.contains(&true) })
             }
@@ -203,30 +230,27 @@ impl Quorum {
     /// after an answer that counts, or once all have ended.
     async fn round<T>(
         &self,
-        network: &dyn Network,
+        call: &mut Call<'_>,
         request: Request,
         needed: usize,
-        deadline: Instant,
         mut judge: impl FnMut(usize, Result<Answer, Error>) -> Result<(View, T), Error>,
     ) -> Result<Vec<T>, Error> {
-        let within = deadline.saturating_duration_since(network.now());
+        let network = call.network;
+        let within = call.deadline.saturating_duration_since(network.now());
         let ask = |at| {
             let answer = network.ask(at, request.clone(), within);
             Box::pin(async move { (at, answer.await) }) as _
         };
         let mut calls = Calls::new((0..self.members).map(ask).collect());
-        let (mut answers, mut turns, mut failure) = (Vec::<(View, T)>::new(), Turns::default(), None);
+        let (mut answers, mut failure) = (Vec::<(View, T)>::new(), None);
         while answers.len() < needed && calls.len() > 0 {
             let (at, answer) = calls.next().await;
             match judge(at, answer) {
-                Ok((view, _)) if answers.iter().any(|(other, _)| other.id != view.id) => {
-                    return Err(Error::bad_request("the members share their keys with different regions"));
-                }
                 Ok((view, result)) => {
-                    turns = std::array::from_fn(|seat| turns[seat].max(view.turns[seat]));
+                    call.learn(&view)?;
                     answers.retain(|(other, _)| other.own != view.own || turn(other) > turn(&view));
                     answers.push((view, result));
-                    answers.retain(|(view, _)| turns.get(usize::from(view.own)).copied() == turn(view));
+                    answers.retain(|(view, _)| call.turns.get(usize::from(view.own)).copied() == turn(view));
                 }
                 // A refusal says more than that others were out of reach.
                 Err(error) if error.kind() == ErrorKind::Refused => failure = Some(error),
@@ -238,7 +262,7 @@ impl Quorum {
                 || Error::bad_request("a member was removed, or is named twice: see 'quorate regions'");
             return Err(failure.unwrap_or_else(replaced));
         }
-        self.check_overlap(turns.iter().filter(|turn| *turn % 2 == 1).count())?;
+        self.check_overlap(call.turns.iter().filter(|turn| *turn % 2 == 1).count())?;
         Ok(answers.into_iter().map(|(_, result)| result).collect())
     }
 

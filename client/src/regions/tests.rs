@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::Mutex;
 
-use futures_lite::future::{block_on, yield_now};
+use futures_lite::future::{block_on, poll_once, yield_now};
 use quorate_protocol::ClusterId;
 use quorate_protocol::extension::ValueKind;
 use quorate_protocol::region::{
@@ -132,4 +132,51 @@ fn writes_in_two_rounds_take_the_very_next_time_if_the_members_are_ahead_of_the_
         [(); 2].map(|()| block_on(quorum.put(&members, (b"key", None), Duration::MAX)).unwrap().stamp);
     assert_eq!([one.time, other.time], [FLOOR + 1; 2]);
     assert!(one.writer < other.writer);
+}
+
+#[test]
+fn a_member_that_has_missed_its_removal_counts_in_no_round_at_any_w_and_r() {
+    // Member 0 answers first. Only the others know that it was removed, and have the latest version.
+    let mut newer = roster();
+    newer.remove(occupant(0));
+    let latest = Version { key: b"key".into(), stamp: Stamp { time: 5, ..Stamp::default() }, content: None };
+    let members = Scripted(Mutex::new(|at: Place, request: Request| {
+        let view =
+            View { id: 1, own: at as u8, turns: if at == 0 { roster().turns() } else { newer.turns() } };
+        match request {
+            Request::Get(_) => {
+                Some(Answer::Found { version: (at > 0).then(|| latest.clone()), floor: 0, view })
+            }
+            _ => Some(Answer::Stepped { outcome: Outcome::Done, view: Some(view) }),
+        }
+    }));
+    for quorums in [(3, 1), (2, 2), (1, 3), (3, 2), (2, 3), (3, 3)] {
+        let quorum = Quorum::new(3, quorums, Mode::TwoRounds, 99).unwrap();
+        let found =
+            block_on(quorum.get(&members, b"key", Duration::MAX)).map(|its| its.stamp.unwrap_or_default());
+        let stored = block_on(quorum.put(&members, (b"key", None), Duration::MAX)).map(|its| its.stamp);
+        let expected = if quorums == (2, 2) { [Ok(5), Ok(6)] } else { [Err(crate::ErrorKind::Refused); 2] };
+        let times = [found, stored].map(|call| call.map(|stamp| stamp.time).map_err(|error| error.kind()));
+        assert_eq!(times, expected, "{quorums:?}");
+    }
+}
+
+#[test]
+fn a_write_is_not_acknowledged_by_a_member_that_its_first_round_has_shown_to_be_replaced() {
+    let mut newer = roster();
+    newer.remove(occupant(0));
+    newer.add(ClusterId([3; 16]), "name", &[]);
+    // The addresses at place 0 lead to the successor first, and then to the old member.
+    let members = Scripted(Mutex::new(|at: Place, request: Request| match request {
+        Request::Get(_) => {
+            let view = View { id: 1, own: [3, 1, 2][at], turns: newer.turns() };
+            Some(Answer::Found { version: None, floor: 0, view })
+        }
+        _ => {
+            let view = Some(View { id: 1, own: 0, turns: roster().turns() });
+            (at == 0).then_some(Answer::Stepped { outcome: Outcome::Done, view })
+        }
+    }));
+    let quorum = Quorum::new(3, (1, 3), Mode::TwoRounds, 99).unwrap();
+    assert!(block_on(poll_once(quorum.put(&members, (b"key", None), Duration::MAX))).is_none());
 }
