@@ -266,21 +266,32 @@ fn propose(
     let now = turn.time(effects)?;
     prepare(&turn.base.storage.store, &mut step, now)?;
     turn.base.check_disk(turn.now, turn.replica)?;
-    let storage = &mut turn.base.storage;
-    let mut growth = storage.store.growth_by_region(&step);
-    match (storage.memory.admit(turn.now, &storage.store, growth, false), &mut step, storage.store.region()) {
-        (Err(refusal), Step::Deliver(parcel), Some(own))
-            if refusal == Obstacle::MemoryFull.into() && own.may_sweep(parcel.page.from) =>
-        {
-            growth = storage.store.make_partial(own, parcel, now);
-            storage.memory.admit(turn.now, &storage.store, growth, growth.size().bytes > 0)?;
-        }
-        (admitted, ..) => admitted?,
-    }
+    let growth = admit(turn, &mut step, now)?;
     let index =
         writes.propose_step(turn, feature(&step), &extension::Payload::Region { now, step: step.into() })?;
     turn.base.storage.memory.appended(index, growth);
     Ok(index)
+}
+
+/// Refuses a step for which there is no memory, or takes out of a parcel what needs some. Returns the growth.
+fn admit(turn: &mut Turn<'_>, step: &mut Step, now: Timestamp) -> Result<Growth, Refusal> {
+    let (store, memory) = (&turn.base.storage.store, &mut turn.base.storage.memory);
+    let growth = store.growth_by_region(step);
+    let admitted = memory.admit(turn.now, store, growth, false).map(|()| growth);
+    let full = store.region().filter(|_| admitted == Err(Obstacle::MemoryFull.into()));
+    match (full, step) {
+        (Some(own), Step::Deliver(parcel)) if own.may_sweep(parcel.page.from) => {
+            let growth = store.make_partial(own, parcel, now);
+            memory.admit(turn.now, store, growth, growth.size().bytes > 0).map(|()| growth)
+        }
+        // A region that was full before its upgrade still has to learn that the others send parcels.
+        (Some(own), Step::Deliver(parcel)) if !own.gets_parcels(parcel.page.from.seat.into()) => {
+            let page = &mut parcel.page;
+            (page.versions, page.through, page.end) = (Vec::new(), page.after, None);
+            Ok(Growth::default())
+        }
+        _ => admitted,
+    }
 }
 
 /// Refuses a step that cannot fit, and says why. Takes out of a page what the region has already.

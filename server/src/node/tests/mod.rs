@@ -19,6 +19,7 @@ mod half_formed;
 mod health;
 mod holds;
 mod pressure;
+mod regions;
 mod removal;
 mod repair;
 mod rest;

@@ -167,6 +167,9 @@ pub(crate) fn serving_region<'a>(store: &'a Store, key: &[u8]) -> Result<&'a Reg
                 "it is a new region, and lacks keys of the others: run 'quorate regions add' to its end";
             return Err(Refusal::NotReady(why.into()));
         }
+        Some((own, _)) if own.is_earlier_copy() => {
+            "this region's data is an earlier copy: see 'quorate regions'".into()
+        }
         Some(_) => "this region is being removed: write shared keys in another".into(),
     };
     Err(Refusal::BadRequest(why))

@@ -192,8 +192,11 @@ impl Region {
 
     /// Whether the region may sweep a parcel of `sender`. Mere pages of a third region would be stale for ever.
     pub(crate) fn may_sweep(&self, sender: Occupant) -> bool {
-        self.others()
-            .all(|seat| seat == usize::from(sender.seat) || self.links.seats[seat].ahead_ms.is_some())
+        self.others().all(|seat| seat == usize::from(sender.seat) || self.gets_parcels(seat))
+    }
+
+    pub(crate) fn gets_parcels(&self, seat: usize) -> bool {
+        self.links.seats.get(seat).is_some_and(|link| link.ahead_ms.is_some())
     }
 
     /// The latest time of a tombstone that was removed.

@@ -1,0 +1,82 @@
+//! Tests of a region's leader. The test is the operator, and the other regions.
+
+use quorate_protocol::extension::{Action, Expiry};
+use quorate_protocol::health::ProblemKind;
+use quorate_protocol::region::{self, Conditions, Occupant, Page, Parcel, Roster, Stamp, Step, Version};
+use quorate_protocol::{ClusterId, PARCELS_VERSION, SHARDS_VERSION};
+
+use super::steps::{self, steps};
+use super::*;
+
+fn step(world: &mut World, step: Step) -> Answer {
+    world.ask_extension(1, 1, extension::Operation::Region(region::Request::Step(step).into()))
+}
+
+/// Gives the cluster the first of three seats.
+fn join(mut world: World, is_first: bool) -> (World, [Occupant; 3]) {
+    let mut roster = Roster::new(1, b"s/".into(), 0);
+    let seats = [1, 2, 3].map(|id| roster.add(ClusterId([id; 16]), "name", &["host:1".into()]).unwrap());
+    step(&mut world, Step::Join { roster, own: 0, is_first }).result();
+    (world, seats)
+}
+
+#[test]
+fn a_region_is_upgraded_only_once_all_members_know_how() {
+    let (mut world, _) = join(World::formed(3, 2), true);
+    world.machine(1).node.note_version(node_id(3), SHARDS_VERSION);
+    for newer in [Step::Upgrade, Step::SetConditions(Conditions::Local)] {
+        assert!(step(&mut world, newer).refusal().to_string().contains("node 3 runs an older"));
+    }
+    assert_eq!(world.machine(1).node.replica_version_min(), SHARDS_VERSION);
+    world.machine(1).node.note_version(node_id(3), PARCELS_VERSION);
+    step(&mut world, Step::Upgrade).result();
+    assert_eq!(world.machine(1).node.replica_version_min(), PARCELS_VERSION);
+}
+
+#[test]
+fn a_region_that_copies_says_so_and_calls_no_shared_key_absent() {
+    let (mut world, _) = join(World::formed(1, 1), false);
+    world.advance(HEARTBEAT);
+    assert!(world.machine(1).node.health().problem(ProblemKind::RegionWaits).is_some());
+    let consistency = Consistency::Linearizable;
+    let scan = |prefix: &'static str| {
+        let range = Range { start: b"", end: RangeEnd::Prefix(prefix.as_bytes()) };
+        Operation::Scan { consistency, range, items_max: 1 }
+    };
+    for shared in [get(consistency, "s/key"), scan(""), scan("s/"), scan("s/a")] {
+        assert!(matches!(world.ask(1, shared).refusal(), Refusal::NotReady(_)));
+    }
+    for local in [get(consistency, "key"), scan("a"), scan("t")] {
+        assert!(!matches!(world.ask(1, local).outcome(), Outcome::Refused(_)));
+    }
+}
+
+#[test]
+fn shared_keys_take_increments_only_while_conditions_are_local() {
+    let (mut world, _) = join(World::formed(1, 1), true);
+    let add = || steps([steps::step(b"s/count", Action::Add { amount: 1, expiry: Expiry::Never })]);
+    step(&mut world, Step::SetConditions(Conditions::Local)).result();
+    world.ask_extension(1, 1, add()).result();
+    step(&mut world, Step::SetConditions(Conditions::Refused)).result();
+    assert!(world.ask_extension(1, 1, add()).refusal().to_string().contains("are shared"));
+}
+
+#[test]
+fn a_region_that_was_full_before_its_upgrade_sweeps_once_all_others_send_parcels() {
+    let world = World::with(1, 1, |settings| settings.memory_bytes_max = 64 << 10).form();
+    let (mut world, [to, us, asia]) = join(world, true);
+    let deletes = |from| {
+        let delete = |key| Version { key: format!("s/{key}").into(), stamp: Stamp::default(), content: None };
+        let versions = (0..1000).map(delete).collect();
+        Step::Deliver(
+            Parcel::new(Page { roster: None, from, to, after: 0, through: 1000, versions, end: None }, 0)
+                .into(),
+        )
+    };
+    step(&mut world, deletes(us)).result();
+    assert_eq!(step(&mut world, deletes(us)).refusal(), Obstacle::MemoryFull.into());
+    for from in [asia, us] {
+        step(&mut world, deletes(from)).result();
+        assert_eq!(world.machine(1).node.store().region().unwrap().link(from).swept, 1000);
+    }
+}
