@@ -15,6 +15,8 @@
 mod extensions;
 #[path = "golden/reasons.rs"]
 mod reasons;
+#[path = "golden/regions.rs"]
+mod regions;
 #[path = "golden/shards.rs"]
 mod shards;
 
@@ -646,6 +648,7 @@ fn goldens() -> Vec<Golden> {
     goldens.push(golden("extension::Response::Health".into(), health_response()));
     goldens.extend(extensions::goldens());
     goldens.extend(shards::goldens());
+    goldens.extend(regions::goldens());
     goldens
 }
 

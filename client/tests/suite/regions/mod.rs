@@ -3,6 +3,7 @@
 mod command_line;
 mod leaderless;
 mod library;
+mod recovery;
 mod secured;
 
 use std::time::Duration;

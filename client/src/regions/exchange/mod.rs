@@ -266,3 +266,6 @@ fn lacks_values(is_full: bool) -> Error {
         ),
     })
 }
+
+#[cfg(test)]
+mod tests;
