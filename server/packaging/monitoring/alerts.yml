@@ -203,6 +203,22 @@ groups:
           summary: "{{ $labels.job }} has got {{ $value | humanize }} tombstones in an hour, and has removed none"
           action: "Bring back the region that is away, or remove it: docs/monitoring.md#alerts"
 
+      - alert: QuorateRegionFills
+        expr: max by (job) (quorate_region_problem{kind="fills"}) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Tombstones for an absent region take over a quarter of the spare memory of {{ $labels.job }}"
+          action: "Bring that region back, remove it, or add memory: docs/monitoring.md#alerts"
+
+      - alert: QuorateRegionNeedsRepair
+        expr: max by (job, kind) (quorate_region_problem{kind=~"earlier-copy|differs|clock"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has a problem with its shared keys: {{ $labels.kind }}"
+          action: "'quorate regions' says how to mend it: docs/monitoring.md#alerts"
+
       - alert: QuorateRegionConflicts
         # All nodes have the same count, but one that starts again is behind for a moment. So this is no "increase".
         expr: |

@@ -183,6 +183,21 @@ tests:
           - { labels: '{alertname="QuorateTombstonesGrow"}', value: 1 }
           - { labels: '{alertname="QuorateRegionConflicts"}', value: 1 }
 
+  - name: the problems of a region raise their alarms although its leader changes
+    interval: 30s
+    input_series:
+      - { series: 'quorate_region_problem{job="quorate-eu", instance="a", kind="differs"}', values: "1x9 0" }
+      - { series: 'quorate_region_problem{job="quorate-eu", instance="b", kind="differs"}', values: "0x9 1" }
+      - { series: 'quorate_region_problem{job="quorate-eu", instance="b", kind="clock"}', values: "0x10" }
+      - { series: 'quorate_region_problem{job="quorate-us", instance="c", kind="fills"}', values: "1x10" }
+      - { series: 'quorate_region_problem{job="quorate-ap", instance="d", kind="waits"}', values: "1x10" }
+    promql_expr_test:
+      - expr: 'count by (alertname, kind) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="QuorateRegionNeedsRepair", kind="differs"}', value: 1 }
+          - { labels: '{alertname="QuorateRegionFills"}', value: 1 }
+
   - name: only the Redis faces that are down, keep failing or need a certificate raise an alarm
     interval: 15s
     input_series:
