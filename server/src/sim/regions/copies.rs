@@ -18,13 +18,12 @@ pub(super) async fn put_back() {
     let pause = world(|world| world.plan.skew_ms) * MILLISECOND;
     let end = now() + age + pause + 2 * SECOND;
     (0..REGIONS).for_each(|home| _ = spawn_until(end, write_in_region(home)));
-    sleep(below(SECOND / 2)).await;
-    let disks = world(|world| world.copy_disks(cluster(place)));
     // If the others send nothing meanwhile, and the copy writes enough before they do, only the digest can tell.
     if one_in(2) {
-        let others = (0..REGIONS).filter(|other| *other != place);
-        others.for_each(|other| world(|world| world.cut(other, place, end - now())));
+        world(|world| world.deaf_until[place] = end);
     }
+    sleep(below(SECOND / 2)).await;
+    let disks = world(|world| world.copy_disks(cluster(place)));
     sleep(age).await;
     note(|| format!("region {} gets its disks of {age} µs ago", cluster(place)));
     world(|world| world.put_back(cluster(place), disks, pause));

@@ -66,6 +66,8 @@ const KEYS: usize = 8;
 struct Regions {
     habits: Habits,
     oracle: Oracle,
+    /// Until then, no parcel reaches each region. Its own exchanges go on.
+    deaf_until: [Moment; REGIONS],
 }
 
 /// What the applications and the operator do in one run.
@@ -176,5 +178,9 @@ fn run(faulty: Moment) {
         upgrades: [one_in(4); REGIONS].map(|is_late| if is_late { below(faulty) } else { 0 }),
     };
     note(|| format!("{habits:?}"));
-    World::run(plan, Regions { habits, oracle: Oracle::default() }, operator::run());
+    World::run(
+        plan,
+        Regions { habits, oracle: Oracle::default(), deaf_until: [0; REGIONS] },
+        operator::run(),
+    );
 }

@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    pub(super) fn cut(&mut self, from: Place, to: Place, time: Moment) {
+    fn cut(&mut self, from: Place, to: Place, time: Moment) {
         note(|| format!("nothing gets from site {} to {} for {time} µs", cluster(from), cluster(to)));
         count("cuts");
         let until = self.network.cuts.entry((cluster(from), cluster(to))).or_default();

@@ -101,12 +101,14 @@ impl Site {
 impl Network for Site {
     fn ask(&self, to: Place, mut request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
         let is_older = now() < world(|world| world.habits.upgrades[to]);
+        let is_deaf = now() < world(|world| world.deaf_until[to]);
         let (to, time) = (cluster(to), within.as_micros() as Moment);
         Box::pin(async move {
             match &mut request {
                 Request::Step(step) if step.upgrades() && is_older => {
                     return Err(Error::Refused(Refusal::Unsupported(String::new())));
                 }
+                Request::Step(Step::Deliver(_)) if is_deaf => return Err(Error::Deadline),
                 // Each comparison is a chance for a false alarm.
                 Request::Fetch { compares, .. } => *compares = true,
                 Request::Step(Step::Deliver(parcel)) if is_on(Mutant::PositionBeforePage) => {
