@@ -86,6 +86,21 @@ fn three_regions_that_have_each_filled_with_tombstones_recover_without_waiting_f
 }
 
 #[test]
+fn tombstones_that_all_regions_have_go_before_a_write_is_refused() {
+    let cluster = small();
+    let client = connect(&cluster);
+    block_on(client.regions().add(vec![("eu".into(), cluster.addresses())], Some(b"shared/"))).unwrap();
+    let other = small();
+    block_on(client.regions().add(vec![("us".into(), other.addresses())], None)).unwrap();
+    for batch in 0..24 {
+        let keys = (0..100).map(|number| format!("shared/{batch}/{number:0>400}"));
+        client.batch_of(keys.map(|key| client.delete(key))).wait().unwrap();
+    }
+    let _exchanges = [&client, &connect(&other)].map(exchange);
+    wait_for("tombstones go", || (states(&client)[0].tombstones < 2000).then_some(()));
+}
+
+#[test]
 fn an_earlier_copy_takes_no_writes_until_it_is_mended_as_it_says() {
     let (mut clusters, clients) = regions::<2>();
     let [eu, us] = &clients;
@@ -101,6 +116,8 @@ fn an_earlier_copy_takes_no_writes_until_it_is_mended_as_it_says() {
     let _from_eu = exchange(eu);
     problem(&clusters[1], "region-earlier-copy");
     is_refused(us.set("shared/new", "1").wait(), "earlier copy");
+    is_refused(us.get("shared/gone").wait(), "earlier copy");
+    assert!(quorate(&servers(&clusters[1]), &["export"]).printed().contains("shared/9"));
     mend(&clusters[1], "region-earlier-copy");
     let _from_us = exchange(us);
     become_well(&clusters[0]);

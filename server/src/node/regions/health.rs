@@ -26,7 +26,8 @@ pub(crate) fn problems(store: &Store, bytes_max: u64, now: Timestamp) -> Vec<Pro
         let fills = lag.as_ref().and_then(|_| judge.fills(&region.name));
         [judge.difference(other, region), fills, judge.clock(other, &region.name).or(lag)]
     });
-    let mut problems: Vec<_> = of_links.chain([judge.floor()]).flatten().collect();
+    let mut problems: Vec<_> =
+        of_links.chain([judge.floor().or_else(|| judge.tombstones_ahead())]).flatten().collect();
     problems.sort_by_key(|problem| problem.kind as u8);
     problems
 }
@@ -43,8 +44,12 @@ impl Judge<'_> {
     fn stage(&self) -> Option<Problem> {
         let (name, servers) = (&self.this.name, self.this.addresses.join(","));
         if self.own.is_earlier_copy() {
-            let (other, _) = self.state.others().next().unzip();
-            let steps = self.replacement(self.this, other.unwrap_or(self.this));
+            let steps = match self.state.others().next() {
+                Some((other, _)) => self.replacement(self.this, other),
+                None => format!(
+                    "as it is the last region, run `quorate --servers {servers} regions remove {name} --force`"
+                ),
+            };
             let text = format!(
                 "the data of {name} is an earlier copy, so it neither takes nor sends changes: {steps}"
             );
@@ -76,17 +81,20 @@ impl Judge<'_> {
     fn replacement(&self, wrong: &region::Region, right: &region::Region) -> String {
         let (name, servers, others) = (&wrong.name, wrong.addresses.join(","), right.addresses.join(","));
         let prefix = String::from_utf8_lossy(&self.state.roster.prefix).replace('\'', r"'\''");
+        let empty = match prefix.is_empty() {
+            true => "start it with empty directories".into(),
+            false => format!("`quorate --servers {servers} delete --prefix '{prefix}'`"),
+        };
         format!(
-            "run `quorate --servers {servers} regions remove {name} --force`, then `quorate --servers {servers} delete \
-             --prefix '{prefix}'`, then `quorate --servers {others} regions add {name}={servers}`"
+            "export what only {name} has, and run `quorate --servers {servers} regions remove {name} --force`, then \
+             {empty}, then `quorate --servers {others} regions add {name}={servers}`, and start its exchange again"
         )
     }
 
     fn clock(&self, other: Occupant, other_name: &str) -> Option<Problem> {
         let seconds = self.own.link(other).ahead_ms.filter(|ms| *ms > SKEW_MS_MAX)? / 1000;
         let text = format!(
-            "{} takes no changes from {other_name}, whose clock was last {seconds} s ahead of its own: set both clocks, \
-             as by NTP",
+            "{} takes no changes from {other_name}, as their clocks last differed by {seconds} s: set both, as by NTP",
             self.this.name
         );
         found(ProblemKind::RegionClock, text)
@@ -103,11 +111,31 @@ impl Judge<'_> {
         found(ProblemKind::RegionClock, text)
     }
 
+    /// Purges keep other tombstones below half of the spare memory, unless a region is away.
+    fn tombstones_ahead(&self) -> Option<Problem> {
+        let ahead_ms = Some(self.own.stamps_ahead_ms(self.now)).filter(|ms| *ms > SKEW_MS_MAX)?;
+        let percent = self.tombstone_percent().filter(|its| *its >= 75)?;
+        let text = format!(
+            "tombstones take {percent} % of the spare memory of {}, and those from a wrong clock stay for up to {} s: if \
+             this lasts, raise --memory-mib, or remove all regions and add them again",
+            self.this.name,
+            ahead_ms / 1000
+        );
+        found(ProblemKind::RegionClock, text)
+    }
+
+    fn tombstone_percent(&self) -> Option<u64> {
+        let bytes = self.own.tombstone_bytes();
+        (100 * bytes).checked_div(bytes.saturating_add(self.free_bytes))
+    }
+
     fn lag(&self, other: Occupant, other_name: &str) -> Option<Problem> {
         let (name, peer, link) = (&self.this.name, self.state.peer(other)?, self.own.link(other));
         let text = if peer.lag_ms(self.now).is_some_and(|ms| ms <= LAG_MS_MAX) {
             link.taken_at.filter(|at| at.abs_diff(self.now) > LAG_MS_MAX)?;
-            format!("{other_name} does not take the changes of {name}: see its status")
+            format!(
+                "the changes of {name} do not reach {other_name}: check the exchange of {name}, and the status of {other_name}"
+            )
         } else if link.swept > peer.merged {
             format!(
                 "{name} lags behind {other_name}, as its memory has been full: if this lasts, raise --memory-mib"
@@ -120,9 +148,7 @@ impl Judge<'_> {
 
     /// Warns once tombstones have a quarter of the memory that the keys leave. That is a quarter of the time, too.
     fn fills(&self, other_name: &str) -> Option<Problem> {
-        let bytes = self.own.tombstone_bytes();
-        let percent =
-            (100 * bytes).checked_div(bytes.saturating_add(self.free_bytes)).filter(|its| *its >= 25)?;
+        let percent = self.tombstone_percent().filter(|its| *its >= 25)?;
         let text = format!(
             "tombstones that wait for {other_name} take {percent} % of the spare memory of {}, which refuses new keys at \
              100 %: bring {other_name} back, raise --memory-mib, or run `quorate --servers {} regions remove \

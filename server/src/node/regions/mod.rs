@@ -33,6 +33,9 @@ use crate::store::{Growth, Region, Store};
 /// How long an exchange waits for a change before it gets an empty page.
 const READ_WAIT: Time = Time::from_secs(1);
 
+/// The time between two purges while there may be tombstones from a wrong clock. Each purge sends those again.
+const PURGE_PAUSE: Time = Time::from_secs(30);
+
 /// The most exchanges that wait. Each region needs seven at most.
 const READERS_MAX: usize = 256;
 
@@ -46,8 +49,9 @@ pub(super) struct Regions {
     ripening: Option<(Position, Time)>,
     /// Whether the memory has no room for the stamps of the keys from before the cluster was a region.
     is_full: bool,
-    /// The change up to which tombstones go at once, because the memory has been full.
+    /// The change up to which tombstones go at once, because the memory is short.
     purging: Option<Position>,
+    next_purge: Time,
     /// The node's time at its last tick.
     time: Timestamp,
 }
@@ -197,6 +201,23 @@ impl Regions {
         self.readers.retain(|reader| reader.requester.client != client);
     }
 
+    /// Begins to remove tombstones before their time, if the memory is full or they take more of it than is free.
+    fn plan_purge(&mut self, turn: &Turn<'_>, own: &Region) {
+        self.purging = own.swept_horizon().and(self.purging).filter(|through| *through > own.tidied());
+        if self.purging.is_some() || turn.now < self.next_purge {
+            return;
+        }
+        let (store, memory) = (&turn.base.storage.store, &turn.base.storage.memory);
+        if memory.is_reached(store) {
+            self.purging = own.swept_horizon();
+        } else if store.memory_bytes() + own.tombstone_bytes() > memory.bytes_max() {
+            self.purging = own.swept_horizon().min(own.horizon());
+        }
+        if self.purging.is_some() && own.stamps_ahead_ms(self.time) > SKEW_MS_MAX {
+            self.next_purge = turn.now + PURGE_PAUSE;
+        }
+    }
+
     /// Goes on with the region's slow work, one entry at a time.
     pub(super) fn tick(&mut self, turn: &mut Turn<'_>, writes: &mut Writes, effects: &impl Effects) {
         let Some(own) = turn.base.storage.store.region() else {
@@ -213,11 +234,7 @@ impl Regions {
                 .filter(|_| own.horizon().is_some())
                 .or(own.horizon().map(|horizon| (horizon, turn.now + keep)));
         let ripe = self.ripening.filter(|(_, at)| turn.now >= *at).map(|(through, _)| through);
-        let is_reached = turn.base.storage.memory.is_reached(&turn.base.storage.store);
-        self.purging = match is_reached {
-            true => own.swept_horizon(),
-            false => own.swept_horizon().and(self.purging).filter(|through| *through > own.tidied()),
-        };
+        self.plan_purge(turn, own);
         let step = self.purging.map(Step::Purge).or(ripe.or(own.has_chores().then_some(0)).map(Step::Tidy));
         let proposed = step.map(|step| propose(turn, writes, step, effects));
         // After a refusal, a later tick tries again.
@@ -245,6 +262,7 @@ fn survey(base: &Base, report: Report) -> Survey {
     let (store, now, mut survey) = (&base.storage.store, report.now, Survey::new(report));
     if let Some(own) = store.region() {
         (survey.is_upgraded, survey.conditions) = (own.is_upgraded(), own.conditions());
+        survey.gets_pages = std::array::from_fn(|seat| own.gets_pages(seat));
         survey.stamps_ahead_ms = own.stamps_ahead_ms(now);
     }
     survey.problems.extend(super::health::obstacle(base, true));

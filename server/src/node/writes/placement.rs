@@ -136,14 +136,19 @@ fn check_shared(store: &Store, own: &Region, write: &Write<'_>) -> Result<(), Re
 }
 
 /// Refuses to read shared keys in a new region, which would call those absent that it has not copied yet.
+/// An earlier copy would show deleted ones. It still answers for ranges, so that its keys can be exported.
 #[inline]
 pub(crate) fn check_copied(store: &Store, query: &Query<'_>) -> Result<(), Refusal> {
-    let Some(own) = store.region().filter(|own| own.stage() == Stage::Copying) else { return Ok(()) };
+    let Some(own) = store.region().filter(|own| own.stage() == Stage::Copying || own.is_earlier_copy())
+    else {
+        return Ok(());
+    };
     let check = |key| if own.shares(key) { serving_region(store, key).map(drop) } else { Ok(()) };
     match query {
         Query::Key(key) => check(key),
         Query::Version(key) => check(key),
         Query::Keys { keys, .. } => keys.iter().try_for_each(|key| check(key)),
+        Query::Range(..) if own.is_earlier_copy() => Ok(()),
         Query::Range(range, ..) => {
             let first = range.start.max(user::common_prefix(range)).max(&own.roster().prefix);
             if range.end.includes(first) { check(first) } else { Ok(()) }

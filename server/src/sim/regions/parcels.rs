@@ -169,6 +169,52 @@ fn after_a_wrong_clock_is_corrected_the_later_write_wins_and_not_the_busier_regi
 }
 
 #[test]
+fn the_floor_does_not_climb_the_tombstones_of_a_clock_that_was_ahead() {
+    let mut logs = upgraded::<2>();
+    for number in 0..60 {
+        logs[1].now += 1000;
+        logs[1].act(&other_key(number), Action::Delete);
+    }
+    logs[1].now = NOW;
+    exchange_all(&mut logs);
+    logs.iter_mut().for_each(Log::tidy);
+    assert_eq!(logs.each_ref().map(kinds), [[]; 2]);
+    let full = &logs[0].store;
+    assert_eq!(
+        problems(full, full.memory_bytes(), NOW)[0].kind,
+        RegionClock,
+        "they are named if they fill it"
+    );
+    pass(&mut logs, HOUR);
+    exchange_all(&mut logs);
+    logs.iter_mut().for_each(Log::tidy);
+    assert_eq!(logs.each_ref().map(|log| log.state().tombstones), [0; 2]);
+}
+
+#[test]
+fn an_earlier_copy_that_is_the_last_region_is_not_told_to_delete_its_keys() {
+    let mut logs = upgraded::<2>();
+    let mut copy = logs[1].copy();
+    logs[1].write(Some("lost"));
+    exchange_all(&mut logs);
+    deliver(&logs[0], &mut copy);
+    let mut roster = copy.state().roster;
+    roster.remove(logs[0].state().own);
+    copy.step(Step::Learn(roster));
+    let text = &problems(&copy.store, u64::MAX, NOW)[0].text;
+    assert!(text.contains("regions remove r1") && !text.contains("delete"), "{text}");
+}
+
+#[test]
+fn an_upgraded_region_knows_that_an_older_exchange_sends_to_it() {
+    let [eu, mut us] = upgraded();
+    us.step(Step::Merge(eu.page(&us, 0)));
+    assert!(us.own().gets_pages(0));
+    carry(&eu, &mut us);
+    assert!(!us.own().gets_pages(0));
+}
+
+#[test]
 fn lag_is_a_problem_in_both_directions_and_after_the_clock_was_set_back() {
     let mut logs = upgraded();
     logs[0].write(Some("unsent"));

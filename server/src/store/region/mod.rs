@@ -45,6 +45,8 @@ const COUNTS_KEY: &[u8] = b"\0quorate\0region\0counts";
 /// No two keys have the same hash of this size. A whole key may be too long for a prefix.
 const HASH_BYTES: usize = 20;
 
+const SKEW_MAX: Micros = SKEW_MS_MAX * 1000;
+
 /// The most keys that one step of tidying handles. That takes about a millisecond.
 const TIDY_KEYS: usize = if cfg!(test) { 4 } else { 512 };
 
@@ -89,7 +91,7 @@ pub(crate) struct Link {
     dropped: Position,
     /// The last change of this region that the other has swept.
     acknowledged: Position,
-    /// By how much the other's clock was ahead in its last parcel; none if it has sent only pages.
+    /// By how much the other's clock was ahead in its last parcel; none if it has last sent a mere page.
     pub(crate) ahead_ms: Option<u64>,
     /// When this region last heard that the other had merged more of its changes, or all.
     pub(crate) taken_at: Option<Timestamp>,
@@ -145,14 +147,20 @@ impl Region {
         micros(now).max(self.time_seen(now).max(self.floor()) + 1)
     }
 
+    /// The time against which stamps are judged. Release 0.1.2 may have left a floor that is far ahead of the clock.
+    fn present(&self, now: Timestamp) -> Micros {
+        if self.floor() > micros(now) + SKEW_MAX { self.floor() } else { micros(now) }
+    }
+
     /// One stamp from a wrong clock would otherwise turn those of all keys into counters.
     fn time_seen(&self, now: Timestamp) -> Micros {
-        if self.is_upgraded && is_far_ahead(self.counts.time, micros(now)) { 0 } else { self.counts.time }
+        if self.is_upgraded && self.counts.time > self.present(now) + SKEW_MAX { 0 } else { self.counts.time }
     }
 
     /// Whether a tombstone may go. One from a wrong clock stays until its time, as all writes must beat the floor.
+    /// Half the skew keeps the floor close to the next leader's clock, too.
     fn may_forget(&self, stamp: &Stamp, now: Timestamp) -> bool {
-        !self.is_upgraded || !is_far_ahead(stamp.time, micros(now).max(self.floor()))
+        !self.is_upgraded || stamp.time <= self.present(now) + SKEW_MAX / 2
     }
 
     /// Raises the floor to a tombstone that goes. Later writes include it only if the region `has_earlier_writes`, as
@@ -193,6 +201,11 @@ impl Region {
     /// Whether the region may sweep a parcel of `sender`. Mere pages of a third region would be stale for ever.
     pub(crate) fn may_sweep(&self, sender: Occupant) -> bool {
         self.others().all(|seat| seat == usize::from(sender.seat) || self.gets_parcels(seat))
+    }
+
+    /// Whether the changes of the region in a seat arrive, but without the checks of a parcel.
+    pub(crate) fn gets_pages(&self, seat: usize) -> bool {
+        self.standing.peers[seat].caught_up_at.is_some() && !self.gets_parcels(seat)
     }
 
     pub(crate) fn gets_parcels(&self, seat: usize) -> bool {
@@ -369,10 +382,6 @@ impl Store {
 
 fn micros(now: Timestamp) -> Micros {
     now.min(limits::DEADLINE_MAX) * 1000
-}
-
-fn is_far_ahead(time: Micros, of: Micros) -> bool {
-    time > of + SKEW_MS_MAX * 1000
 }
 
 fn change_key(position: Position) -> [u8; ALL.len() + 1 + size_of::<Position>()] {

@@ -152,8 +152,12 @@ impl Region {
         if !(is_ours && is_shared && page.to == self.standing.own && self.knows(page.from)) {
             return Err(Outcome::Unfit);
         }
-        let Some(parcel) = parcel else { return Ok(()) };
-        let (seat, acknowledged) = (usize::from(page.from.seat), parcel.swept[usize::from(page.to.seat)]);
+        let seat = usize::from(page.from.seat);
+        let Some(parcel) = parcel else {
+            self.links.seats[seat].ahead_ms = None;
+            return Ok(());
+        };
+        let acknowledged = parcel.swept[usize::from(page.to.seat)];
         // The sender has both numbers from committed states of this region, and a log only raises them (R42).
         if self.is_earlier_copy() || acknowledged > self.last() || parcel.acknowledged > self.swept(seat) {
             (self.links.is_earlier_copy, self.standing.stage) = (true, Stage::Closed);
