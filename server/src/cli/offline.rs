@@ -24,7 +24,9 @@ use super::settings::{Plan, Settings};
 use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING, PROGRAM, WrongSetting, fail, odd_name, refuse};
 use crate::directory::{self, DirectoryError, SharedLock};
 use crate::disk::Disk;
-use crate::offline::{self, Backup, Checked, Doubt, DumpSettings, Lacking, OfflineError, Restored, Survivor};
+use crate::offline::{
+    self, Backup, Changes, Checked, Contents, Doubt, DumpSettings, Lacking, OfflineError, Restored, Survivor,
+};
 
 /// The tools that the program can run instead of a replica.
 #[derive(Subcommand, Debug)]
@@ -400,11 +402,19 @@ fn run_restore(
         message::say(PROGRAM, warning);
     }
     let fresh = directory::random_incarnation()?;
-    let restore = if without_users { offline::restore_without_users } else { offline::restore };
-    let restored = restore(disk, &backup, &server.data, &server.identity, fresh, server.segment_bytes)?;
+    let changes = Changes { without_users, ..Changes::default() };
+    let (restored, contents) = offline::restore_with(
+        disk,
+        &backup,
+        &server.data,
+        &server.identity,
+        fresh,
+        server.segment_bytes,
+        changes,
+    )?;
     warn_of(offline::check_and_judge(&**disk, &backup).ok().and_then(|(_, doubt)| doubt));
-    let text = describe_restored(&server.data.display().to_string(), &restored)
-        + &describe_access(&**disk, &server.data, &restored);
+    let text =
+        describe_restored(&server.data.display().to_string(), &restored) + &describe_contents(contents);
     report(&text, ExitCode::SUCCESS)
 }
 
@@ -429,24 +439,31 @@ fn run_recover(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offl
     if !is_confirmed {
         return refuse("this is not the cluster's name, so nothing was changed");
     }
-    let restored = found.recover(disk, directory::random_incarnation()?)?;
-    report(&describe_access(&**disk, &found.to, &restored), ExitCode::SUCCESS)?;
+    let (restored, contents) = found.recover_contents(disk, directory::random_incarnation()?)?;
+    report(&describe_contents(contents), ExitCode::SUCCESS)?;
     report(&describe_recovered(&found, &restored), ExitCode::SUCCESS)?;
     // A command is not wrapped, so that it can be copied.
     print_and(&start_command(&found.to, &restored), ExitCode::SUCCESS)
 }
 
-/// Says if a new cluster is open, or serves nothing yet. The old one may have got its users only after this copy was
-/// made.
-fn describe_access(disk: &dyn Disk, data: &Path, restored: &Restored) -> String {
-    let (has_users, shard) = restored.users_and_shard(disk, data);
+/// Says if a new cluster is open, serves nothing yet, or shares nothing any more. The old one may have got its users
+/// only after this copy was made.
+fn describe_contents(Contents { has_users, shard, region }: Contents) -> String {
     let waits = shard.map(|shard| {
         format!(
             "This is shard {shard} of a sharded cluster. It serves no key until you start its nodes, and run \
              'quorate shards repair HOST:PORT' with an address of each restored shard.\n"
         )
     });
-    waits.unwrap_or_default()
+    let is_apart = region.map(|(name, prefix)| {
+        format!(
+            "This was region {name}, but the new cluster is no region: its keys that begin with \"{}\" are shared \
+             no more. To share them again, run 'quorate regions remove {name} --force' at another region, delete them \
+             here, and run 'quorate regions add {name}=HOST:PORT' there. If no other region is left, keep them.\n",
+            prefix.escape_ascii()
+        )
+    });
+    waits.or(is_apart).unwrap_or_default()
         + if has_users { "" } else { "There are no users, so every client has all rights.\n" }
 }
 
@@ -502,9 +519,10 @@ fn describe_survivor(found: &Survivor) -> String {
 }
 
 fn describe_recovered(found: &Survivor, restored: &Restored) -> String {
-    let (keys, last) = (restored.checkpoint.keys, restored.checkpoint.index);
+    let (keys, last, origin) = (restored.checkpoint.keys, restored.manifest.last, restored.checkpoint.index);
     format!(
         "recovered {}, which has {keys} keys and the log entries up to {last}\n\
+         New revisions and fencing tokens are above {origin}, beyond those of the old cluster.\n\
          {} has a backup of the copy: remove it when the new cluster works.\n\
          The new cluster has another id: make new clients, and never start an old node with its old data.\n\
          Start the node with this command. Add its --listen, and --replica with its own address alone if other \

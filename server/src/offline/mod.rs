@@ -71,6 +71,7 @@ pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub use recover::{Lacking, Survivor};
+pub(crate) use restore::{Changes, Contents, restore_with};
 pub use restore::{Restored, restore, restore_without_users};
 pub(crate) use text::now;
 pub use text::{bytes as display_bytes, hex, time as display_time};

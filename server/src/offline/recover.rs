@@ -20,8 +20,8 @@ use quorate_protocol::{Incarnation, Index, Leadership, Member, Quorums};
 
 use super::doubt::{Doubt, current_members};
 use super::{
-    BackedUpCheckpoint, Manifest, OfflineError, Restored, backup, checkpoints_of, list_existing, log_of,
-    promised, refuse_unless_empty, restore, text, wrong_use,
+    BackedUpCheckpoint, Changes, Contents, Manifest, OfflineError, Restored, backup, checkpoints_of,
+    list_existing, log_of, promised, refuse_unless_empty, restore_with, text, wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, part};
 use crate::directory::{DirectorySettings, IDENTITY, Identity, SharedLock, failed};
@@ -30,6 +30,10 @@ use crate::log::inspect::inspect;
 use crate::log::{LogError, SEGMENT_BYTES};
 use crate::node::must_have_log;
 use crate::replica::{Membership, Standing};
+
+/// The old cluster may have given out revisions, and so fencing tokens, that the copy lacks. The new one begins this
+/// far above. That is 115 days of 100,000 writes a second, and a packed record has room for 281 such steps.
+const SKIPPED_REVISIONS: Index = 1_000_000_000_000;
 
 const NO_CHECKPOINT: &str = "every checkpoint is damaged";
 
@@ -146,7 +150,18 @@ impl Survivor {
 
     /// Creates the data directory of the new cluster's node. The node keeps its number, the cluster's name
     /// and the durability. `fresh` is a new random number that identifies the directory.
+    ///
+    /// The new cluster skips 10¹² revisions, so that its fencing tokens are above those of the old one.
     pub fn recover(&self, disk: &Arc<dyn Disk>, fresh: Incarnation) -> Result<Restored, OfflineError> {
+        Ok(self.recover_contents(disk, fresh)?.0)
+    }
+
+    /// Like [`recover`](Self::recover), and says what the new cluster has.
+    pub(crate) fn recover_contents(
+        &self,
+        disk: &Arc<dyn Disk>,
+        fresh: Incarnation,
+    ) -> Result<(Restored, Contents), OfflineError> {
         use CheckpointError::AllDamaged;
         match backup(&**disk, &self.directory, &self.backup) {
             Err(OfflineError::Log(_) | OfflineError::Checkpoint(AllDamaged(_))) if self.damage.is_some() => {
@@ -163,7 +178,8 @@ impl Survivor {
             leadership: Leadership::Elected,
             durability: self.identity.durability,
         };
-        restore(disk, &self.backup, &self.to, &settings, fresh, SEGMENT_BYTES)
+        let changes = Changes { skipped: SKIPPED_REVISIONS, ..Changes::default() };
+        restore_with(disk, &self.backup, &self.to, &settings, fresh, SEGMENT_BYTES, changes)
     }
 
     /// Completes a backup that has failed because the surviving data directory is damaged. The backup already

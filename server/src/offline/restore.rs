@@ -20,7 +20,7 @@ use quorate_protocol::{Incarnation, Index, limits, user};
 
 use super::manifest::Manifest;
 use super::{OfflineError, checkpoints_of, list_existing, log_of, refuse_unless_empty, wrong_use};
-use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo, CheckpointWriter, Item, NO_CLUSTER};
+use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo, CheckpointWriter, NO_CLUSTER};
 use crate::directory::{
     BACKUP, BACKUP_TEMPORARY, CHECKPOINT, DirectoryLock, DirectorySettings, IDENTITY, Identity, LOG,
     RESTORE_TEMPORARY, VoteFile, create_durably, failed,
@@ -29,7 +29,7 @@ use crate::disk::Disk;
 use crate::log::inspect::{check_order, open_read_only};
 use crate::log::{Log, LogSettings};
 use crate::replica::{Promise, Terms};
-use crate::store::{Shard, Store};
+use crate::store::{Region, Shard, Store};
 
 /// The maximum number of bytes that are read from the log at once.
 const READ_BYTES: usize = 4 << 20;
@@ -47,18 +47,35 @@ pub struct Restored {
     pub identity: Identity,
 }
 
-impl Restored {
-    /// Whether the new cluster has users, and its number if it is a shard.
-    pub(crate) fn users_and_shard(&self, disk: &dyn Disk, directory: &Path) -> (bool, Option<ShardId>) {
-        let (index, mut has_users, mut shard) = (self.checkpoint.index, false, None);
-        checkpoint::read_intact(disk, &checkpoint::path(&checkpoints_of(directory), index), index, |item| {
-            if let Ok(Item::Record(item)) = item {
-                has_users |= user::name_of(item.key).is_some();
-                shard = shard.or(Shard::id_in(item.key, item.record.value));
-            }
+/// What the operator has to know about restored data.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Contents {
+    pub(crate) has_users: bool,
+    pub(crate) shard: Option<ShardId>,
+    /// The name of the region that the old cluster was, and the prefix that it shared.
+    pub(crate) region: Option<(String, Vec<u8>)>,
+}
+
+impl Contents {
+    fn of(store: &Store) -> Self {
+        let region = store.region().map(Region::state).and_then(|state| {
+            let (_, region) = state.roster.regions().find(|(its, _)| *its == state.own)?;
+            Some((region.name.clone(), state.roster.prefix.clone()))
         });
-        (has_users, shard)
+        Self {
+            has_users: store.scan(&user::USERS_RANGE).next().is_some(),
+            shard: store.shard().map(Shard::id),
+            region,
+        }
     }
+}
+
+/// How the new cluster differs from the backup.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Changes {
+    pub(crate) without_users: bool,
+    /// The number of indexes after the backup's last entry that the new log leaves out.
+    pub(crate) skipped: Index,
 }
 
 /// Creates the data directory `to` from the backup `from`. `to` must be empty or absent. The node will have
@@ -75,7 +92,7 @@ pub fn restore(
     fresh: Incarnation,
     segment_bytes: u64,
 ) -> Result<Restored, OfflineError> {
-    restore_state(disk, from, to, settings, fresh, segment_bytes, |_| {})
+    Ok(restore_with(disk, from, to, settings, fresh, segment_bytes, Changes::default())?.0)
 }
 
 /// Like [`restore`], but leaves out the users, so that every client has all rights in the new cluster. This
@@ -88,19 +105,20 @@ pub fn restore_without_users(
     fresh: Incarnation,
     segment_bytes: u64,
 ) -> Result<Restored, OfflineError> {
-    restore_state(disk, from, to, settings, fresh, segment_bytes, Store::remove_users)
+    let changes = Changes { without_users: true, ..Changes::default() };
+    Ok(restore_with(disk, from, to, settings, fresh, segment_bytes, changes)?.0)
 }
 
-/// Creates a data directory from a backup. `change` can change the restored state before it is written.
-fn restore_state(
+/// Like [`restore`], with changes.
+pub(crate) fn restore_with(
     disk: &Arc<dyn Disk>,
     from: &Path,
     to: &Path,
     settings: &DirectorySettings,
     fresh: Incarnation,
     segment_bytes: u64,
-    change: impl FnOnce(&mut Store),
-) -> Result<Restored, OfflineError> {
+    changes: Changes,
+) -> Result<(Restored, Contents), OfflineError> {
     refuse_unless_backup(&**disk, from)?;
     refuse_unless_empty(&**disk, from, to)?;
     let manifest = Manifest::load(&**disk, from)?;
@@ -111,7 +129,11 @@ fn restore_state(
         ));
     }
     let mut state = Replayed::read(&**disk, from, &manifest)?;
-    change(&mut state.store);
+    if changes.without_users {
+        state.store.remove_users();
+    }
+    state.last += changes.skipped;
+    let contents = Contents::of(&state.store);
 
     create_durably(&**disk, to)?;
     let unfinished = to.join(RESTORE_TEMPORARY);
@@ -136,7 +158,7 @@ fn restore_state(
     disk.remove(&unfinished).map_err(failed("remove", &unfinished))?;
     disk.sync_directory(to).map_err(failed("sync", to))?;
     drop(lock);
-    Ok(Restored { manifest, checkpoint, identity })
+    Ok((Restored { manifest, checkpoint, identity }, contents))
 }
 
 fn refuse_unless_backup(disk: &dyn Disk, from: &Path) -> Result<(), OfflineError> {

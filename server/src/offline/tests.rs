@@ -339,8 +339,13 @@ fn users_are_restored_with_their_cluster_unless_they_are_left_out() {
     let without =
         restore_without_users(&real, &from, &without, &settings(), Incarnation(12), 16 << 10).unwrap();
     assert_eq!((with.checkpoint.keys, without.checkpoint.keys), (2, 1));
-    assert_eq!(with.users_and_shard(&RealDisk, &directory.path().join("with")), (true, None));
-    assert_eq!(without.users_and_shard(&RealDisk, &directory.path().join("without")), (false, None));
+    for without_users in [false, true] {
+        let (to, changes) =
+            (directory.path().join(without_users.to_string()), Changes { without_users, skipped: 0 });
+        let (_, contents) =
+            restore_with(&real, &from, &to, &settings(), Incarnation(12), 16 << 10, changes).unwrap();
+        assert_eq!(contents, Contents { has_users: !without_users, shard: None, region: None });
+    }
 }
 
 #[test]

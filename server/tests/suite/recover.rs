@@ -88,6 +88,9 @@ fn the_only_copy_that_is_left_serves_every_key_as_a_new_cluster() {
 
     let (server, client) = start_as_told(&text, &path);
     assert_serves(&client);
+    let revision = |key| smol::block_on(client.get(key)).unwrap().value.unwrap().revision;
+    smol::block_on(client.set("new", "")).unwrap();
+    assert!(revision("new") > revision("key-19") + 1_000_000_000_000, "the old cluster may have gone on");
     for number in 0..20 {
         assert_eq!(value(&client, &format!("key-{number}")), Some(number.to_string()));
     }
