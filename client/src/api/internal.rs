@@ -8,7 +8,7 @@ use quorate_protocol::shard::{Report, Request, ShardId, slot_of};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
 pub use super::lock::LockTrouble;
-pub use super::regions::no_region;
+pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
 pub use super::shards::{Depth, client_at, dry_run, spread_users, survey};
 use super::steps::Steps;
 pub use super::steps::{Action, Step};

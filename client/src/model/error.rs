@@ -221,10 +221,24 @@ impl Error {
         self.of(format_args!("region {}", name.replace(':', "\\x3a")))
     }
 
+    /// Returns the error of a change that has written, and cannot go on. A refusal would say that nothing was done.
+    pub(crate) fn in_part(why: &impl Display) -> Self {
+        Self::OutcomeUnknown(Unknown { why: Why::InPart(why.to_string().into()), appended: None })
+    }
+
+    /// Adds what to do to the message.
+    pub(crate) fn advised(self, advice: &str) -> Self {
+        self.reworded(|error| format!("{error}; {advice}"))
+    }
+
     fn of(self, part: impl Display) -> Self {
+        self.reworded(|error| format!("{part}: {error}"))
+    }
+
+    fn reworded(self, words: impl FnOnce(&Self) -> String) -> Self {
         match self.kind() {
-            ErrorKind::Retryable => Self::Unreachable(format!("{part}: {self}").into()),
-            ErrorKind::Refused => Refusal::BadRequest(format!("{part}: {self}")).into(),
+            ErrorKind::Retryable => Self::Unreachable(words(&self).into()),
+            ErrorKind::Refused => Refusal::BadRequest(words(&self)).into(),
             ErrorKind::OutcomeUnknown => self,
         }
     }
@@ -293,6 +307,7 @@ fn why_refused(text: &str) -> Reason {
     match after_place(text) {
         Some(rest) => why_refused(rest),
         None if after("shard * has no memory ", text).is_some() => Reason::MemoryFull,
+        None if text.starts_with("it has no memory ") => Reason::MemoryFull,
         None if text == NO_TOKEN => Reason::Unauthenticated,
         None => reason::of_message(text).unwrap_or(Reason::Other),
     }

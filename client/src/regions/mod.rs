@@ -4,9 +4,11 @@
 //! [`Quorum`] reads and writes without a leader. They reach the regions and the clock only through a [`Network`],
 //! so the server's simulator runs the same code as applications.
 
+mod decision;
 mod exchange;
 mod membership;
 mod quorum;
+pub(crate) mod room;
 #[cfg(test)]
 mod tests;
 
@@ -22,9 +24,11 @@ use quorate_protocol::response::Refusal;
 use crate::model::error::Error;
 use crate::shards::Boxed;
 
+pub use decision::{Drain, Loss, Named, Plan};
+pub(crate) use decision::{merged, refuse, seat_of, state};
 pub use exchange::{Until, exchange};
-pub use membership::{Named, add, remove};
-pub(crate) use membership::{merged, state};
+pub(crate) use membership::surveys;
+pub use membership::{add, remove};
 pub use quorum::{Found, Mode, Quorum, Stored};
 
 /// A cluster's place among those that a [`Network`] reaches.

@@ -1,5 +1,6 @@
 //! [`Regions`]: looks at the clusters that share keys, adds and removes them, and carries changes between them.
 
+mod change;
 mod leaderless;
 mod network;
 
@@ -11,18 +12,18 @@ use std::time::{Duration, SystemTime};
 use async_io::Timer;
 use futures_lite::future::{or, pending};
 use quorate_protocol::parse;
-use quorate_protocol::region::{CONFLICTS, Conflict, Occupant, Position, Region, Report, Roster, Survey};
+use quorate_protocol::region::{
+    CONFLICTS, Conditions, Conflict, Occupant, Position, Region, Report, Roster, Survey,
+};
 
 use super::address::all_checked;
-use crate::regions::{self, Named, Until, merged, state};
+use crate::regions::{self, Named, Until, state};
 use crate::shards::join_all;
 use crate::{Client, Error, prefix};
 use network::Clients;
 
+pub use change::{Change, clusters_at};
 pub use leaderless::Leaderless;
-
-/// How long tombstones stay after all regions have them, unless [`Regions::keep_tombstones`] is called.
-const KEEP: Duration = Duration::from_secs(600);
 
 /// How often an exchange looks for new regions, and how soon it tries again after a failure.
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
@@ -32,14 +33,15 @@ impl Client {
     /// not call this: they read and write shared keys like any others.
     pub fn regions(&self) -> Regions {
         let connect = Arc::new(|_: &str, _: &[String]| Ok(None));
-        Regions { home: self.clone(), connect, observe: Arc::new(|_| {}), keep: KEEP }
+        Regions { home: self.clone(), connect, observe: Arc::new(|_| {}), keep: None, conditions: None }
     }
 }
 
 type Connect = dyn Fn(&str, &[String]) -> Result<Option<Client>, Error> + Send + Sync;
 
 /// The clusters that share keys. All calls but [`reports`](Self::reports) need the right to administer, in each of
-/// them. Each call can be dropped at any time, and be made again after any error.
+/// them. Each call can be dropped at any time, and be made again after any error. A change that is
+/// [refused](crate::ErrorKind::Refused) has left the regions as they were.
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -55,7 +57,8 @@ pub struct Regions {
     home: Client,
     connect: Arc<Connect>,
     observe: Arc<dyn Fn(&Exchanged<'_>) + Send + Sync>,
-    keep: Duration,
+    keep: Option<Duration>,
+    conditions: Option<Conditions>,
 }
 
 /// What has happened on the way from one region to another.
@@ -101,11 +104,17 @@ impl Regions {
         Self { observe: Arc::new(observe), ..self }
     }
 
-    /// Sets how long tombstones stay after all regions have them; 10 minutes by default. It counts only when the
+    /// Sets how long tombstones stay after all regions have them; 10 minutes by default. It cannot change once the
     /// first regions are added. It should be longer than the calls of leaderless clients take, and than their
     /// clocks are late.
     pub fn keep_tombstones(self, keep: Duration) -> Self {
-        Self { keep, ..self }
+        Self { keep: Some(keep), ..self }
+    }
+
+    /// Lets [`add`](Self::add) set what all regions do with conditions, increments and new TTLs on shared keys.
+    /// **With [`Conditions::Local`], locks and counters hold only within a region.**
+    pub fn conditions(self, conditions: Conditions) -> Self {
+        Self { conditions: Some(conditions), ..self }
     }
 
     /// Asks this cluster who the regions are. Returns none if it is no region.
@@ -151,48 +160,17 @@ impl Regions {
     /// Makes clusters regions, each given by a name and addresses, and returns once they take writes. For a present
     /// region, this changes its addresses. All regions must be within reach.
     ///
-    /// The first regions need the `prefix` of the shared keys. Only the very first may have such keys already.
-    pub async fn add(&self, mut clusters: Vec<Named>, prefix: Option<&[u8]>) -> Result<(), Error> {
-        let named = self.network(&clusters)?;
-        let asked = (0..clusters.len()).map(|at| regions::report(&named, at, self.home.deadline));
-        let mut reports = Vec::new();
-        for ((name, _), report) in clusters.iter().zip(join_all(asked.collect()).await) {
-            reports.push(report.map_err(|error| error.of_region(name))?);
-        }
-        // Only the first regions can be added without one of them as this client's cluster.
-        let home = if prefix.is_none() || clusters.len() == 1 { Some(self.own().await?) } else { None };
-        let roster = merged(reports.iter().chain(&home))?;
-        for (_, region) in roster.iter().flat_map(Roster::regions) {
-            if reports.iter().all(|report| report.cluster.0 != region.cluster) {
-                clusters.push((region.name.clone(), region.addresses.clone()));
-            }
-        }
-        let keep_ms = self.keep.as_millis().try_into().unwrap_or(u64::MAX);
-        let empty = prefix.map(|prefix| Roster::new(random(), prefix.into(), keep_ms));
-        regions::add(&self.network(&clusters)?, &clusters, empty, &|from, to, at| self.tell(from, to, Ok(at)))
-            .await
+    /// The first regions need the `prefix` of the shared keys. Only one of them may have such keys already. This
+    /// client's cluster must be a region, or become one. A cluster without the memory for the keys is refused.
+    pub async fn add(&self, clusters: Vec<Named>, prefix: Option<&[u8]>) -> Result<(), Error> {
+        Change::to_add(self, clusters, prefix).await?.make().await
     }
 
     /// Takes a region out, after the others have got its last writes. It keeps its keys, as an ordinary cluster.
-    /// With `force`, a region that is out of reach is removed, too, and its last writes may be lost.
+    /// With `force`, a region that does not answer, or whose data is an earlier copy, is removed, too. Its last
+    /// writes may then be lost.
     pub async fn remove(&self, name: &str, force: bool) -> Result<(), Error> {
-        let report = self.own().await?;
-        let home = state(&report).ok_or_else(no_region)?;
-        let mut seats: Vec<_> = home.roster.regions().collect();
-        seats.sort_by_key(|(its, _)| *its != home.own);
-        let clusters: Vec<_> =
-            seats.iter().map(|(_, its)| (its.name.clone(), its.addresses.clone())).collect();
-        let Some(leaving) = clusters.iter().position(|(its, _)| its == name) else {
-            return Err(Error::bad_request(format!(
-                "there is no region {name:?} here: see 'quorate regions'; if its removal was interrupted, run this \
-                 with its own --servers"
-            )));
-        };
-        let progress = |from: &str, to: &str, at| self.tell(from, to, Ok(at));
-        let mut network = self.network(&clusters[1..])?;
-        // If this region has missed its removal, its addresses may lead to its successor.
-        network.all.insert(0, self.home.clone());
-        regions::remove(&network, &clusters, (leaving, force), &progress).await
+        Change::to_remove(self, name, force).await?.make().await
     }
 
     /// Sends the changes of this region to all others, also to those that are added later. It tries again after
@@ -261,11 +239,6 @@ impl Regions {
         let checked = all_checked(addresses)?;
         let client = (self.connect)(name, addresses).map_err(|error| error.of_region(name))?;
         Ok(client.unwrap_or_else(|| self.home.beside(checked, None)))
-    }
-
-    fn network(&self, clusters: &[Named]) -> Result<Clients, Error> {
-        let clients = clusters.iter().map(|(name, addresses)| self.client(name, addresses));
-        clients.collect::<Result<_, _>>().map(Clients::new)
     }
 }
 

@@ -8,7 +8,6 @@ mod repair;
 pub(super) mod routing;
 mod users;
 
-use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +22,7 @@ use super::client::of_older_server;
 use crate::shards::plan::{self, PlannedMove};
 use crate::shards::whole::{FlawKind, Plan, Seen, Survey, Task, decide};
 use crate::shards::{HOME, MoveProgress, Router, join_all, unknown};
-use crate::{Client, Error, Reason, Unknown, Why};
+use crate::{Client, Error, Reason};
 
 pub use look::{Depth, survey};
 pub use repair::Repaired;
@@ -231,13 +230,8 @@ pub fn client_at(client: &Client, cluster: &Seen) -> Client {
     client.beside(cluster.addresses(), Some(cluster.report.cluster))
 }
 
-/// The error of a change that has written, and cannot go on. A refusal would say that nothing was done.
-fn in_part(why: &impl Display) -> Error {
-    Error::OutcomeUnknown(Unknown { why: Why::InPart(why.to_string().into()), appended: None })
-}
-
 fn overtaken() -> Error {
-    in_part(&"another command is changing the shards")
+    Error::in_part(&"another command is changing the shards")
 }
 
 /// The keys of this hash come from the operating system.

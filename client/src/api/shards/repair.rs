@@ -3,7 +3,7 @@
 use quorate_protocol::shard::{Location, Request, ShardId, Slots, Step};
 
 use super::change::{Change, tell};
-use super::{Shards, in_part, overtaken, users};
+use super::{Shards, overtaken, users};
 use crate::Error;
 use crate::shards::whole::{Seen, Task, decide};
 
@@ -49,7 +49,7 @@ impl Change<'_> {
             stopped: self.survey.usurpers().map(Seen::shard).collect(),
         };
         tell(&self.look, &self.survey).await?;
-        self.plan.hindrance.as_ref().map_or(Ok(()), |error| Err(in_part(error)))?;
+        self.plan.hindrance.as_ref().map_or(Ok(()), |error| Err(Error::in_part(error)))?;
         // A restored shard may have users who have been removed since, so it gets the newest before it serves.
         let newest = self.users_source().ok_or(Error::BadAnswer)?;
         users::align(&self.look, newest, &Vec::from_iter(self.clusters())).await?;
@@ -87,7 +87,7 @@ impl Change<'_> {
     /// Looks and decides again, and fails unless the same clusters are the shards.
     async fn confirm(&mut self, task: &Task) -> Result<(), Error> {
         self.survey = self.look.again().await;
-        let plan = decide(&self.survey, task, false).map_err(|error| in_part(&error))?;
+        let plan = decide(&self.survey, task, false).map_err(|error| Error::in_part(&error))?;
         if plan.hindrance.is_some() || self.clusters().any(|its| !its.is_in(&plan.map)) {
             return Err(overtaken());
         }

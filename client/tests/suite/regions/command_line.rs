@@ -139,6 +139,8 @@ fn a_mistaken_address_renames_no_region_and_changes_no_other_regions() {
     for (named, why) in [
         (format!("new={us}"), "the addresses of new lead to region us"),
         (format!("eu={us}"), "the addresses of eu lead to region us"),
+        (format!("us={us},{ap}"), "the addresses of us lead to different clusters"),
+        (format!("us={us} --prefix s/ --keep-tombstones 1h"), "tombstones for 1ms, and that cannot change"),
         (format!("us={ap}"), "share their keys with other regions"),
         (format!("ap={ap} --prefix s/"), "share their keys with other regions"),
     ] {
@@ -156,7 +158,8 @@ fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor()
     let shown = waits("", &eu, "regions", 0, &["has problems", "┆ serving", "┆ not reached"]);
     assert!(shown.lines().find(|line| line.starts_with("- ")).unwrap().starts_with("- us at "), "{shown}");
     waits("", &eu, "regions conflicts", 4, &["region us", "its conflicts are missing"]);
-    run(&eu, "regions remove us --force");
+    let (code, _, said) = ended(command(&eu, "regions remove us --force").ended());
+    assert!(code == Some(0) && said.contains("may lack all writes at us"), "{said}");
     let successor = builder(1).start().unwrap();
     run(&eu, &format!("regions add us={}", servers(&successor)));
 
@@ -208,5 +211,69 @@ fn leaderless_commands_need_no_single_member_and_say_if_a_write_is_superseded() 
     clusters[0].kill(node()).unwrap();
     assert_eq!(run(all, "delete s/raced --leaderless 2,2"), "acknowledged by 2 members\n");
     assert_eq!(command(all, "get s/raced --leaderless 2,2").ended().status.code(), Some(3));
-    waits("", all, "set s/raced fourth --leaderless 3,1", 5, &["too few members"]);
+    waits("", all, "set s/raced fourth --leaderless 3,1", 4, &[]);
+}
+
+#[test]
+fn leaderless_commands_find_the_present_members_through_one_that_has_missed_its_removal() {
+    let ([mut removed, _b, _c], [a, b, _]) = regions(["a", "b", "c"]);
+    removed.kill(node()).unwrap();
+    // The others have copied from it, so they know since when its writes are missing.
+    assert!(json(&b, "regions remove a --force")["lost_ms"].is_u64());
+    let successor = builder(1).start().unwrap();
+    run(&b, &format!("regions add d={}", servers(&successor)));
+    removed.restart(node()).unwrap();
+    for quorums in ["3,1", "2,2", "1,3"] {
+        run(&b, &format!("set s/{quorums} new --leaderless {quorums}"));
+        assert_eq!(run(&a, &format!("get s/{quorums} --leaderless {quorums}")), "new\n");
+    }
+}
+
+#[test]
+fn new_regions_join_those_of_the_servers_and_never_form_a_second_group() {
+    let (_clusters, [eu, _us]) = &regions(["eu", "us"]);
+    let others = [(); 3].map(|()| builder(1).start().unwrap());
+    let [ap, sa, apart] = &others.each_ref().map(servers);
+    let add = format!("regions add ap={ap} sa={sa} --prefix s/");
+    let (code, _, said) = ended(command(apart, &add).ended());
+    assert!(code == Some(1) && said.contains("--servers would not be among the regions"), "{said}");
+    assert_eq!(
+        json(eu, &format!("{add} --dry-run"))["steps"][1],
+        "copy the shared keys to regions ap and sa"
+    );
+    assert!(run(ap, "regions").contains("no region"));
+
+    _ = ["set s/a 1", &add].map(|line| run(eu, line));
+    assert_eq!([ap, sa].map(|its| run(its, "get s/a")), ["1\n"; 2]);
+}
+
+#[test]
+fn no_command_is_about_whichever_cluster_answers_first() {
+    let ((_ours, [eu, us]), (_theirs, [other])) = (&regions(["eu", "us"]), &regions(["us"]));
+    for (second, line, code) in [
+        (other, "regions remove us", 1),
+        (other, "regions", 2),
+        (other, "regions conflicts", 2),
+        (us, "regions exchange", 2),
+        (us, "regions conflicts --here", 2),
+        (us, "regions remove us --dry-run", 0),
+    ] {
+        for servers in [format!("{eu},{second}"), format!("{second},{eu}")] {
+            assert_eq!(command(&servers, line).ended().status.code(), Some(code), "{line}");
+        }
+    }
+    _ = [us, other].map(|its| run(its, "regions conflicts"));
+}
+
+#[test]
+fn the_setting_for_conditions_reaches_all_regions_and_later_ones_and_can_be_taken_back() {
+    let ((_clusters, [eu, us]), third) = (&regions(["eu", "us"]), builder(1).start().unwrap());
+    let ap = &servers(&third);
+    let counts = |servers: &String| command(servers, "increment s/count").ended().status.success();
+    assert_eq!([eu, us].map(counts), [false; 2]);
+    run(eu, &format!("regions add eu={eu} --conditions local"));
+    run(eu, &format!("regions add ap={ap}"));
+    assert_eq!([eu, us, ap].map(counts), [true; 3]);
+    run(eu, &format!("regions add eu={eu} --conditions refused"));
+    assert_eq!([eu, us, ap].map(counts), [false; 3]);
 }

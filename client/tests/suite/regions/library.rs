@@ -201,19 +201,6 @@ fn an_exchange_goes_on_when_the_leaders_of_both_regions_die() {
 }
 
 #[test]
-fn old_keys_get_their_stamps_only_within_the_memory_limit() {
-    const LIMIT: u64 = 1 << 20;
-    let first = builder(1).settings(|its| its.memory_bytes_max = LIMIT).start().unwrap();
-    let (second, eu) = (builder(1).start().unwrap(), connect(&first));
-    for batch in 0..10 {
-        eu.batch_of((0..500).map(|at| eu.set(format!("shared/{batch}/{at}"), ""))).wait().unwrap();
-    }
-    let error = add(&[&first, &second]).unwrap_err();
-    assert!(error.to_string().contains("memory"), "{error}");
-    assert!(block_on(eu.status(false)).unwrap().view().memory_bytes <= LIMIT);
-}
-
-#[test]
 fn a_region_that_has_missed_its_removal_can_leave_whatever_answers_at_the_old_addresses() {
     let (mut clusters, [eu, ..]) = regions::<2>();
     clusters[1].stop(node()).unwrap();
@@ -230,4 +217,15 @@ fn a_region_that_has_missed_its_removal_can_leave_whatever_answers_at_the_old_ad
     ["eu", "us"].into_iter().for_each(|name| block_on(old.remove(name, false)).unwrap());
     assert_eq!(block_on(old.roster()).unwrap(), None);
     assert_eq!(states(&connect(&successor)).len(), 2);
+}
+
+#[test]
+fn regions_can_be_changed_from_a_task_on_another_thread() {
+    let ([cluster], [eu]) = clusters();
+    let (regions, named) = (eu.regions(), vec![("eu".into(), cluster.addresses())]);
+    let task = smol::spawn(async move {
+        regions.add(named, Some(b"shared/")).await?;
+        regions.remove("eu", false).await
+    });
+    assert_eq!(block_on(task), Ok(()));
 }

@@ -4,6 +4,7 @@ mod command_line;
 mod leaderless;
 mod library;
 mod recovery;
+mod room;
 mod secured;
 
 use std::time::Duration;

@@ -100,6 +100,10 @@ pub(super) struct Arguments {
     #[arg(skip)]
     pub(super) looks_escaped: bool,
 
+    /// Whether `servers` was given, and is not just the default.
+    #[arg(skip)]
+    pub(super) has_servers: bool,
+
     #[command(flatten)]
     pub(super) regions: RegionOptions,
 
@@ -517,7 +521,13 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> 
             let mut command = quorate_command_line::arguments::command::<Arguments>();
             Err(command.error(ErrorKind::InvalidValue, token::MISPLACED))
         }
-        parsed => parsed,
+        parsed => {
+            let has_flag = arguments.iter().any(|its| its.as_bytes().starts_with(b"--servers"));
+            Ok(Arguments {
+                has_servers: has_flag || std::env::var_os("QUORATE_SERVERS").is_some(),
+                ..parsed?
+            })
+        }
     }
 }
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_client::internal;
 use quorate_client::regions::Named;
-use quorate_protocol::region::REGIONS_MAX;
+use quorate_protocol::region::{Conditions, REGIONS_MAX};
 use quorate_protocol::user::is_name;
 
 use super::keys::time_to_live;
+use super::shards::DryRun;
 
 const HEADING: &str = "Options for regions";
 
@@ -46,9 +47,9 @@ pub(in crate::cli) struct RegionOptions {
 pub(in crate::cli) enum RegionsCommand {
     /// Make clusters regions, and copy the shared keys to them; or change the addresses of a region
     ///
-    /// Only the very first region may have shared keys already. To add further ones, name only those, and give
+    /// Only one of the first regions may have shared keys already. To add further ones, name only those, and give
     /// --servers a present region. All regions must be within reach. If the command was interrupted or has failed,
-    /// run it again: it continues.
+    /// run it again: it continues. To take it back, remove the new regions.
     Add {
         /// A name, and the addresses at which the other regions reach the nodes as clients
         #[arg(value_name = "NAME=HOST:PORT,…", required = true, value_parser = named)]
@@ -59,6 +60,12 @@ pub(in crate::cli) enum RegionsCommand {
         /// How long a deleted key is remembered after all regions know of it. It cannot change [default: 10m]
         #[arg(long, value_name = "DURATION", value_parser = time_to_live, requires = "prefix")]
         keep_tombstones: Option<Duration>,
+        /// With `local`, each region decides conditions, increments and new TTLs by its own copy. Locks and counters
+        /// then hold only within a region. This sets all regions, also later [default: as it is; at first `refused`]
+        #[arg(long, value_name = "local|refused", value_parser = conditions)]
+        conditions: Option<Conditions>,
+        #[command(flatten)]
+        dry: DryRun,
     },
     /// Send the changes of the region of --servers to all others, until Ctrl-C
     ///
@@ -89,9 +96,13 @@ pub(in crate::cli) enum RegionsCommand {
     Remove {
         /// The name of the region
         name: String,
-        /// Remove it even if it cannot be reached. The writes that it has not sent are lost
+        /// Remove it even if it does not answer, or its data is an earlier copy. Its unsent writes are lost
+        ///
+        /// JSON then has `lost_ms`, the time since another region last had all its writes, or null if that is unknown.
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        dry: DryRun,
     },
 }
 
@@ -101,6 +112,14 @@ fn named(text: &str) -> Result<Named, String> {
             Ok((name.into(), internal::checked_addresses([addresses]).map_err(|error| error.to_string())?))
         }
         _ => Err("write a name of letters, digits, '-', '_' or '.', and addresses: eu=10.0.0.1:7401".into()),
+    }
+}
+
+fn conditions(text: &str) -> Result<Conditions, &'static str> {
+    match text {
+        "local" => Ok(Conditions::Local),
+        "refused" => Ok(Conditions::Refused),
+        _ => Err("write `local` or `refused`"),
     }
 }
 

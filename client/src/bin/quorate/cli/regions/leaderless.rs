@@ -9,7 +9,7 @@ use quorate_client::internal::{join_all, no_region};
 use quorate_client::leaderless::{Leaderless, Mode};
 use quorate_client::{Acks, Client, Error};
 use quorate_command_line::text;
-use quorate_protocol::region::Roster;
+use quorate_protocol::region::{REGIONS_MAX, Roster};
 use serde_json::{Map, Value as Json, json};
 
 use super::super::arguments::{Acknowledged, Arguments, Command, Format, Freshness, ReadConsistency};
@@ -33,10 +33,10 @@ pub(in crate::cli) async fn run(
     let Some((w, r)) = arguments.regions.leaderless else { return wrong("--rounds needs --leaderless W,R") };
     let mode = if arguments.regions.rounds == Some(1) { Mode::OneRound } else { Mode::TwoRounds };
     let (access, is_json) = (Access::new(arguments, token)?, arguments.format == Format::Json);
-    let connect = async || {
-        let roster = roster(&access, &arguments.servers).await?;
-        let members = roster.regions().map(|(_, its)| access.region(&its.name, &its.addresses));
-        Ok::<_, Failure>(Leaderless::new(members.collect::<Result<_, _>>()?, w, r, mode)?)
+    let connect = async |needed: usize| {
+        let needed = if mode == Mode::TwoRounds { w.max(r) } else { needed };
+        let members = members(&access, roster(&access, &arguments.servers).await?, needed).await?;
+        Ok::<_, Failure>(Leaderless::new(members, w, r, mode)?)
     };
     let (key, value) = match &arguments.command {
         _ if arguments.shard.is_some() => return wrong("regions have no shards: leave out --shard"),
@@ -46,7 +46,7 @@ pub(in crate::cli) async fn run(
             raw,
             freshness: Freshness { read: ReadConsistency::Linearizable, token: None },
         } => {
-            let value = connect().await?.get(key.as_bytes()).await?.value;
+            let value = connect(r).await?.get(key.as_bytes()).await?.value;
             if is_json {
                 let mut json = Map::new();
                 insert_bytes(&mut json, "key", Some(key.as_bytes()));
@@ -80,7 +80,7 @@ pub(in crate::cli) async fn run(
             );
         }
     };
-    let store = connect().await?;
+    let store = connect(w).await?;
     let stored = async {
         Ok(match value {
             Some(value) => store.set(key.as_bytes(), value).await?,
@@ -96,6 +96,38 @@ pub(in crate::cli) async fn run(
         false => format!("acknowledged by {}", count(stored.copies as u64, "member")),
     };
     printed(writeln!(out, "{line}"), out)
+}
+
+/// Returns a client of each member, once `needed` of them know no newer roster. The first may be from a removed one.
+async fn members(access: &Access, mut roster: Roster, needed: usize) -> Result<Vec<Client>, Error> {
+    loop {
+        let members = roster.regions().map(|(_, its)| access.region(&its.name, &its.addresses));
+        let members = members.collect::<Result<Vec<_>, _>>()?;
+        let (answered, answers) = smol::channel::bounded(REGIONS_MAX);
+        let ask = async |member: &Client| {
+            _ = answered.try_send(member.regions().roster().await.and_then(|its| its.ok_or_else(no_region)));
+        };
+        let asks = async {
+            join_all(members.iter().map(ask).collect()).await;
+            answered.close();
+            pending().await
+        };
+        let is_newest = async {
+            let (mut lacking, mut failure) = (needed, None);
+            while lacking > 0 {
+                match answers.recv().await {
+                    Ok(Ok(its)) if roster.merge(&its) => return Ok(false),
+                    Ok(Ok(_)) => lacking -= 1,
+                    Ok(Err(error)) => _ = failure.get_or_insert(error),
+                    Err(_) => return failure.map_or(Ok(true), Err),
+                }
+            }
+            Ok(true)
+        };
+        if asks.or(is_newest).await? {
+            return Ok(members);
+        }
+    }
 }
 
 /// Asks all addresses at once who the members are. They belong to several clusters, and any of those may be down.

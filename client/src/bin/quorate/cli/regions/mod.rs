@@ -3,29 +3,31 @@
 //! No command keeps state, so each can be killed at any time.
 
 mod access;
+mod change;
 mod conflicts;
 pub(super) mod leaderless;
 mod overview;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt;
-use quorate_client::internal::lock;
-use quorate_client::{Client, Error, ErrorKind, Exchanged, Regions};
+use quorate_client::internal::{RegionsChange, clusters_at, join_all, lock};
+use quorate_client::{Client, Error, Exchanged, Regions};
 use quorate_protocol::user::{ANONYMOUS, key_of};
-use serde_json::json;
 
 use self::access::Access;
-use super::arguments::{Arguments, Format, RegionsCommand};
-use super::exit::{Exit, Failure, exit_of, printed, say, say_for_now, say_progress};
-use super::safety::{count, numbered};
-use super::signals::{StopSignals, unless_interrupted};
+use self::change::Task;
+use super::arguments::{Arguments, Command, RegionsCommand};
+use super::exit::{Exit, Failure, say, say_progress};
+use super::safety::count;
+use super::signals::StopSignals;
 
-const RUN_AGAIN: &str = "see `quorate regions`, and run the command again";
+/// How long `add` waits for a node on this machine that no argument has named.
+const DEFAULT_SERVER_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     arguments: &Arguments,
@@ -36,60 +38,78 @@ pub(super) async fn run(
     quorate_command_line::parent::end_with_parent();
     let (access, format) = (Access::new(arguments, token)?, arguments.format);
     let (its, shown_at) = (access.clone(), Mutex::new(Instant::now()));
+    let client = &home(arguments, client, &access).await?;
     let regions = client.regions().connect_with(move |name, addresses| its.region(name, addresses).map(Some));
     let regions = regions.on_progress(move |Exchanged { from, to, merged, .. }| {
         let changes = count(merged.unwrap_or_default(), "change");
         say_progress(&format!("copying from {from} to {to}: {changes}"), &mut lock(&shown_at));
     });
-    let (text, json, advice) = match command {
-        None => return overview::run(&regions, format, out).await,
-        Some(RegionsCommand::Exchange) => return exchange(client, regions).await,
+    match command {
+        None => {
+            check_one_group(client).await?;
+            overview::run(&regions, format, out).await
+        }
+        Some(RegionsCommand::Exchange) => exchange(client, regions).await,
         Some(RegionsCommand::Conflicts { key, here, raw }) => {
             check_right(client).await?;
+            if *here {
+                check_one_cluster(client).await?
+            } else {
+                check_one_group(client).await?
+            }
             let (key, others) = (key.as_ref().map(|key| key.as_bytes()), (!here).then_some(&access));
-            return conflicts::run(&regions, others, (key, *raw), format, out).await;
+            conflicts::run(&regions, others, (key, *raw), format, out).await
         }
-        Some(RegionsCommand::Add { regions: named, prefix, keep_tombstones }) => {
+        Some(RegionsCommand::Add { regions: named, prefix, keep_tombstones, conditions, dry }) => {
             let regions = keep_tombstones.iter().copied().fold(regions, Regions::keep_tombstones);
-            change(regions.add(named.clone(), prefix.as_ref().map(|prefix| prefix.as_bytes()))).await?;
-            let names: Vec<_> = named.iter().map(|(name, _)| name).collect();
-            let advice = "each region needs a running `quorate regions exchange`, which sends its changes";
-            (format!("added {}", numbered("region", &names)), json!({ "added": names }), advice.to_owned())
+            let regions = conditions.iter().copied().fold(regions, Regions::conditions);
+            let prefix = prefix.as_ref().map(|prefix| prefix.as_bytes());
+            let change = RegionsChange::to_add(&regions, named.clone(), prefix).await?;
+            change::run((Task::Add(named), change), dry.dry_run, format, out).await
         }
-        Some(RegionsCommand::Remove { name, force }) => {
+        Some(RegionsCommand::Remove { name, force, dry }) => {
             check_right(client).await?;
-            change(regions.remove(name, *force)).await.map_err(|failure| match failure.exit {
-                Exit::Later if !force => Failure::new(
-                    Exit::Later,
-                    format!("{}; if {name} is lost for good, add --force", failure.message),
-                ),
-                _ => failure,
-            })?;
-            let advice = match force {
-                true => format!("if {name} was away and comes back, run this again with its --servers"),
-                false => format!("{name} keeps its keys, as an ordinary cluster: stop its exchange"),
-            };
-            (format!("removed region {name}"), json!({ "removed": name }), advice)
+            let change = RegionsChange::to_remove(&regions, name, *force).await?;
+            change::run((Task::Remove(name), change), dry.dry_run, format, out).await
         }
-    };
-    printed(writeln!(out, "{}", if format == Format::Json { json.to_string() } else { text }), out)?;
-    say(advice);
+    }
+}
+
+/// The first regions need no `--servers`. But if a region answers at its default, the new ones join that.
+async fn home(arguments: &Arguments, client: &Client, access: &Access) -> Result<Client, Error> {
+    if let Command::Regions { command: Some(RegionsCommand::Add { regions, prefix: Some(_), .. }) } =
+        &arguments.command
+        && let ([(name, addresses), _, ..], false) = (&regions[..], arguments.has_servers)
+        && !matches!(client.with_deadline(DEFAULT_SERVER_WAIT).regions().roster().await, Ok(Some(_)))
+    {
+        return access.region(name, addresses);
+    }
+    Ok(client.clone())
+}
+
+/// Refuses addresses of several clusters, as the command would be about whichever answers first.
+async fn check_one_cluster(client: &Client) -> Result<(), Failure> {
+    let why = "the addresses lead to different clusters: name only the nodes of one region in --servers";
+    (clusters_at(client).await?.len() == 1).then_some(()).ok_or_else(|| Failure::new(Exit::WrongUse, why))
+}
+
+/// Like [`check_one_cluster`], but lets regions pass that share keys with each other.
+async fn check_one_group(client: &Client) -> Result<(), Failure> {
+    let clusters = clusters_at(client).await?;
+    let id = async |its: &Client| its.regions().roster().await.map(|roster| roster.map(|its| its.id));
+    if clusters.len() > 1
+        && BTreeSet::from_iter(join_all(clusters.iter().map(id).collect()).await.into_iter().flatten()).len()
+            > 1
+    {
+        let why = "the addresses lead to clusters that share no keys: name only the nodes of one region in --servers";
+        return Err(Failure::new(Exit::WrongUse, why));
+    }
     Ok(())
 }
 
 /// Only administrators may read this key, so any other user is told at once which right it lacks.
 async fn check_right(client: &Client) -> Result<(), Error> {
     client.get(key_of(ANONYMOUS)).await.map(drop)
-}
-
-async fn change(change: impl Future<Output = Result<(), Error>>) -> Result<(), Failure> {
-    let failure = |error: Error| match error.kind() {
-        ErrorKind::Refused => error.into(),
-        _ => Failure::new(exit_of(&error), format!("{error}; {RUN_AGAIN}")),
-    };
-    let done = unless_interrupted(async { change.await.map_err(failure) }, RUN_AGAIN).await;
-    say_for_now("");
-    done
 }
 
 /// Runs until a signal. It speaks only when a link begins to work, or to fail in another way.
@@ -107,9 +127,11 @@ async fn exchange(client: &Client, regions: Regions) -> Result<(), Failure> {
     });
     let sends = async {
         // The nodes may start after their exchange.
-        check_right(client)
-            .await
-            .or_else(|its| if exit_of(&its) == Exit::Later { Ok(()) } else { Err(its) })?;
+        let checked = async {
+            check_right(client).await?;
+            check_one_cluster(client).await
+        };
+        checked.await.or_else(|its| if its.exit == Exit::Later { Ok(()) } else { Err(its) })?;
         match regions.exchange().await? {}
     };
     let mut stop = StopSignals::new()?;

@@ -1,0 +1,202 @@
+//! [`Change`]: finds all clusters that a change of the regions concerns, and plans it. Only [`Change::make`] writes.
+
+use std::time::Duration;
+
+use quorate_protocol::region::{Conditions, Report, Roster, Step, Survey};
+
+use super::network::Clients;
+use super::{Regions, no_region, random};
+use crate::api::shards::{Depth, survey};
+use crate::regions::{self, Named, Plan, merged, refuse, room, seat_of, state};
+use crate::shards::join_all;
+use crate::{Client, Error, ErrorKind};
+
+/// How long tombstones stay after all regions have them, unless [`Regions::keep_tombstones`] is called.
+const KEEP: Duration = Duration::from_secs(600);
+
+/// A plan that no cluster has objected to.
+#[derive(Debug)]
+pub struct Change<'a> {
+    /// What is to happen.
+    pub plan: Plan,
+    regions: &'a Regions,
+    network: Clients,
+}
+
+/// A cluster that has answered.
+struct Met {
+    client: Client,
+    report: Report,
+    conditions: Conditions,
+}
+
+impl<'a> Change<'a> {
+    /// Plans [`Regions::add`].
+    pub async fn to_add(
+        regions: &'a Regions,
+        mut clusters: Vec<Named>,
+        prefix: Option<&[u8]>,
+    ) -> Result<Self, Error> {
+        let met = join_all(clusters.iter().map(|its| regions.meet(its)).collect()).await;
+        let mut met = met.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let homes = meet_all(&regions.home).await?;
+        let known = regions.meet_the_rest(&homes, &mut clusters, &mut met).await?;
+        let keep_ms = regions.keep.unwrap_or(KEEP).as_millis().try_into().unwrap_or(u64::MAX);
+        match (&known, prefix) {
+            (Some(known), _) if regions.keep.is_some() && known.keep_ms != keep_ms => {
+                let keep = Duration::from_millis(known.keep_ms);
+                return refuse(format!(
+                    "the regions keep their tombstones for {keep:?}, and that cannot change"
+                ));
+            }
+            (None, Some(prefix)) => put_founder_first(&mut clusters, &mut met, prefix).await,
+            _ => {}
+        }
+        let reports: Vec<_> = met.iter().map(|its| its.report.clone()).collect();
+        let empty = prefix.map(|prefix| Roster::new(random(), prefix.into(), keep_ms));
+        let mut plan = Plan::to_add(&clusters, &reports, empty)?;
+        // Unless they are given, new regions take the conditions of the present ones.
+        let present = met.iter().map(|its| its.conditions).find(|its| *its != Conditions::default());
+        for (at, its) in met.iter().enumerate() {
+            let wanted = regions.conditions.or(present.filter(|_| plan.copying.contains(&at)));
+            plan.steps.extend(
+                wanted
+                    .filter(|wanted| *wanted != its.conditions)
+                    .map(|wanted| (at, Step::SetConditions(wanted))),
+            );
+        }
+        if !homes.iter().any(|home| reports.iter().any(|its| its.cluster == home.report.cluster)) {
+            return refuse(
+                "the cluster of --servers would not be among the regions: name it, too, or give --servers one of them",
+            );
+        }
+        let network = Clients::new(met.iter().map(|its| its.client.clone()).collect());
+        plan.check(&network).await?;
+        room::check(
+            &network,
+            &plan,
+            &reports,
+            known.as_ref().map(|its| &its.prefix[..]).or(prefix).unwrap_or_default(),
+        )
+        .await?;
+        Ok(Self { plan, regions, network })
+    }
+
+    /// Plans [`Regions::remove`].
+    pub async fn to_remove(regions: &'a Regions, name: &str, is_forced: bool) -> Result<Self, Error> {
+        let homes = meet_all(&regions.home).await?;
+        merged(homes.iter().map(|its| &its.report))?.ok_or_else(no_region)?;
+        let mut knowing: Vec<_> = (homes.iter())
+            .filter_map(|met| {
+                state(&met.report).and_then(|its| Some((seat_of(&its.roster, name)?, its, met)))
+            })
+            .collect();
+        knowing.sort_by_key(|(leaving, its, _)| (its.own != *leaving, its.own.seat));
+        let Some(&(leaving, home, Met { client, .. })) = knowing.first() else {
+            return refuse(format!(
+                "there is no region {name:?} here: see 'quorate regions'; if its removal was interrupted, run this \
+                 with its own --servers"
+            ));
+        };
+        if knowing.iter().any(|(other, ..)| *other != leaving) {
+            return refuse(format!(
+                "--servers leads to an old and a new {name}: name the nodes of only one cluster"
+            ));
+        }
+        let mut seats: Vec<_> = home.roster.regions().collect();
+        seats.sort_by_key(|(its, _)| *its != home.own);
+        let leaving = seats.iter().take_while(|(its, _)| *its != leaving).count();
+        let clusters: Vec<_> =
+            seats.iter().map(|(_, its)| (its.name.clone(), its.addresses.clone())).collect();
+        // If this region has missed its removal, its addresses may lead to its successor.
+        let mut network = Clients::new(vec![client.clone()]);
+        for (name, addresses) in &clusters[1..] {
+            network.all.push(regions.client(name, addresses)?);
+        }
+        let plan =
+            Plan::to_remove(&clusters, regions::surveys(&network, &clusters).await, (leaving, is_forced))?;
+        plan.check(&network).await?;
+        Ok(Self { plan, regions, network })
+    }
+
+    /// Carries out the plan.
+    pub async fn make(&self) -> Result<(), Error> {
+        self.plan.carry_out(&self.network, &|from, to, at| self.regions.tell(from, to, Ok(at))).await
+    }
+}
+
+impl Regions {
+    async fn meet(&self, (name, addresses): &Named) -> Result<Met, Error> {
+        let met = meet_all(&self.client(name, addresses)?).await.map_err(|error| error.of_region(name))?;
+        match <[Met; 1]>::try_from(met) {
+            Ok([only]) => Ok(only),
+            Err(_) => refuse(format!("the addresses of {name} lead to different clusters")),
+        }
+    }
+
+    /// Adds the present regions that were not named, and returns their roster. Each may know of further ones.
+    async fn meet_the_rest(
+        &self,
+        homes: &[Met],
+        clusters: &mut Vec<Named>,
+        met: &mut Vec<Met>,
+    ) -> Result<Option<Roster>, Error> {
+        let mut rest = Vec::<(_, Named, Result<Met, Error>)>::new();
+        loop {
+            let all = homes.iter().chain(&*met).chain(rest.iter().flat_map(|(.., its)| its));
+            let Some(roster) = merged(all.map(|its| &its.report))? else { return Ok(None) };
+            let unasked = roster.regions().find(|(seat, region)| {
+                met.iter().all(|its| its.report.cluster.0 != region.cluster)
+                    && rest.iter().all(|(its, ..)| its != seat)
+            });
+            let Some((seat, region)) = unasked else {
+                for (_, named, its) in rest.into_iter().filter(|(seat, ..)| roster.has(*seat)) {
+                    clusters.push(named);
+                    met.push(its?);
+                }
+                return Ok(Some(roster));
+            };
+            let named = (region.name.clone(), region.addresses.clone());
+            let answer = self.meet(&named).await;
+            rest.push((seat, named, answer));
+        }
+    }
+}
+
+/// Only the first region may bring shared keys, and the order of the names must not matter. If a cluster fails here, it
+/// fails the plan's check, too.
+async fn put_founder_first(clusters: &mut [Named], met: &mut [Met], prefix: &[u8]) {
+    for at in 0..met.len() {
+        let mut keys = met[at].client.scan(crate::prefix(prefix)).keys_only().items_per_page(1);
+        if let Some(Ok(_)) = keys.next().await {
+            clusters.swap(0, at);
+            return met.swap(0, at);
+        }
+    }
+}
+
+/// Returns a client of each cluster that answers at the addresses of this one.
+pub async fn clusters_at(client: &Client) -> Result<Vec<Client>, Error> {
+    let seen = match client.handle.shared.settings.servers.len() {
+        1 => Vec::new(),
+        _ => match survey(client, Depth::Named).await {
+            // The next request is refused, too, in words that are about regions.
+            Err(error) if error.kind() == ErrorKind::Refused => Vec::new(),
+            survey => survey?.seen,
+        },
+    };
+    if seen.len() < 2 {
+        return Ok(vec![client.clone()]);
+    }
+    Ok(seen.iter().map(|its| client.beside(its.addresses(), Some(its.report.cluster))).collect())
+}
+
+async fn meet_all(client: &Client) -> Result<Vec<Met>, Error> {
+    let meet = |client: Client| async move {
+        let Survey { report, conditions, .. } =
+            regions::survey(&Clients::new(vec![client.clone()]), 0, client.deadline).await?;
+        Ok(Met { client, report, conditions })
+    };
+    let calls: Vec<_> = clusters_at(client).await?.into_iter().map(meet).collect();
+    join_all(calls).await.into_iter().collect()
+}

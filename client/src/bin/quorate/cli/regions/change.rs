@@ -1,0 +1,123 @@
+//! `quorate regions add` and `remove`: makes a planned change or only prints it, and says what follows.
+
+use std::io::Write;
+use std::time::Duration;
+
+use quorate_client::Error;
+use quorate_client::internal::RegionsChange;
+use quorate_client::regions::{Loss, Named, Plan};
+use quorate_command_line::duration;
+use quorate_protocol::region::{Conditions, Step};
+use serde_json::{Value as Json, json};
+
+use super::super::arguments::Format;
+use super::super::exit::{Exit, Failure, exit_of, printed, say, say_for_now};
+use super::super::safety::numbered;
+use super::super::signals::unless_interrupted;
+
+const RUN_AGAIN: &str = "see `quorate regions`, and run the command again";
+
+/// What a command was asked to do.
+#[derive(Clone, Copy)]
+pub(super) enum Task<'a> {
+    Add(&'a [Named]),
+    Remove(&'a str),
+}
+
+pub(super) async fn run(
+    (task, change): (Task<'_>, RegionsChange<'_>),
+    is_dry: bool,
+    format: Format,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let mut print = |text, json: Json| {
+        printed(writeln!(out, "{}", if format == Format::Json { json.to_string() } else { text }), out)
+    };
+    if is_dry {
+        let steps = steps(task, &change.plan);
+        return print(format!("would {}", steps.join("\nwould ")), json!({ "steps": steps }));
+    }
+    make(&change).await?;
+    match (task, change.plan.loss) {
+        (Task::Add(named), _) => {
+            let names: Vec<_> = named.iter().map(|(name, _)| name).collect();
+            print(format!("added {}", numbered("region", &names)), json!({ "added": names }))?;
+            say("each region needs a running `quorate regions exchange`, which sends its changes");
+        }
+        (Task::Remove(name), None) => {
+            print(format!("removed region {name}"), json!({ "removed": name }))?;
+            say(format_args!("{name} keeps its keys, as an ordinary cluster: stop its exchange"));
+            if change.plan.drain.is_none() {
+                say("if it was removed by force before, the other regions lack its last writes");
+            }
+        }
+        (Task::Remove(name), Some(loss)) => {
+            let lost_ms = loss.within.map(|time| time.as_millis() as u64);
+            print(format!("removed region {name}"), json!({ "removed": name, "lost_ms": lost_ms }))?;
+            say(format_args!("other regions may lack {}", lost(name, loss)));
+            if change.plan.steps.iter().all(|(at, _)| change.plan.name(*at) != name) {
+                say(format_args!("if {name} comes back, run this again with its --servers"));
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn make(change: &RegionsChange<'_>) -> Result<(), Failure> {
+    let plan = &change.plan;
+    let founder = plan.steps.iter().filter(|(_, step)| matches!(step, Step::Join { is_first: true, .. }));
+    let new: Vec<_> = plan.copying.iter().chain(founder.map(|(at, _)| at)).map(|at| plan.name(*at)).collect();
+    let advice = match new.is_empty() {
+        true => RUN_AGAIN.to_owned(),
+        false => {
+            format!("{RUN_AGAIN}; or take it back with `quorate regions remove` of {}", new.join(", then "))
+        }
+    };
+    let failure = |error: Error| match exit_of(&error) {
+        Exit::Refused => error.into(),
+        exit => Failure::new(exit, format!("{error}; {advice}")),
+    };
+    let made = unless_interrupted(async { change.make().await.map_err(failure) }, &advice).await;
+    say_for_now("");
+    made
+}
+
+fn steps(task: Task<'_>, plan: &Plan) -> Vec<String> {
+    let regions = |places: &[usize]| {
+        let mut names: Vec<_> = places.iter().map(|at| plan.name(*at)).collect();
+        names.sort_unstable();
+        names.dedup();
+        numbered("region", &names)
+    };
+    let told = regions(&Vec::from_iter(plan.steps.iter().map(|(at, _)| *at)));
+    let steps = match task {
+        Task::Add(_) => vec![
+            Some(format!("tell {told} who the regions are")),
+            plan.steps.iter().find_map(|(_, step)| match step {
+                Step::SetConditions(Conditions::Local) => {
+                    Some("let each region decide conditions by its own copy".into())
+                }
+                Step::SetConditions(_) => Some("let each region refuse conditions".into()),
+                _ => None,
+            }),
+            (!plan.copying.is_empty()).then(|| format!("copy the shared keys to {}", regions(&plan.copying))),
+        ],
+        Task::Remove(name) => vec![
+            (plan.drain.as_ref().filter(|drain| !drain.to.is_empty()))
+                .map(|drain| format!("send the last writes of {name} to {}", regions(&drain.to))),
+            plan.loss.map(|loss| format!("give up {}", lost(name, loss))),
+            Some(format!("tell {told} that {name} is removed")),
+        ],
+    };
+    steps.into_iter().flatten().collect()
+}
+
+fn lost(name: &str, loss: Loss) -> String {
+    match loss.within {
+        Some(time) => format!(
+            "the writes at {name} of the last {}",
+            duration::text(Duration::from_secs(time.as_secs() + 1))
+        ),
+        None => format!("all writes at {name}"),
+    }
+}

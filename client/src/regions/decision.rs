@@ -1,0 +1,234 @@
+//! Decides from the reports of all clusters how regions are added or removed, or refuses. All of it is pure.
+
+use std::time::Duration;
+
+use quorate_protocol::health::ProblemKind;
+use quorate_protocol::region::{Occupant, Position, REGIONS_MAX, Report, Roster, Stage, State, Step, Survey};
+
+use super::Place;
+use crate::model::error::{Error, ErrorKind};
+
+/// The name and the addresses of the cluster at one place.
+pub type Named = (String, Vec<String>);
+
+/// A change of the regions, with its parts in the order in which they happen.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// All that take part, by their places.
+    pub clusters: Vec<Named>,
+    /// How a region that leaves gets its last writes to the others.
+    pub drain: Option<Drain>,
+    /// Or which of its writes are given up.
+    pub loss: Option<Loss>,
+    /// The steps that change the rosters.
+    pub steps: Vec<(Place, Step)>,
+    /// The regions that copy from all others.
+    pub copying: Vec<Place>,
+}
+
+/// The last sending of a region.
+#[derive(Debug)]
+pub struct Drain {
+    /// The region that leaves.
+    pub from: Place,
+    /// The others that answer. They pass on its writes and the new roster to the rest.
+    pub to: Vec<Place>,
+    pub(super) own: Occupant,
+    /// Its last change when it was asked.
+    pub(super) last: Position,
+}
+
+/// The writes that a region has not sent before its removal.
+#[derive(Clone, Copy, Debug)]
+pub struct Loss {
+    /// The time since another region last had all its changes; none if none ever had.
+    pub within: Option<Duration>,
+}
+
+impl Plan {
+    /// See [`add`](super::add).
+    pub(crate) fn to_add(
+        clusters: &[Named],
+        reports: &[Report],
+        empty: Option<Roster>,
+    ) -> Result<Self, Error> {
+        let (mut roster, is_new) = match (merged(reports.iter())?, empty) {
+            (Some(known), Some(asked)) if known.prefix != asked.prefix => {
+                let prefix = String::from_utf8_lossy(&known.prefix);
+                return refuse(format!("the regions share {prefix:?}, and that cannot change"));
+            }
+            (Some(known), _) => (known, false),
+            (None, Some(empty)) => (empty, true),
+            (None, None) => {
+                return refuse("none of these is a region yet: say with --prefix which keys they share");
+            }
+        };
+        let mut seats: Vec<_> = seat_all(&mut roster, clusters, reports)?.into_iter().enumerate().collect();
+        // The present regions first. Once a new one can get a page, all must keep their tombstones for it (R38).
+        seats.sort_by_key(|(at, _)| state(&reports[*at]).is_none());
+        let is_first = |at| is_new && at == 0;
+        let join = |(at, own): (Place, Occupant)| {
+            (at, Step::Join { roster: roster.clone(), own: own.seat, is_first: is_first(at) })
+        };
+        let copies =
+            |at: &Place| state(&reports[*at]).map_or(!is_first(*at), |its| its.stage == Stage::Copying);
+        Ok(Self {
+            clusters: clusters.into(),
+            steps: seats.into_iter().map(join).collect(),
+            copying: (0..clusters.len()).filter(copies).collect(),
+            ..Self::default()
+        })
+    }
+
+    /// See [`remove`](super::remove).
+    pub(crate) fn to_remove(
+        clusters: &[Named],
+        surveys: Vec<Result<Survey, Error>>,
+        (leaving, is_forced): (Place, bool),
+    ) -> Result<Self, Error> {
+        let (name, mut plan) = (&clusters[leaving].0, Self { clusters: clusters.into(), ..Self::default() });
+        let mut reports: Vec<_> = surveys.iter().map(|its| its.clone().map(|its| its.report)).collect();
+        let is_earlier_copy = |at: &Place| {
+            surveys[*at]
+                .iter()
+                .flat_map(|its| &its.problems)
+                .any(|its| its.kind == ProblemKind::RegionEarlierCopy)
+        };
+        // Old addresses may lead to another region, or to a cluster that shares keys with others by now.
+        let id = reports.iter().flatten().find_map(state).map(|its| its.roster.id);
+        for ((name, _), report) in clusters.iter().zip(&mut reports) {
+            let is_other =
+                |its: &mut State| Some(its.roster.id) != id || seat_of(&its.roster, name) != Some(its.own);
+            report.iter_mut().for_each(|report| _ = report.state.take_if(is_other));
+        }
+        let Some(mut roster) = merged(reports.iter().flatten())? else {
+            return reports.into_iter().try_for_each(|report| report.map(drop)).map(|()| plan);
+        };
+        let state_at = |at: Place| reports[at].as_ref().ok().and_then(state);
+        let others: Vec<_> =
+            (0..clusters.len()).filter(|at| *at != leaving && state_at(*at).is_some()).collect();
+        let copies = |at: &Place| state_at(*at).is_some_and(|its| its.stage == Stage::Copying);
+        // A region that has missed its removal may have the name of its successor, which must stay.
+        if let Some(own) =
+            seat_of(&roster, name).filter(|own| state_at(leaving).is_none_or(|its| its.own == *own))
+        {
+            let has_seat = |report: &Report| roster.find(report.cluster).is_some_and(|(its, _)| its == own);
+            match (&reports[leaving], state_at(leaving)) {
+                _ if others.is_empty() && roster.regions().count() > 1 => {
+                    return refuse(
+                        "no other region can be reached: remove those that are gone for good first",
+                    );
+                }
+                (_, Some(_)) if is_forced && is_earlier_copy(&leaving) => {
+                    plan.loss = Some(Loss::of(own, &reports))
+                }
+                (_, Some(_)) if !copies(&leaving) && !others.is_empty() && others.iter().all(copies) => {
+                    let new = &clusters[others[0]].0;
+                    return refuse(format!(
+                        "{new} is still being added: complete that, or remove {new} first"
+                    ));
+                }
+                (_, Some(its)) => {
+                    if let Some(at) = [leaving].iter().chain(&others).copied().find(is_earlier_copy) {
+                        let name = plan.name(at);
+                        return refuse(format!(
+                            "the data of {name} is an earlier copy: remove {name} with --force"
+                        ));
+                    }
+                    plan.drain = Some(Drain { from: leaving, to: others.clone(), own, last: its.last })
+                }
+                // It has never joined, and so has no writes.
+                (Ok(report), _) if has_seat(report) && Loss::of(own, &reports).within.is_none() => {}
+                (Err(error), _) if !is_forced || error.kind() == ErrorKind::Refused => {
+                    return Err(error.clone().of_region(name).advised(&how_to_give_up(name)));
+                }
+                _ => plan.loss = Some(Loss::of(own, &reports)),
+            }
+            roster.remove(own);
+        }
+        // It is told last. So it has always lost its seat at the others before it can be added again.
+        let told = others.into_iter().chain(state_at(leaving).map(|_| leaving));
+        Ok(Self { steps: told.map(|at| (at, Step::Learn(roster.clone()))).collect(), ..plan })
+    }
+
+    /// The name of the cluster at a place.
+    pub fn name(&self, at: Place) -> &str {
+        &self.clusters[at].0
+    }
+}
+
+impl Loss {
+    fn of(region: Occupant, reports: &[Result<Report, Error>]) -> Self {
+        let lag = |its: &Report| its.now.checked_sub(state(its)?.peer(region)?.caught_up_at?);
+        Self { within: reports.iter().flatten().filter_map(lag).min().map(Duration::from_millis) }
+    }
+}
+
+/// Gives each cluster a seat in the roster, unless it has one.
+fn seat_all(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> Result<Vec<Occupant>, Error> {
+    let is_present = |cluster| reports.iter().any(|report| report.cluster.0 == cluster);
+    if let Some((_, absent)) = roster.regions().find(|(_, region)| !is_present(region.cluster)) {
+        let name = &absent.name;
+        return refuse(format!(
+            "another cluster is in the place of {name}: run 'quorate regions remove {name}'"
+        ));
+    }
+    let mut seats = Vec::new();
+    for (at, ((name, addresses), report)) in clusters.iter().zip(reports).enumerate() {
+        if let Some((_, its)) = roster.find(report.cluster).filter(|(_, its)| its.name != *name) {
+            return refuse(format!("the addresses of {name} lead to region {}", its.name));
+        }
+        let Some(own) = roster.add(report.cluster, name, addresses) else {
+            return refuse(format!("there can be at most {REGIONS_MAX} regions: remove one first"));
+        };
+        // A cluster that has left must not get its old seat again, as the others have positions of it.
+        let mut peers = reports.iter().filter_map(|other| state(other)?.peer(own));
+        let has_left = state(report).is_none() && peers.any(|peer| peer.merged > 0);
+        if has_left || state(report).is_some_and(|its| its.stage == Stage::Closed || its.own != own) {
+            return refuse(format!(
+                "{name} is being removed: complete that with 'quorate --servers {} regions remove {name}'",
+                addresses.join(",")
+            ));
+        } else if clusters[..at].iter().any(|(other, _)| other == name) {
+            return refuse(format!("{name} is named twice, or another cluster has that name already"));
+        }
+        seats.push(own);
+    }
+    if !roster.is_valid() {
+        return refuse(
+            "a name needs 1 to 64 letters, digits, '-', '_' or '.', a region 1 to 15 addresses, and the prefix at \
+             most 256 bytes",
+        );
+    }
+    Ok(seats)
+}
+
+/// The state of a cluster that has a seat, as far as it knows.
+pub(crate) fn state(report: &Report) -> Option<&State> {
+    report.state.as_ref().filter(|its| its.stage != Stage::Left)
+}
+
+/// The newest roster that follows from some reports; none if they are not of regions.
+pub(crate) fn merged<'a>(reports: impl Iterator<Item = &'a Report>) -> Result<Option<Roster>, Error> {
+    let mut all: Option<Roster> = None;
+    for State { roster, .. } in reports.filter_map(state) {
+        let all = all.get_or_insert_with(|| roster.clone());
+        if all.id != roster.id {
+            return refuse("some of these clusters share their keys with other regions already");
+        }
+        all.merge(roster);
+    }
+    Ok(all)
+}
+
+pub(crate) fn seat_of(roster: &Roster, name: &str) -> Option<Occupant> {
+    roster.regions().find(|(_, region)| region.name == name).map(|(own, _)| own)
+}
+
+pub(super) fn how_to_give_up(name: &str) -> String {
+    format!("to give up the writes that {name} has not sent, use --force while its nodes are down")
+}
+
+pub(crate) fn refuse<T>(why: impl std::fmt::Display) -> Result<T, Error> {
+    Err(Error::bad_request(why))
+}

@@ -1,0 +1,66 @@
+//! Refuses new regions that have no memory for the shared keys and their stamps.
+
+use quorate_protocol::reason::Reason;
+use quorate_protocol::region::{Answer, Report, Request, Size, Stage};
+use quorate_protocol::response::Refusal;
+
+use super::exchange::PATIENCE;
+use super::{Network, Place, Plan, state};
+use crate::model::error::Error;
+
+const MIB: u64 = 1 << 20;
+
+/// `reports` are those of the plan's clusters. A cluster of release 0.1.2 cannot be checked, and passes.
+pub(crate) async fn check(
+    network: &dyn Network,
+    plan: &Plan,
+    reports: &[Report],
+    prefix: &[u8],
+) -> Result<(), Error> {
+    let new: Vec<_> = (0..reports.len()).filter(|at| state(&reports[*at]).is_none()).collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+    let source =
+        reports.iter().position(|its| state(its).is_some_and(|its| its.stage == Stage::Serving)).unwrap_or(0);
+    let unless_old = |error: Error, at| match error.reason() {
+        Reason::Unsupported => Ok(()),
+        _ => Err(error.of_region(plan.name(at))),
+    };
+    let (copy, stamps) = match measure(network, source, prefix).await {
+        Ok(sizes) => sizes,
+        Err(error) => return unless_old(error, source),
+    };
+    for at in new {
+        let size = if at == source { stamps } else { copy };
+        check_room(network, at, size).await.or_else(|error| unless_old(error, at))?;
+    }
+    Ok(())
+}
+
+/// The sizes of a copy of the shared keys, and of the stamps that they lack.
+async fn measure(network: &dyn Network, at: Place, prefix: &[u8]) -> Result<(Size, Size), Error> {
+    let (mut sums, mut rest) = ((Size::default(), Size::default()), Some(Vec::new()));
+    while let Some(from) = rest {
+        let request = Request::Measure { prefix: prefix.into(), from };
+        let Answer::Measured { copy, stamps, next } = network.ask(at, request, PATIENCE).await? else {
+            return Err(Error::BadAnswer);
+        };
+        (sums, rest) = ((sums.0.and(copy), sums.1.and(stamps)), next);
+    }
+    Ok(sums)
+}
+
+async fn check_room(network: &dyn Network, at: Place, size: Size) -> Result<(), Error> {
+    match network.ask(at, Request::Room(size), PATIENCE).await? {
+        Answer::Room { bytes, bytes_max } if bytes <= bytes_max => Ok(()),
+        Answer::Room { bytes, bytes_max } => Err(Refusal::BadRequest(format!(
+            "it has no memory for the shared keys and their timestamps: it needs about {} MiB, and its limit is {} \
+             MiB. Restart its nodes with a larger --memory-mib",
+            bytes.div_ceil(MIB),
+            bytes_max / MIB
+        ))
+        .into()),
+        _ => Err(Error::BadAnswer),
+    }
+}
