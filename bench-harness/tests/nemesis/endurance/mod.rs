@@ -14,7 +14,7 @@
 //!
 //! The seed determines the choices, but not the timing. If a run fails, the logs of its processes are kept.
 //!
-//! [`operator`] is a test of its own, about the mistakes of those who run shards.
+//! [`operator`] has tests of its own, about the mistakes of those who run shards and regions.
 //!
 //! # Omissions
 //!

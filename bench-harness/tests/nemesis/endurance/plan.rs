@@ -10,7 +10,7 @@ use crate::support::{DEADLINE, sample_or_all, setting};
 /// Ten times the default, so that a busy machine causes no election. A killed leader is replaced without it.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-const SAMPLE: Plan = Plan { seed: 1, time: Duration::ZERO, memory_mib: 16 };
+pub(crate) const SAMPLE: Plan = Plan { seed: 1, time: Duration::ZERO, memory_mib: 16 };
 
 /// With much less memory, the fixed allowance would hide a store that takes twice its size.
 const MINUTE: Plan = Plan { seed: 1, time: Duration::from_secs(60), memory_mib: 192 };

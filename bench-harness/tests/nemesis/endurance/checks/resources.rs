@@ -108,10 +108,14 @@ impl<'a> Resources<'a> {
         let Some(id) = cluster.process_id(node) else { return };
         let Life { is_restarted, estimate_mib_max } = *self.lives.entry(node).or_default();
         let name = format!("node {node}, {}", if is_restarted { "restarted" } else { "never restarted" });
-        let with_estimate = format!("{name}, whose estimate was at most {estimate_mib_max} MiB");
-        self.memory.check(self.journal, id, &with_estimate, resident_mib_peak(id));
-        self.disk.check(self.journal, id, &name, disk_bytes(&cluster.data_directory(node)) / MIB);
-        self.descriptors.check(self.journal, id, &name, descriptors(id));
+        let name = format!("{name}, whose estimate was at most {estimate_mib_max} MiB");
+        self.check_process(id, &name, &cluster.data_directory(node));
+    }
+
+    pub(crate) fn check_process(&mut self, id: u32, name: &str, data: &Path) {
+        self.memory.check(self.journal, id, name, resident_mib_peak(id));
+        self.disk.check(self.journal, id, name, disk_bytes(data) / MIB);
+        self.descriptors.check(self.journal, id, name, descriptors(id));
     }
 
     pub(crate) fn check_proxy(&mut self, id: u32) {

@@ -1,4 +1,4 @@
-//! A careless operator runs the real commands on real shards.
+//! A careless operator runs the real commands on real shards. `regions` does the same to regions.
 //!
 //! The operator's [`acts`] use stale, partial and shuffled addresses, while old shards and restored copies run on
 //! the same [`site`]. The [`shell`] runs some commands twice at once, and kills others. After each one it takes a
@@ -19,6 +19,8 @@
 
 mod acts;
 mod advice;
+#[cfg(feature = "tls")]
+mod regions;
 mod rules;
 mod shell;
 mod site;
@@ -36,24 +38,33 @@ use acts::Operator;
 use shell::Shell;
 use site::Site;
 
-/// A run often waits. But idle nodes take processor time, too, so many runs at once are slower than a few.
-const RUNS_AT_ONCE: u64 = 4;
+/// The usual runs of a test: the number of seeds, and of commands for each.
+struct Runs {
+    sample: (u64, u64),
+    all: (u64, u64),
+    /// A run often waits. But idle nodes take processor time, too, so many runs at once are slower than a few.
+    at_once: u64,
+}
 
 #[test]
 fn shards_survive_a_careless_operator() {
+    run_seeds(&Runs { sample: (2, 15), all: (20, 100), at_once: 4 }, passes);
+}
+
+fn run_seeds(runs: &Runs, passes: fn(u64, u64, &Programs, &Journal) -> bool) {
     let Some(programs) = Programs::find() else {
         return eprintln!("skipped: the programs are not built, so run `cargo test --workspace`");
     };
     let [seed, seeds, commands, at_once] =
         ["SEED", "SEEDS", "COMMANDS", "AT_ONCE"].map(|name| setting(&format!("QUORATE_OPERATOR_{name}")));
     let (seeds, usual) = match (seed, seeds) {
-        (None, None) => sample_or_all((2, 15), (20, 100)),
+        (None, None) => sample_or_all(runs.sample, runs.all),
         _ => (seeds.unwrap_or(1), 100),
     };
     let (first, commands) = (seed.unwrap_or(1), commands.unwrap_or(usual));
     let (seeds, failed, journal) = (Mutex::new(first..first + seeds), Mutex::new(Vec::new()), Journal::new());
     let next = || seeds.lock().unwrap().next();
-    side_by_side(0..at_once.unwrap_or(RUNS_AT_ONCE), |_| {
+    side_by_side(0..at_once.unwrap_or(runs.at_once), |_| {
         while let Some(seed) = next() {
             if !passes(seed, commands, &programs, &journal) {
                 failed.lock().unwrap().push(seed);

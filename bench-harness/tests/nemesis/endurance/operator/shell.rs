@@ -168,17 +168,21 @@ impl<'a> Shell<'a> {
     }
 
     fn record(&mut self, ended: &Ended, time: Duration) {
-        let outcome = match ended.code {
-            None => "killed",
-            Some(0) => "done",
-            Some(1 | 2) => "refused",
-            Some(4) => "not reached",
-            Some(5) => "done in part",
-            Some(_) => "crashed",
-        };
+        let outcome = outcome(ended.code);
         self.journal.count("all", "commands");
         self.journal.count(if ended.line.has("--dry-run") { "dry run" } else { ended.line.verb }, outcome);
         let message = if ended.line.has("--format=json") { String::new() } else { ended.message() };
         self.site.note(format!("$ {} => {outcome} after {time:.1?}: {message}", ended.line.words()));
+    }
+}
+
+pub(super) fn outcome(code: Option<i32>) -> &'static str {
+    match code {
+        None => "killed",
+        Some(0) => "done",
+        Some(1 | 2) => "refused",
+        Some(4) => "not reached",
+        Some(5) => "done in part",
+        Some(_) => "crashed",
     }
 }

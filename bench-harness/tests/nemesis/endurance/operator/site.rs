@@ -24,7 +24,7 @@ pub(super) const POLL: Duration = Duration::from_millis(5);
 const RESERVING_PORT: u16 = 7400;
 
 /// Small nodes, which put up with a busy machine.
-const OPTIONS: &str = "--segment-mib=1 --memory-mib=16 --watch-history-mib=1 --busy-poll-us=0 --heartbeat-ms=200 \
+pub(super) const OPTIONS: &str = "--segment-mib=1 --memory-mib=16 --watch-history-mib=1 --busy-poll-us=0 --heartbeat-ms=200 \
                        --election-timeout-ms=3000 --disk-stall-ms=30000 --disk-timeout-ms=600000";
 
 pub(super) struct Site<'a> {
@@ -87,10 +87,7 @@ impl Cluster {
 
 impl<'a> Site<'a> {
     pub(super) fn new(programs: &'a Programs, directory: PathBuf) -> Result<Self> {
-        let byte = || fastrand::u8(1..255);
-        let reserve =
-            |_| TcpListener::bind((Ipv4Addr::new(127, byte(), byte(), byte()), RESERVING_PORT)).ok();
-        let reservation = (0..8).find_map(reserve).context("no loopback address is free")?;
+        let reservation = reserve_host()?;
         Ok(Self {
             programs,
             directory,
@@ -289,4 +286,11 @@ impl<'a> Site<'a> {
         }
         unreachable!("a cluster that runs has a node")
     }
+}
+
+/// Takes a loopback address that no other test uses.
+pub(super) fn reserve_host() -> Result<TcpListener> {
+    let byte = || fastrand::u8(1..255);
+    let reserve = |_| TcpListener::bind((Ipv4Addr::new(127, byte(), byte(), byte()), RESERVING_PORT)).ok();
+    (0..8).find_map(reserve).context("no loopback address is free")
 }
