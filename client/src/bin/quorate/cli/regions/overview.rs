@@ -77,6 +77,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
         json
     };
     let rows: Json = reports.iter().map(row).collect();
+    problems.extend(mixed_conditions(&reports));
     if format == Format::Json {
         let mut json = Map::from_iter([("regions".into(), rows), ("problems".into(), problems.into())]);
         json.insert("keep_tombstones_ms".into(), roster.keep_ms.into());
@@ -162,4 +163,21 @@ fn state(its: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static 
         }
     };
     (state, Some(format!("{name} {what}: run `quorate {command}`")))
+}
+
+/// An `add` that was interrupted may have set the conditions of only some regions.
+fn mixed_conditions(all: &[RegionReport]) -> Option<String> {
+    let with = |conditions| {
+        let has = |survey: &Survey| {
+            survey.conditions == conditions
+                && survey.report.state.as_ref().is_some_and(|own| own.stage == Stage::Serving)
+        };
+        all.iter().find(|its| its.survey.as_ref().is_some_and(has)).map(|its| &its.region)
+    };
+    let (local, refusing) = (&with(Conditions::Local)?.name, with(Conditions::Refused)?);
+    let (name, servers) = (&refusing.name, refusing.addresses.join(","));
+    Some(format!(
+        "{name} refuses conditions, but {local} does not: run `quorate regions add {name}={servers} --conditions local`, \
+         or the same with `refused`"
+    ))
 }
