@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 use futures_lite::future::or;
-use quorate_protocol::region::{Position, Request, Roster, Stage, Step, Survey};
+use quorate_protocol::region::{Answer, Position, Request, Roster, SKEW_MS_MAX, Stage, Step, Survey};
 use quorate_protocol::response::Refusal;
 
-use super::decision::{Drain, Named, Plan, how_to_give_up};
+use super::decision::{Drain, Named, Plan, how_to_give_up, refuse};
 use super::exchange::{self, PATIENCE};
 use super::{Network, Place, Until, step, survey};
 use crate::model::error::{Error, ErrorKind};
@@ -53,12 +53,23 @@ pub(crate) async fn surveys(network: &dyn Network, clusters: &[Named]) -> Vec<Re
 }
 
 impl Plan {
-    /// Fails if any cluster would refuse its step.
+    /// Fails if any cluster would refuse its step, or the changes of a new region because of their clocks.
     pub(crate) async fn check(&self, network: &dyn Network) -> Result<(), Error> {
+        let (began, mut clocks) = (network.now(), Vec::new());
         for (at, step) in &self.steps {
-            network.ask(*at, Request::Check(step.clone()), PATIENCE).await.map_err(self.of(*at))?;
+            match network.ask(*at, Request::Check(step.clone()), PATIENCE).await.map_err(self.of(*at))? {
+                Answer::Report(report) => clocks.push((report.now, self.name(*at))),
+                _ => return Err(Error::BadAnswer),
+            }
         }
-        Ok(())
+        let allowed_ms = SKEW_MS_MAX + (network.now() - began).as_millis() as u64;
+        match clocks.iter().min().zip(clocks.iter().max()) {
+            Some(((early, one), (late, other))) if late - early > allowed_ms && !self.copying.is_empty() => {
+                let seconds = (late - early) / 1000;
+                refuse(format!("the clocks of {one} and {other} differ by {seconds} s: set them, as by NTP"))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(crate) async fn carry_out(&self, network: &dyn Network, progress: Progress<'_>) -> Result<(), Error> {

@@ -180,3 +180,18 @@ fn a_write_is_not_acknowledged_by_a_member_that_its_first_round_has_shown_to_be_
     let quorum = Quorum::new(3, (1, 3), Mode::TwoRounds, 99).unwrap();
     assert!(block_on(poll_once(quorum.put(&members, (b"key", None), Duration::MAX))).is_none());
 }
+
+#[test]
+fn clusters_whose_clocks_differ_are_refused_before_any_step() {
+    let clusters = Scripted(Mutex::new(|at: Place, request: Request| {
+        let report = Report { cluster: ClusterId([at as u8; 16]), now: at as u64 * 3_600_000, state: None };
+        Some(match request {
+            Request::Report | Request::Check(_) => Answer::Report(report),
+            other => panic!("{other:?}"),
+        })
+    }));
+    let named = ["eu", "us"].map(|name| (name.to_owned(), vec![format!("{name}:1")]));
+    let error =
+        block_on(add(&clusters, &named, Some(Roster::new(1, Vec::new(), 0)), &|_, _, _| {})).unwrap_err();
+    assert!(error.to_string().contains("the clocks of eu and us differ by 3600 s"), "{error}");
+}
