@@ -381,7 +381,8 @@ fn a_leader_that_starts_on_a_full_disk_answers_local_reads_says_what_is_wrong_an
     for _ in 0..2 {
         cluster.run(1);
         cluster.wait_answers(1);
-        let found = block_on(cluster.client(1).with_consistency(Consistency::Local).get("key 4")).unwrap();
+        // The log may have had no room to record that the last key is committed (R17).
+        let found = block_on(cluster.client(1).with_consistency(Consistency::Local).get("key 3")).unwrap();
         assert!(found.value.is_some());
         if cluster.status(1, |status| status.obstacle.is_none()) {
             cluster.set_until_refused(); // Fills the rest of the segment.

@@ -113,8 +113,12 @@ impl Nodes {
 
     /// Starts all nodes, and returns a client of them when they answer linearizable reads.
     fn start(&mut self) -> Client {
-        self.servers = (1..=self.count).map(|node| self.start_node(node)).collect();
-        let servers = (1..=self.count).map(|node| self.addresses.client(node).to_string());
+        self.start_first(self.count)
+    }
+
+    fn start_first(&mut self, count: u8) -> Client {
+        self.servers = (1..=count).map(|node| self.start_node(node)).collect();
+        let servers = (1..=count).map(|node| self.addresses.client(node).to_string());
         let client = Client::builder().servers(servers).deadline(AT_ONCE).connect().unwrap();
         wait_for("a read", || {
             self.servers.iter_mut().for_each(Server::assert_running);
@@ -292,21 +296,21 @@ fn checkpoints(data: &Path) -> usize {
 
 /// `.ci/upgrade` also starts the release itself.
 #[test]
-fn a_release_can_have_its_files_back_as_long_as_no_member_has_changed() {
+fn a_release_can_have_its_files_back_until_the_last_member_is_upgraded() {
     for (release, _) in RELEASES {
         let mut nodes = Nodes::new(release, "three", 3, &["--cluster", "kept"]);
         let mut known = formats(&nodes.data(1));
         known.insert((b"QRMMEMB\n".to_vec(), 1)); // The release writes this file when a member is admitted.
         known.insert((b"QRMCSUM\n".to_vec(), 2)); // The release ignores this file if it cannot read it.
         known.insert((b"QRMVERS\n".to_vec(), 1)); // The release does not look at this file.
-        let client = nodes.start();
+        let client = nodes.start_first(2);
         let filler = vec![b'x'; 256 << 10];
         wait_for("a checkpoint of each node", || {
             client.set("filler", &filler).wait().unwrap();
-            (1..=3).all(|node| checkpoints(&nodes.data(node)) > 1).then_some(())
+            (1..=2).all(|node| checkpoints(&nodes.data(node)) > 1).then_some(())
         });
         nodes.stop();
-        for node in 1..=3 {
+        for node in 1..=2 {
             let found = formats(&nodes.data(node));
             assert!(found.is_subset(&known), "{release}, node {node}: {found:?}, but it reads {known:?}");
         }
