@@ -245,7 +245,9 @@ impl<'a> Link<'a> {
     async fn has_caught_up(&self, page: &Sent, position: Position) -> Result<bool, Error> {
         // Another exchange may always be ahead, so that no last page of this one is merged.
         let has_had_end = |its: State| its.peer(self.sender).is_some_and(|peer| peer.caught_up_at.is_some());
-        Ok(page.is_end && (position == page.through || has_had_end(state(self.network, self.to).await?)))
+        // A parcel does not count as the last one after another that was read later.
+        let has_counted = position == page.through && !self.has_parcels;
+        Ok(page.is_end && (has_counted || has_had_end(state(self.network, self.to).await?)))
     }
 }
 

@@ -45,7 +45,6 @@ const EVENTS: &[&str] = &[
     "renewals",
     "pages of release 0.1.2",
     "earlier copies that are found",
-    "differences that only the digest finds",
     "regions that are removed by force while they run",
     "regions that hand over their writes",
     "dropped commands",

@@ -133,6 +133,18 @@ fn the_digest_finds_a_difference_while_changes_are_under_way_and_until_it_is_men
 }
 
 #[test]
+fn a_last_page_does_not_count_as_such_after_a_page_that_was_read_later() {
+    let [mut eu, mut us] = upgraded();
+    eu.write(Some("old"));
+    eu.act(&[PREFIX, &[b'x'; 100]].concat(), set(Expiry::Never));
+    let delayed = eu.parcel(&us, 1);
+    eu.write(Some("new"));
+    us.now += 1;
+    assert_eq!([deliver(&eu, &mut us), us.step(Step::Deliver(delayed))], [Outcome::Merged(2); 2]);
+    assert_eq!((us.value(), us.state().peers[0].caught_up_at, kinds(&us)), (None, Some(NOW), vec![]));
+}
+
+#[test]
 fn keys_that_a_wrong_clock_has_expired_stay_elsewhere_and_come_back() {
     let mut logs = upgraded();
     let [eu, us] = &mut logs;

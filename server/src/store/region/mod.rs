@@ -87,6 +87,8 @@ struct Links {
 pub(crate) struct Link {
     /// The other's last change that this region has swept without merging it.
     pub(crate) swept: Position,
+    /// The most changes that the other has had when it read a parcel that this region took.
+    read_at: Position,
     /// No tombstone after this change of the other was dropped.
     dropped: Position,
     /// The last change of this region that the other has swept.

@@ -91,6 +91,10 @@ impl Store {
         let covers = |position| (page.after..=page.through).contains(&position);
         // A page that comes late may have a value whose tombstone is gone (R38).
         if covers(merged) || parcel.is_some() && covers(swept) {
+            if let Some(parcel) = parcel {
+                let link = &mut own.links.seats[seat];
+                link.read_at = link.read_at.max(parcel.swept[seat]);
+            }
             if self.merge_versions(own, page, parcel, now) && covers(merged) {
                 own.note_merged(page, parcel, now);
             } else if parcel.is_some() {
@@ -185,7 +189,8 @@ impl Region {
         let seat = usize::from(page.from.seat);
         let (peer, link) = (&mut self.standing.peers[seat], &mut self.links.seats[seat]);
         peer.merged = page.through;
-        let Some(end) = page.end else { return };
+        // A page that was read after this one has left out the keys that changed in between, so they may be missing.
+        let Some(end) = page.end.filter(|_| parcel.is_none() || page.through >= link.read_at) else { return };
         let goes_on = end.merged > peer.confirmed || end.merged == self.counts.last;
         if self.is_upgraded && (goes_on || link.taken_at.is_none()) {
             link.taken_at = Some(now);
@@ -195,9 +200,8 @@ impl Region {
             self.raise_floor(&end.floor, true);
             self.counts.time = self.counts.time.max(self.floor());
         }
-        // The digest knows neither of later pages that were swept, nor of tombstones that are gone.
-        let is_comparable = self.swept(seat) == page.through && self.tidied() <= end.merged;
-        if let Some(parcel) = parcel.filter(|_| is_comparable) {
+        // A digest that was loaded does not know of tombstones that are gone.
+        if let Some(parcel) = parcel.filter(|_| self.tidied() <= end.merged) {
             self.counts.digest.compare(page.from.seat, end.merged, &parcel.digest);
         }
     }
