@@ -27,7 +27,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
     // These come first, as they cause lag.
     let mut problems: Vec<_> = reports.iter().filter_map(|its| state(its).1).collect();
     problems.extend(reports.iter().filter_map(|its| older_exchange(its, &reports)));
-    let mut notes = Vec::new();
+    let (mut judged, mut notes) = (Vec::new(), Vec::new());
     let mut table = table(["region", "state", "lag behind", "clock", "tombstones", "conflicts"]);
     let row = |its: &RegionReport| {
         let (name, (state, _)) = (&its.region.name, state(its));
@@ -51,10 +51,12 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
                     ));
                 }
             }
-            problems.extend(survey.problems.iter().filter_map(|problem| match problem.kind {
-                ProblemKind::Obstacle => Some(format!("{name} refuses writes: {}", problem.text)),
+            judged.extend(survey.problems.iter().filter_map(|problem| match problem.kind {
+                kind @ ProblemKind::Obstacle => {
+                    Some((kind, format!("{name} refuses writes: {}", problem.text)))
+                }
                 // Otherwise the state says more, as it also draws on the other regions.
-                _ => ["serving", EARLIER_COPY].contains(&state).then(|| problem.text.clone()),
+                kind => ["serving", EARLIER_COPY].contains(&state).then(|| (kind, problem.text.clone())),
             }));
             notes.extend(notes_on(name, survey));
             (json["upgraded"], json["stamps_ahead_ms"]) =
@@ -77,6 +79,9 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
         json
     };
     let rows: Json = reports.iter().map(row).collect();
+    // The lag of one region may follow from a problem of another.
+    judged.sort_by_key(|(kind, _)| *kind as u8);
+    problems.extend(judged.into_iter().map(|(_, text)| text));
     problems.extend(mixed_conditions(&reports));
     if format == Format::Json {
         let mut json = Map::from_iter([("regions".into(), rows), ("problems".into(), problems.into())]);
