@@ -86,12 +86,12 @@ const EVENTS: &[&str] = &[
 const MUTANTS: [(Mutant, u64); 8] = [
     (Mutant::TombstoneGoesOnceAllHaveIt, 0),
     (Mutant::LatePageMerged, 0),
-    (Mutant::NoFloor, 1),
+    (Mutant::NoFloor, 105),
     (Mutant::StampFromWallClock, 1),
     (Mutant::PositionBeforePage, 0),
-    (Mutant::NoWriterInOrder, 9),
-    (Mutant::NoWriteBack, 4),
-    (Mutant::EmptyMemberCounts, 1),
+    (Mutant::NoWriterInOrder, 11),
+    (Mutant::NoWriteBack, 31),
+    (Mutant::EmptyMemberCounts, 53),
 ];
 
 #[test]
