@@ -256,7 +256,7 @@ impl Images {
                     version
                 }
                 Kept::Random(seed) => {
-                    let is_inner = matches!(unit, Unit::Sector { sector, .. } if sector * SECTOR_BYTES % BLOCK_BYTES != 0);
+                    let is_inner = matches!(unit, Unit::Sector { sector, .. } if !(sector * SECTOR_BYTES).is_multiple_of(BLOCK_BYTES));
                     if seed % 2 == 1 || !is_inner {
                         random = next_random(random);
                     }

@@ -17,7 +17,7 @@ pub(super) async fn put_back() {
     // Until its clock has passed those of the others, the region could give a lost stamp to another value.
     let pause = world(|world| world.plan.skew_ms) * MILLISECOND;
     let end = now() + age + pause + 2 * SECOND;
-    (0..REGIONS).for_each(|home| _ = spawn_until(end, write_in_region(home)));
+    (0..REGIONS).for_each(|home| spawn_until(end, write_in_region(home)));
     // If the others send nothing meanwhile, and the copy writes enough before they do, only the digest can tell.
     if one_in(2) {
         world(|world| world.deaf_until[place] = end);
