@@ -9,7 +9,6 @@ use quorate_protocol::response::Obstacle;
 use quorate_protocol::{ClusterId, NodeSet};
 
 use super::base::Base;
-use super::regions::Regions;
 use crate::replica::Replica;
 
 /// The command for which a shard waits before it serves keys.
@@ -49,7 +48,7 @@ pub(super) fn of_forming(base: &Base) -> Health {
     judge(base, base.members.formation.nodes(), false, Vec::new())
 }
 
-pub(super) fn of_running(base: &Base, replica: &Replica, regions: &Regions) -> Health {
+pub(super) fn of_running(base: &Base, replica: &Replica, of_region: Vec<Problem>) -> Health {
     let members = &base.members;
     let mut problems = Vec::from_iter(members.divergence(replica).map(|found| {
         let kind = if found.is_outvoted { ProblemKind::Outvoted } else { ProblemKind::Diverged };
@@ -73,7 +72,7 @@ pub(super) fn of_running(base: &Base, replica: &Replica, regions: &Regions) -> H
     }
     problems.extend(members.clocks.problem());
     let mut health = judge(base, replica.nodes(), replica.is_leader(), problems);
-    health.problems.extend(regions.problems(base, replica));
+    health.problems.extend(of_region);
     health
 }
 

@@ -200,7 +200,11 @@ impl Node {
     pub(crate) fn health(&self) -> Health {
         match &self.phase {
             Phase::Forming(_) => health::of_forming(&self.base),
-            Phase::Running(running) => health::of_running(&self.base, &running.replica, &running.regions),
+            Phase::Running(running) => health::of_running(
+                &self.base,
+                &running.replica,
+                running.regions.problems(&self.base, &running.replica),
+            ),
         }
     }
 

@@ -150,7 +150,11 @@ impl Running {
             Operation::Warnings => base.tell_warnings(requester, effects),
             Operation::Health => {
                 requester.tell_result(
-                    extension::Outcome::Health(health::of_running(base, &self.replica, &self.regions)),
+                    extension::Outcome::Health(health::of_running(
+                        base,
+                        &self.replica,
+                        self.regions.problems(base, &self.replica),
+                    )),
                     effects,
                 );
             }
