@@ -22,6 +22,9 @@ use tempfile::TempDir;
 /// Small segments fill a disk soon.
 const SEGMENT_BYTES: u64 = 16 << 10;
 
+/// Limits a fault to the log. Soon after its start, a member of a cluster also stores the versions of the others.
+const LOG: &str = "/log";
+
 /// Longer than any test takes, so a timeout of this length never ends.
 const NEVER: Duration = Duration::from_secs(600);
 
@@ -294,7 +297,7 @@ fn a_file_system_that_turns_read_only_is_as_a_failed_sync() {
 fn a_leader_whose_sync_failed_acknowledges_nothing_although_a_quorum_of_followers_has_it() {
     let mut cluster = Cluster::start(3, 2);
     cluster.set_all(0..5);
-    cluster.disk(1).begin(Fault::SyncFails);
+    cluster.disk(1).begin_at(Fault::SyncFails, LOG);
     let outcome = cluster.set("unknown");
     assert!(is_unknown_or_unsent(&outcome), "{outcome:?}");
     assert!(is_log_error(&cluster.wait_end(1)));
@@ -308,7 +311,7 @@ fn a_leader_whose_sync_failed_acknowledges_nothing_although_a_quorum_of_follower
 #[test]
 fn a_follower_whose_sync_fails_ends_and_the_others_go_on() {
     let mut cluster = Cluster::start(3, 2);
-    cluster.disk(3).begin(Fault::SyncFailsOnce);
+    cluster.disk(3).begin_at(Fault::SyncFailsOnce, LOG);
     cluster.set_all(0..5);
     assert!(is_log_error(&cluster.wait_end(3)));
     cluster.set_all(5..10);
@@ -490,7 +493,7 @@ fn a_hung_sync_is_noticed_nothing_is_acknowledged_and_the_node_goes_on_when_it_r
 #[test]
 fn a_follower_whose_sync_hangs_is_not_waited_for_and_counts_again_when_it_returns() {
     let cluster = Cluster::with(3, 2, soon_stalled);
-    cluster.disk(2).begin(Fault::Hung);
+    cluster.disk(2).begin_at(Fault::Hung, LOG);
     cluster.set_all(0..5);
     cluster.disk(2).wait_hit();
     cluster.wait_follower_obstacle(2, Some(Obstacle::DiskStalled));

@@ -95,7 +95,8 @@ impl FaultyDisk {
 
     fn sync(&self, path: &Path) -> io::Result<()> {
         match self.fault(path) {
-            Some(Fault::SyncFailsOnce) => {
+            // A failure of the thread that prepares segments costs only a file of zeros.
+            Some(Fault::SyncFailsOnce) if thread::current().name() != Some("log-prepare") => {
                 self.state().fault = None;
                 self.fail(Errno::IO)
             }
