@@ -86,6 +86,27 @@ fn a_parcel_from_before_a_purge_does_not_bring_the_value_back() {
 }
 
 #[test]
+fn a_deleted_value_from_before_a_purge_is_no_conflict_with_the_next_write() {
+    shows(Mutant::StaleValueMerged, || {
+        let [mut eu, mut us, mut asia] = upgraded();
+        asia.write(Some("old"));
+        carry(&asia, &mut eu);
+        carry(&asia, &mut us);
+        let delayed = us.parcel(&eu, 0);
+        eu.write(None);
+        for other in [&mut us, &mut asia] {
+            carry(&eu, other);
+            eu.step(Step::Deliver(other.parcel(&eu, other.state().last)));
+        }
+        eu.step(Step::Purge(Position::MAX));
+        assert_eq!(eu.version(), None);
+        eu.write(Some("new"));
+        eu.step(Step::Deliver(delayed));
+        assert_eq!(eu.state().conflicts, 0);
+    });
+}
+
+#[test]
 fn a_region_warns_long_before_the_tombstones_for_an_absent_one_fill_it() {
     let [mut eu, _] = upgraded();
     let bytes_max = 256 << 10;

@@ -97,8 +97,14 @@ impl Store {
     /// Whether a version would bring a value that is perhaps older than a forgotten delete. A tombstone that is left
     /// may be older than one that was removed, so only a value proves that none was.
     pub(super) fn may_be_deleted(&self, own: &Region, version: &Version) -> bool {
-        let is_below_floor = version.content.is_some() && version.stamp.time <= own.floor();
-        is_below_floor && self.get(&version.key).is_none() && self.compare(version).wins
+        is_below_floor(own, version) && self.get(&version.key).is_none() && self.compare(version).wins
+    }
+
+    /// Whether a version is a value that would lose to a write which has perhaps followed its forgotten delete. The
+    /// stamp of that write does not show this, so a merge would count a conflict that is none.
+    pub(super) fn may_be_replaced(&self, own: &Region, version: &Version) -> bool {
+        is_below_floor(own, version)
+            && matches!(self.compare(version), Merged { wins: false, has_effect: true, .. })
     }
 
     /// Returns whether a version is the expiry of a value that still has long to live. It is from a clock that was
@@ -176,6 +182,10 @@ impl Store {
         }
         counts.conflicts += 1;
     }
+}
+
+fn is_below_floor(own: &Region, version: &Version) -> bool {
+    version.content.is_some() && version.stamp.time <= own.floor()
 }
 
 fn time_after(own: &Region, old: Option<Stamp>, now: Timestamp) -> Micros {

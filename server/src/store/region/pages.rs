@@ -125,7 +125,7 @@ impl Store {
         let is_stale = own.is_stale(page, parcel) && !is_on(Mutant::StaleValueMerged);
         let mut is_whole = !is_partial;
         for version in &page.versions {
-            if is_stale && self.may_be_deleted(own, version) {
+            if is_stale && (self.may_be_deleted(own, version) || self.may_be_replaced(own, version)) {
                 is_whole = false;
             } else if is_partial && self.may_drop(own, version, now) {
                 let link = &mut own.links.seats[usize::from(page.from.seat)];
