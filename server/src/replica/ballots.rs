@@ -9,6 +9,16 @@
 //! its place for good, and the answer also counts in that place (R27). The sender's commit index would not do:
 //! it may have committed another entry where this node's log admits it. But a checkpoint does not say which entry
 //! made the sender a member, so it can only name a later one. The answer therefore has that entry's term, too.
+//!
+//! A sender that knows its admission to be committed, but has not committed that far since its restart, sends term 0,
+//! which no log contradicts. It names no such admission if a later configuration is committed, as a crash may have
+//! brought back an entry that was cut.
+//!
+//! # Limits
+//!
+//! In that last case, a candidate that knows of neither commit and needs this vote waits for a node that is down.
+//! This takes a change that began before the admission was committed. The candidate's last term cannot settle the
+//! doubt, as a node that has joined knows no term for its members.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
 //! What a leader counts: up to which entry a quorum holds the log, and which heartbeat rounds a quorum has
 //! answered.
+//!
+//! The leader's copy counts like any other (R3). The quorum stays the same however few replicas answer (R29).
 
 use quorate_protocol::{Index, Quorums, limits};
 use smallvec::SmallVec;

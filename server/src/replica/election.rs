@@ -15,6 +15,12 @@
 //!   damaged, the entries that it has lost count, too (R8).
 //! - Only voting members vote. A newly admitted member votes only once it knows that its admission is
 //!   committed. A member does not campaign once its log has the admission of its replacement (R26, R27).
+//! - A leader that has stepped down leads again in the same term only if no other can have been elected (R10a).
+//!
+//! # Limits
+//!
+//! A candidate whose own disk is fast drops votes that take longer than 16 election timeouts. Disks that need
+//! seconds for a sync count as hung.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -18,6 +18,11 @@
 //! A leader that was removed from the cluster also transfers its leadership. The transfer fails if the chosen
 //! follower cannot reach the other members. This leader then accepts writes and changes of the members for a
 //! while, before it tries the next follower.
+//!
+//! # Limits
+//!
+//! If the read quorum is below the election quorum, a leader waits for an election timeout after its disk has begun
+//! to count as hung. If the disk always answers within that time, the node keeps leading.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -3,6 +3,12 @@
 //! Such a node campaigns later than all others, takes no turn in a [failover](super::failover), and is the last
 //! choice for a leadership transfer. It votes and is voted for as always. So only the time of an election changes,
 //! and a cluster has a leader even if all its nodes are named.
+//!
+//! # Limits
+//!
+//! - If only a last resort has the newest log, a failover takes up to four election timeouts.
+//! - A node that has freed its keys to load a checkpoint names itself. Its leader does not know that, and may transfer
+//!   the leadership to it. Writes are then refused until the checkpoint is loaded.
 
 use quorate_protocol::{NodeId, NodeSet};
 

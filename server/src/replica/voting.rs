@@ -7,6 +7,13 @@
 //!
 //! A member is one data directory, so an admission is a change like any other. [`ballots`](super::ballots)
 //! counts votes in these groups, and [`counting`](super::counting) counts copies and confirmations.
+//!
+//! # Limits
+//!
+//! A learner or removed node may have no entry of a candidate's last term. It then votes for a shorter log only if it
+//! knows that the members were committed before that term (R8). After a restart, or a checkpoint from a later leader,
+//! only an entry `Settle` in its log shows that. So an election that needs its vote may have to wait for a node that
+//! is down. This takes two leaders in a row that fail before another voting member has their first entry.
 
 use std::ops::RangeInclusive;
 

@@ -12,6 +12,10 @@
 //!
 //! While one incarnation of a node is connected, another one is refused unless it is the voting member. So a
 //! process that is started by mistake with the number of a running node does not disturb that node.
+//! A machine that has vanished counts as connected until its connections time out, after 20 s.
+//!
+//! A replica is also refused for an unknown number, and for another cluster name, m, n, leader, durability, lease or
+//! origin. A node of another formed cluster is refused as that, whatever its number.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,10 @@
 //! Who the members of the cluster are, where they are, and how this node is linked to them.
 //!
 //! The [`Formation`] names the members until the cluster has formed. From then on the log does.
+//!
+//! A node that was away while a member moved has the former address in its log. If that member leads now, the node
+//! could not answer it, and would get no entries. So each hello says where others reach its sender, and the node
+//! connects there if it finds no replica at the address that it knows.
 
 mod clocks;
 mod divergence;

@@ -11,6 +11,10 @@
 //!
 //! A leader whose memory is full waits neither for last pages nor for the timer. It appends `Purge` for the tombstones
 //! that all others have swept, and itself sweeps the parcels for which it has no room (R41).
+//!
+//! # Clocks
+//!
+//! A parcel from a region whose clock is far ahead is refused, so that the error does not spread (R43).
 
 pub(crate) mod health;
 
