@@ -3,7 +3,7 @@
 //! The log is a directory of files, the segments. Each segment is a header followed by batches. A batch is
 //! one write and one sync, or one direct write. It holds entries exactly as they are sent between nodes
 //! ([`quorate_protocol::entry`]). The log never overwrites entries: a truncation is a batch, too. So a crash
-//! at any moment leaves a readable log. Numbers such as R16 are the rules of replication in `docs/internals/rules.md`.
+//! at any moment leaves a readable log. Numbers such as R16 are the rules of replication in `docs/internals/replication.md`.
 //!
 //! - `format`: encodes and decodes the headers. `layout`: spreads batches over sectors and blocks.
 //! - `segment`: a table in memory of where the entries are, for the writer and its readers.
