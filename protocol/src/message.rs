@@ -1,4 +1,7 @@
 //! Encodes and decodes single messages with postcard. Bytes that are left over after a message are an error.
+//!
+//! Fields of bytes need `#[serde(with = "serde_bytes")]`. Without it, postcard encodes the bytes one by one, which
+//! is many times slower.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -6,7 +6,8 @@
 //! ```text
 //! header                                          the same layout in every version
 //!   0   8   magic          "QRMCKPT\n"
-//!   8   4   version        u32 LE   5 once an entry has had a time; else 4 with a configuration; else 3
+//!   8   4   version        u32 LE   6 on a shard, whose revisions may be above the index; else 5 once an entry
+//!                                   has had a time; else 4 with a configuration; else 3
 //!  12   8   index          u64 LE   of the last entry that the state contains
 //!  20   8   term           u64 LE   of the same entry
 //!  28  16   cluster id     all zeros if the checkpoint was restored from a backup

@@ -1,4 +1,11 @@
 //! Reads a segment's file although the disk cannot read some of its sectors.
+//!
+//! # Limits
+//!
+//! The log avoids a bad block that a start has found by beginning the next segment. It cannot do so if the segment
+//! has no entry yet, if a truncation must be recorded just before the block, or if the disk is full. The write can
+//! then fail, as it can at a bad block that no start has found. The node stops, and the next start takes the block
+//! for damage, although no entry is lost.
 
 use std::io;
 

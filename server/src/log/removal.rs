@@ -1,4 +1,6 @@
 //! Removes segments that are no longer needed.
+//!
+//! An operator may move a damaged segment away while the node runs, if only older checkpoints needed it.
 
 use std::collections::VecDeque;
 use std::io;

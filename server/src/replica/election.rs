@@ -13,8 +13,9 @@
 //! - A node votes once per term, for itself or for one other node (R6).
 //! - A node votes only for candidates whose logs reach at least as far as its own log. If its own log was
 //!   damaged, the entries that it has lost count, too (R8).
-//! - Only voting members vote. A newly admitted member votes only once it knows that its admission is
-//!   committed. A member does not campaign once its log has the admission of its replacement (R26, R27).
+//! - Only the votes of voting members count (R28). A newly admitted member votes only once it knows that its
+//!   admission is committed. A member does not campaign once its log has the admission of its replacement
+//!   (R26, R27).
 //! - A leader that has stepped down leads again in the same term only if no other can have been elected (R10a).
 //!
 //! # Limits

@@ -7,6 +7,12 @@
 //!
 //! This module is pure logic. The link's task runs it every [`LOOK`] while the server owes an answer, even if
 //! no call waits for that answer any more.
+//!
+//! # Limits
+//!
+//! On a very slow line, the ping may wait behind more bytes than the server gets time for. A live server that
+//! answers nothing meanwhile loses its connection, too. Writes in a session are sent again, and others end as
+//! unknown.
 
 use std::time::Duration;
 

@@ -106,6 +106,7 @@ fn a_node_is_removed_and_becomes_a_learner_and_then_a_voting_member_again() {
     assert_eq!(quorum(&mut world, leader), Quorums::new(3, 2).unwrap());
 }
 
+/// An operator lowers n, as no node does so by itself (R29).
 #[test]
 fn the_quorum_is_lowered_while_a_node_is_dead_and_writes_go_on() {
     let (mut world, leader) = cluster(3, 3);

@@ -1,4 +1,5 @@
-//! What upgraded regions do about full memory, earlier copies, wrong clocks and renewals, step by step.
+//! What upgraded regions do about full memory, earlier copies, wrong clocks and renewals, step by step
+//! (R41, R42, R43).
 
 use quorate_protocol::extension::{Action, Expiry, ValueKind};
 use quorate_protocol::health::ProblemKind::{self, *};

@@ -1,4 +1,6 @@
 //! Applies the steps of [`Step`]. One that does not fit the region's state changes nothing.
+//!
+//! The keys that the first region had before it joined get the time 0, so every later write wins against them.
 
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::region::{Outcome, Peer, Position, Roster, Stage, Stamp, Step, Version};

@@ -1,3 +1,5 @@
+//! Tests of the steps of a move, and of what a shard owns after them (R33, R34, R35).
+
 use std::sync::Arc;
 
 use quorate_protocol::ClusterId;
