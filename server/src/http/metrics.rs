@@ -2,6 +2,8 @@
 //!
 //! The HELP line is the manual of each metric. No label contains a key or names a client, because each value
 //! of a label makes a new time series.
+//!
+//! Counters begin at 0 when a node starts, but a region's conflicts are stored. Several regions may count the same one.
 
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;

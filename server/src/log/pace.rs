@@ -4,7 +4,7 @@
 //! the blocks are in use. Zeros save this, but the disk gets the bytes twice. That pays only under a light load,
 //! where the time of one sync is all that matters. So only small batches count: when they have filled half of the
 //! current segment, half of the next file has zeros. A busy log writes no zeros, and one that hardly grows uses little
-//! disk space.
+//! disk space. Lone writes have a higher p99 latency until the log has segments to use again.
 
 use super::format::SEGMENT_HEADER_BYTES;
 use super::layout::BLOCK_BYTES;

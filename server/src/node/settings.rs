@@ -55,7 +55,7 @@ pub struct NodeSettings {
     /// caught up. Otherwise an operator has to request that (R27).
     pub admits_replaced: bool,
     /// A client's session ends when it was not used for this time (R25), or later if the leader changes. The
-    /// time must be at least 16 heartbeats.
+    /// time must be at least 16 heartbeats. Only the leader's value counts.
     pub session_timeout: Duration,
     /// Limit of unanswered requests per connection.
     pub in_flight_max: u32,

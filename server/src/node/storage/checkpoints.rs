@@ -152,7 +152,8 @@ impl Checkpoints {
     }
 
     /// Counts an entry that is applied again after a restart. A checkpoint that is due at this entry is
-    /// skipped, because it would delay the start.
+    /// skipped, because it would delay the start. So one that a stop has interrupted is not repeated, and starts are
+    /// slower until the next one.
     pub(super) fn replayed(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) {
         if self.applied(index, entry_bytes, store_bytes) {
             self.taking = None;

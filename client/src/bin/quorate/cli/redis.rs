@@ -1,4 +1,6 @@
 //! `quorate redis`: starts the face, says what is wrong, and stops it at a signal.
+//!
+//! The exit code is 0 after a signal, 1 if it cannot listen, and 2 for a wrong setting.
 
 use std::future::pending;
 use std::io::{self, ErrorKind, Write};
