@@ -22,6 +22,8 @@ pub struct Parcel {
     pub swept: [Position; REGIONS_MAX],
     /// The most that the receiver has ever said the same of the sender's changes.
     pub acknowledged: Position,
+    /// The receiver's last change, as far as the sender has heard of it.
+    pub heard: Position,
     /// The digest of the sender's live keys; empty unless it was asked for, and the page is the last.
     #[serde(with = "serde_bytes")]
     pub digest: Vec<u8>,
@@ -39,6 +41,7 @@ impl Parcel {
             turns,
             swept: [0; REGIONS_MAX],
             acknowledged: 0,
+            heard: 0,
             digest: Vec::new(),
             is_partial: false,
         }

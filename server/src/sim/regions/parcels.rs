@@ -108,6 +108,19 @@ fn a_deleted_value_from_before_a_purge_is_no_conflict_with_the_next_write() {
 }
 
 #[test]
+fn a_stale_parcel_is_merged_if_it_only_returns_the_winner_of_a_conflict() {
+    let [mut eu, mut us, mut asia] = upgraded();
+    us.write(Some("loses"));
+    eu.now += 1;
+    eu.write(Some("wins"));
+    asia.now += 2;
+    asia.act(b"s/other", Action::Delete);
+    sweep(&asia, &mut eu);
+    carry(&eu, &mut us);
+    assert_eq!(deliver(&us, &mut eu), Outcome::Merged(us.state().last));
+}
+
+#[test]
 fn a_region_warns_long_before_the_tombstones_for_an_absent_one_fill_it() {
     let [mut eu, _] = upgraded();
     let bytes_max = 256 << 10;
@@ -130,6 +143,17 @@ fn an_earlier_copy_stays_closed_although_it_has_written_past_its_old_position() 
     (0..10).for_each(|number| copy.act(&other_key(number), set(Expiry::Never)));
     assert_eq!(deliver(&logs[0], &mut copy), Outcome::EarlierCopy);
     assert_eq!((kinds(&copy.copy()), copy.state().stage), (vec![RegionEarlierCopy], Stage::Closed));
+}
+
+#[test]
+fn an_earlier_copy_is_found_although_none_of_its_lost_changes_has_arrived() {
+    let [mut eu, mut us] = upgraded();
+    us.write(Some("old"));
+    us.act(&[PREFIX, &[b'x'; 100]].concat(), set(Expiry::Never));
+    let mut copy = us.copy();
+    us.write(Some("lost"));
+    assert_eq!(deliver(&us, &mut eu), Outcome::Merged(copy.state().last));
+    assert_eq!(deliver(&eu, &mut copy), Outcome::EarlierCopy);
 }
 
 #[test]

@@ -103,8 +103,10 @@ impl Store {
     /// Whether a version is a value that would lose to a write which has perhaps followed its forgotten delete. The
     /// stamp of that write does not show this, so a merge would count a conflict that is none.
     pub(super) fn may_be_replaced(&self, own: &Region, version: &Version) -> bool {
-        is_below_floor(own, version)
-            && matches!(self.compare(version), Merged { wins: false, has_effect: true, .. })
+        let Merged { wins: false, has_effect: true, rivals: Some(rivals), .. } = self.compare(version) else {
+            return false;
+        };
+        is_below_floor(own, version) && self.is_conflict(own, rivals, version)
     }
 
     /// Returns whether a version is the expiry of a value that still has long to live. It is from a clock that was

@@ -69,6 +69,7 @@ impl Store {
         let mut parcel = Parcel::new(self.page(own, to, after), now);
         parcel.swept = std::array::from_fn(|seat| own.swept(seat));
         parcel.acknowledged = own.acknowledged(to.seat.into());
+        parcel.heard = own.links.seats[usize::from(to.seat)].read_at;
         if compares && parcel.page.end.is_some() {
             parcel.digest = own.counts.digest.to_bytes();
         }
@@ -162,8 +163,11 @@ impl Region {
             return Ok(());
         };
         let acknowledged = parcel.swept[usize::from(page.to.seat)];
-        // The sender has both numbers from committed states of this region, and a log only raises them (R42).
-        if self.is_earlier_copy() || acknowledged > self.last() || parcel.acknowledged > self.swept(seat) {
+        // The sender has these numbers from committed states of this region, and a log only raises them (R42).
+        if self.is_earlier_copy()
+            || acknowledged.max(parcel.heard) > self.last()
+            || parcel.acknowledged > self.swept(seat)
+        {
             (self.links.is_earlier_copy, self.standing.stage) = (true, Stage::Closed);
             return Err(Outcome::EarlierCopy);
         }
@@ -190,6 +194,7 @@ impl Region {
         let (peer, link) = (&mut self.standing.peers[seat], &mut self.links.seats[seat]);
         peer.merged = page.through;
         // A page that was read after this one has left out the keys that changed in between, so they may be missing.
+        // A page without a parcel does not say when it was read, so this goes unnoticed until its sender is upgraded.
         let Some(end) = page.end.filter(|_| parcel.is_none() || page.through >= link.read_at) else { return };
         let goes_on = end.merged > peer.confirmed || end.merged == self.counts.last;
         if self.is_upgraded && (goes_on || link.taken_at.is_none()) {
