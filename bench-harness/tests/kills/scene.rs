@@ -164,7 +164,8 @@ fn last_kind(log: &Path) -> Option<u32> {
     let (unit_bytes, content_bytes) =
         if word(8)? < 4 { (SECTOR_BYTES, SECTOR_BYTES) } else { (8 * SECTOR_BYTES, 8 * (SECTOR_BYTES - 8)) };
     let (mut at, mut kind) = (SEGMENT_HEADER_BYTES, 0);
-    while bytes.get(at + 60..at + BATCH_HEADER_BYTES) == Some(BATCH_MAGIC) {
+    // A file that is used again still has batches with another salt.
+    while bytes.get(at + 60..at + BATCH_HEADER_BYTES) == Some(BATCH_MAGIC) && word(at + 8) == word(32) {
         kind = word(at + 56)?;
         at += ((BATCH_HEADER_BYTES + word(at + 20)? as usize) / content_bytes + 1) * unit_bytes;
     }

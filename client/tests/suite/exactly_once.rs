@@ -52,12 +52,14 @@ fn a_write_whose_connection_dies_is_sent_again_under_its_number() {
 fn a_later_write_keeps_its_number_and_its_settings_and_frees_the_number_before_it_is_dropped() {
     let server = Fake::start();
     let client = client(&[&server]);
+    let (polled, is_polled) = std::sync::mpsc::channel();
     let script = thread::spawn(move || {
         let mut peer = server.peer();
         peer.open_session(9);
         peer.answer_write(written(20));
         assert_eq!(peer.answer_write(written(21)), place(9, 2, 2));
         assert_eq!(peer.write().1, place(9, 3, 3));
+        is_polled.recv().unwrap();
         peer.close();
         // The script cannot parse a write with a time to live.
         assert_eq!(server.peer().answer_write(written(22)), place(9, 3, 3));
@@ -66,6 +68,7 @@ fn a_later_write_keeps_its_number_and_its_settings_and_frees_the_number_before_i
     let (mut kept, mut repeated) = (client.set("b", "2"), client.set("c", "3"));
     block_on(&mut kept).unwrap();
     assert_eq!(block_on(poll_once(&mut repeated)), None);
+    polled.send(()).unwrap();
     assert_eq!(block_on(repeated.ttl(Duration::from_secs(1))).unwrap().revision(), 22);
     script.join().unwrap();
 }

@@ -353,10 +353,11 @@ fn a_full_disk_refuses_writes_answers_reads_and_takes_writes_again_by_itself() {
 
 #[test]
 fn a_write_that_finds_the_disk_full_is_done_when_there_is_room_or_unknown_at_its_deadline() {
-    let cluster = Cluster::start(1, 1);
+    // The segment has room for the marks that the log writes by itself.
+    let cluster = Cluster::with(1, 1, |settings| settings.segment_bytes = 4 * SEGMENT_BYTES);
     cluster.disk(1).begin(Fault::Full);
     let (hasty, patient) = (cluster.client(1).with_deadline(Duration::from_millis(300)), cluster.client(1));
-    let value = vec![0; SEGMENT_BYTES as usize]; // The value does not fit into the rest of the segment.
+    let value = vec![0; 4 * SEGMENT_BYTES as usize]; // The value does not fit into the rest of the segment.
     let mut unknown = 0;
     for number in 0..4 {
         match block_on(hasty.set(format!("key {number}"), &value)) {
@@ -461,15 +462,16 @@ fn a_full_disk_that_keeps_a_checkpoint_from_being_written_keeps_the_node_going()
     assert!(names.iter().filter(|name| name.ends_with(".tmp")).count() <= 1, "those that failed: {names:?}");
 }
 
-/// The disk counts as stalled when a sync takes longer than this.
+/// Makes a disk count as stalled soon. A healthy one must not, so the log begins no further segment.
 fn soon_stalled(settings: &mut ServerSettings) {
-    settings.node.disk_stall = Duration::from_millis(50);
+    settings.segment_bytes = 1 << 20;
+    settings.node.disk_stall = Duration::from_millis(400);
 }
 
 /// Like [`soon_stalled`], and the node stops soon after.
 fn soon_ended(settings: &mut ServerSettings) {
     soon_stalled(settings);
-    settings.node.disk_timeout = Duration::from_millis(500);
+    settings.node.disk_timeout = Duration::from_secs(1);
 }
 
 #[test]

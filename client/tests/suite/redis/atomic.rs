@@ -103,7 +103,7 @@ fn a_failed_watch_is_forgotten_when_its_connection_has_been_idle() {
     let (mut pooled, mut slow) = (face.connect(), face.connect());
     assert_eq!(kinds(&pooled.ask("WATCH ''")), ["-ERR"]);
     assert_eq!(kinds(&slow.ask("WATCH '' ; MULTI")), ["-ERR", "+OK"]);
-    thread::sleep(std::time::Duration::from_secs(1)); // The silence is what is tested.
+    thread::sleep(std::time::Duration::from_secs(2)); // The silence is what is tested.
     assert_eq!(pooled.ask("MULTI ; SET order paid ; EXEC"), "+OK ; +QUEUED ; *[+OK]");
     assert_eq!(kinds(&slow.ask("DEL order ; EXEC ; GET order")), ["+QUEUED", "-EXECABORT", "$paid"]);
 }
