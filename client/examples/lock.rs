@@ -13,7 +13,7 @@ use quorate_client::Client;
 use quorate_client::blocking::Wait;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let turns: u32 = env::args().nth(1).ok_or("usage: lock TURNS")?.parse()?;
+    let turns: u32 = env::args().nth(1).ok_or("usage: lock COUNT")?.parse()?;
     let client = Client::from_env()?.with_deadline(Duration::from_secs(10));
     let numbers = client.table::<String, u64>("{invoice}numbers"); // The tag keeps it in the lock's shard.
     for _ in 0..turns {
@@ -22,7 +22,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         // If this process was paused and has lost the lock, the condition keeps its write out.
         numbers.set("invoice", &number).only_if(guard.name(), guard.condition()).wait()??;
         // Other resources get the token, and refuse one that is lower than the highest they have seen.
-        println!("invoice {number} with token {}", guard.token());
+        println!("invoice {number} with fencing token {}", guard.token());
         guard.release().wait()?;
     }
     client.close().wait();

@@ -59,7 +59,9 @@ async fn run(arguments: &[&str]) -> Result<(), Box<dyn std::error::Error>> {
             false => println!("lost: a failover has dropped it"),
         },
         _ => {
-            return Err("usage: low_latency HOST:PORT,… write, or low_latency HOST:PORT,… check TOKEN".into());
+            return Err(
+                "usage: low_latency HOST:PORT,… write, or low_latency HOST:PORT,… check POSITION".into()
+            );
         }
     }
     Ok(())

@@ -38,7 +38,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     match arguments.as_slice() {
         [servers, "write", value] => println!("{}", write(servers, value)?),
         [servers, "read", token] => println!("{}", read(servers, token.parse()?)?),
-        _ => return Err("usage: session HOST:PORT,… write VALUE, or session HOST:PORT,… read TOKEN".into()),
+        _ => {
+            return Err("usage: session HOST:PORT,… write VALUE, or session HOST:PORT,… read POSITION".into());
+        }
     }
     Ok(())
 }

@@ -220,7 +220,7 @@ pub enum Refusal {
     Blocked(Obstacle),
     /// The request gives a log position ([`Token`]), and the replica has not yet applied the log that far.
     #[error(
-        "the replica that answered has only writes up to entry {applied}, but the session token needs a later one: \
+        "the replica that answered has only writes up to entry {applied}, but the given position needs a later one: \
          try again, or ask another replica"
     )]
     Behind {
@@ -230,8 +230,8 @@ pub enum Refusal {
     /// The request gives a log position ([`Token`]) whose entry this cluster does not have. Reads with this
     /// position can never succeed.
     #[error(
-        "the session token names a log entry that this cluster does not have: it was lost, or the token is from \
-         another cluster. Begin again without the token"
+        "the position names a log entry that this cluster does not have: it was lost, or the position is from \
+         another cluster. Begin again without the position"
     )]
     TokenLost,
     /// The node is stopping, was removed from the cluster, or differs from a majority. Try another one.
@@ -250,7 +250,7 @@ pub enum Refusal {
     /// them too slowly.
     #[error(
         "the changes after entry {after} are no longer kept, only those after entry {oldest}: read the keys, \
-         and continue the watch with the token of that read"
+         and continue the watch with the position of that read"
     )]
     HistoryLost {
         /// The watch needs the changes after this entry.

@@ -194,8 +194,8 @@ impl FromStr for Condition {
         Self::parse(text.trim()).ok_or_else(|| {
             let names = NAMED.map(|(name, ..)| name);
             format!(
-                "{text:?} is not a condition: write a figure, > or <, and a limit, such as p99>5ms; \
-                 the figures are {}",
+                "{text:?} is not a condition: write a metric, > or <, and a limit, such as p99>5ms; \
+                 the metrics are {}",
                 listed(&names)
             )
         })

@@ -61,7 +61,7 @@ fn check(first: &Report, others: &[Report]) -> Result<(), String> {
     }
     if reports().any(|report| report.goal.is_some()) {
         return Err(
-            "reports of --slo cannot be merged, as each machine has searched for its own highest rate: measure \
+            "reports of --slo cannot be merged, as each machine has searched for its own maximum throughput: measure \
              with --rate"
                 .to_owned(),
         );

@@ -1,4 +1,4 @@
-//! Quorate beside Redis: the figures of `versus --figures`, each from pairs of measurements.
+//! Quorate beside Redis: the figures of `versus --results`, each from pairs of measurements.
 //!
 //! A pair is the two runs of one repeat, which follow each other. Most of the machine's drift cancels in the
 //! ratio of a pair. So a line has the median of these ratios, which need not be the ratio of its two medians.
@@ -52,7 +52,7 @@ pub(crate) struct Line<'a> {
     pub(crate) pairs_won: usize,
 }
 
-/// The lines of a report. Empty unless its plan restarts Redis, as that of `versus --figures` does.
+/// The lines of a report. Empty unless its plan restarts Redis, as that of `versus --results` does.
 pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
     let cases = &report.plan.cases;
     if !cases.iter().any(|case| case.system == REDIS && case.preparation == Some(Preparation::Restart)) {

@@ -221,7 +221,7 @@ fn say_kept(directory: &Path) {
 }
 
 /// Allows as many open files as the system does, and returns that limit. The usual 1,024 are too few for the
-/// connections of `versus --figures`.
+/// connections of `versus --results`.
 fn raise_open_files() -> Option<u64> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).map_or(current, |()| maximum)

@@ -1,4 +1,4 @@
-//! Writes the figures of `versus --figures` into Markdown pages, between lines that mark their place.
+//! Writes the figures of `versus --results` into Markdown pages, between lines that mark their place.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,10 +24,10 @@ const END: &str = "<!-- End of what bench-harness writes. -->";
 /// The largest size of a page, in bytes.
 const PAGE_BYTES_MAX: u64 = 4 << 20;
 
-/// The pages that get the figures.
+/// The pages that get the results.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Pages {
-    /// Write the table or the headline of versus --figures into the marked parts of these Markdown files
+    /// Write the table or the headline of versus --results into the marked parts of these Markdown files
     #[arg(long, value_name = "FILE,…", value_delimiter = ',', help_heading = "Output")]
     pub update: Vec<PathBuf>,
 }
@@ -66,7 +66,7 @@ fn replaced(mut page: String, part: impl Fn(View) -> Option<String>) -> Result<S
         let Some((before, rest)) = page.split_once(mark) else { continue };
         let ended = rest.split_once(END).filter(|(old, _)| !old.contains(headline) && !old.contains(table));
         let (_, after) = ended.ok_or_else(|| format!("a marked part does not end: add the line {END}"))?;
-        let new = part(view).ok_or("the report is not a complete one of versus --figures")?;
+        let new = part(view).ok_or("the report is not a complete one of versus --results")?;
         page = format!("{before}{mark}\n\n{new}\n{END}{after}");
     }
     Ok(page)

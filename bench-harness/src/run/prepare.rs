@@ -71,7 +71,7 @@ impl Stage {
         let report = self.finish_load(context).await?;
         if report.writes.acknowledged < load.keys || report.writes.refused + report.writes.unknown > 0 {
             let why = report.last_error.as_deref().unwrap_or("it took too long");
-            bail!("not all keys could be written ({why}): choose fewer --keys, or a longer --deadline");
+            bail!("not all keys could be written ({why}): choose fewer --keys, or a longer --timeout");
         }
         self.record = Some(report.record);
         Ok(())

@@ -204,7 +204,7 @@ pub fn sentence(goal: &Goal) -> String {
         let runs = answer.map(|tally| format!(", which kept it in {} runs", kept_in(tally)));
         let next = next.map(|tally| format!("; {} kept it in {}", calls(tally.rate), kept_in(tally)));
         let [runs, next] = [runs, next].map(Option::unwrap_or_default);
-        return format!("The highest rate that keeps {goal} is {}{runs}{next}.", calls(*best));
+        return format!("The maximum throughput that keeps {goal} is {}{runs}{next}.", calls(*best));
     }
     if let Some((missed, kept)) = contradiction(&tallies) {
         return format!(
@@ -353,7 +353,7 @@ mod tests {
     fn a_busy_machine_makes_the_search_begin_again() {
         let (search, goal) = search(|rate, run| !(2..6).contains(&run) && rate <= 37_123.0);
         assert_eq!((search.best(), search.contradictions), (Some(37_100.0), 1));
-        assert!(sentence(&goal).starts_with("The highest rate that keeps p99=5ms is 37,100 calls/s"));
+        assert!(sentence(&goal).starts_with("The maximum throughput that keeps p99=5ms is 37,100 calls/s"));
     }
 
     #[test]
@@ -371,7 +371,7 @@ mod tests {
         let (_, mut goal) = search(|rate, _| rate <= 37_123.0);
         assert_eq!(
             sentence(&goal),
-            "The highest rate that keeps p99=5ms is 36,500 calls/s, which kept it in 2 of 2 runs; 38,100 calls/s \
+            "The maximum throughput that keeps p99=5ms is 36,500 calls/s, which kept it in 2 of 2 runs; 38,100 calls/s \
              kept it in 0 of 2."
         );
         goal.per_second = None;

@@ -64,7 +64,7 @@ impl Token {
         match name_in_token(text.trim()) {
             Some(_) => Ok(Some(Self(text))),
             None => Err(Failure::WrongUse(format!(
-                "{source} is not a token: give only NAME.SECRET, as 'quorate users add' has printed it"
+                "{source} is not an access token: give only NAME.SECRET, as 'quorate users add' has printed it"
             ))),
         }
     }

@@ -90,7 +90,7 @@ pub trait RunningSystem {
 
     /// Cuts a place off from the others, until the system is verified.
     fn isolate(&mut self, _place: u8) -> anyhow::Result<()> {
-        bail!("this system has no places")
+        bail!("this system has no sites")
     }
 
     /// Waits for followers that may be far behind. Unlike [`settle`](Self::settle), this can be dropped at any time.

@@ -198,8 +198,9 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
         is_apart && line.row.runs.len() < REPEATS_MIN && !line.row.typical().turns.is_empty()
     };
     let too_few = format!("Without slices, differences need --repeats {PAIRS_MIN} or more.");
-    let few_clusters =
-        format!("The intervals hold only for these clusters: --repeats {REPEATS_MIN} covers new ones, too.");
+    let few_clusters = format!(
+        "The confidence intervals hold only for these clusters: --repeats {REPEATS_MIN} covers new ones, too."
+    );
     let conditional = [
         (lines(groups).any(lacks_cost) && Question::of(report) != Question::Builds, too_few.as_str()),
         (lines(groups).any(is_of_few_clusters), few_clusters.as_str()),

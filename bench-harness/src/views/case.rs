@@ -126,7 +126,7 @@ fn outcomes(document: &mut Document, run: &Run) {
 fn generator(document: &mut Document, run: &Run) {
     let generator = &run.generator;
     let judged = match generator.fell_behind {
-        true => "It fell behind, and may have shaped the figures.",
+        true => "It fell behind, and may have shaped the results.",
         false => "It kept its schedule.",
     };
     document.text(format!(
@@ -227,7 +227,7 @@ fn node_cells(node: &Node, duration_s: f64) -> [String; 10] {
 fn machine(document: &mut Document, run: &Run) {
     let Some(machine) = &run.machine else { return };
     let harness = run.harness.as_ref().map_or(String::new(), |harness| {
-        format!(" The harness itself used {:.1} s of processor time.", harness.cpu_s())
+        format!(" The harness itself used {:.1} s of CPU time.", harness.cpu_s())
     });
     let others = run
         .others_share

@@ -12,7 +12,7 @@ const EXPLANATION: [(&str, &str); 3] = [
 
 const DRIFT: &str = "\
 If the machine got slower between A and B, that looks like a change, too. bench-harness compare --against PATH \
-measures two builds in turns, so that drift cancels.";
+measures two builds alternately, so that drift cancels.";
 
 const EQUAL_EXPLANATION: [(&str, &str); 3] = [
     ("spread", "highest minus lowest value, as a fraction of the median"),
@@ -59,7 +59,7 @@ pub fn of_reports(comparison: &Comparison, all: bool) -> Document {
         document.add(Block::Terms(EXPLANATION.into()));
         document.note(DRIFT);
     } else if is_judged {
-        document.note("--all also shows the other figures.");
+        document.note("--all also shows the other metrics.");
     }
     if is_judged {
         document.note(method(comparison.alpha));
@@ -76,7 +76,7 @@ fn result(comparison: &Comparison) -> String {
         || comparison.cases.iter().flat_map(|case| case.figures.iter().map(move |figure| (case, figure)));
     let differing: Vec<_> = figures().filter(|(_, figure)| figure.differs()).collect();
     let worse = differing.iter().filter(|(_, figure)| figure.verdict == Verdict::Worse).count();
-    let judged = counted(comparison.figures_judged as u64, "figure");
+    let judged = counted(comparison.figures_judged as u64, "metric");
     let unjudged = figures().count() - comparison.figures_judged;
     let result = match differing[..] {
         [] => format!("no difference could be shown in {judged}"),
@@ -144,7 +144,7 @@ fn equal_result(equal: &EqualRuns) -> String {
     let compared = sum(|case| case.figures.len()) * equal.splits;
     let called_by_time = sum(|case| case.figures.iter().map(|figure| figure.called_by_time).sum());
     let compared_by_time = sum(|case| case.figures.len() * case.pairs_by_time);
-    let result = format!("{called} of {} figures of equal runs differ", show_count(compared as u64));
+    let result = format!("{called} of {} metrics of equal runs differ", show_count(compared as u64));
     if called_by_time as f64 <= compared_by_time as f64 * DRIFT_SHARE {
         return result;
     }

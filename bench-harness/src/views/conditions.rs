@@ -24,7 +24,7 @@ fn environment(document: &mut Document, report: &Report) {
         ("commit", format!("{}; changed since: {}", here.commit, yes_or_no(here.dirty))),
         ("began", here.time.clone()),
         ("system", format!("{} {}", here.os, here.kernel)),
-        ("processors", processors),
+        ("CPUs", processors),
         ("memory", show_bytes(here.memory_bytes)),
         ("machine", format!("{}; virtual: {}", here.machine, yes_or_no(here.virtual_machine))),
         (

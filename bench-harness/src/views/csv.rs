@@ -11,6 +11,7 @@ use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::names::system;
 use crate::model::figures::{DISK_BYTES, SYNCS};
 use crate::model::plan::Arrivals;
+use crate::model::plan::{PeerKind, System};
 use crate::model::report::{Calls, Distribution, Follower, Report, Run, Second};
 use crate::model::units::rounded;
 
@@ -48,7 +49,10 @@ const QUORUM: [Column<AnswerRow>; 24] = [
 const CASE: [Column<Run>; 4] = [
     ("case_number", |run| run.case_number.to_string()),
     ("repeat", |run| run.repeat.to_string()),
-    ("system", |run| system(&run.case.system)),
+    ("system", |run| match &run.case.system {
+        System::Peer(PeerKind::Face) => PeerKind::STORED_PROXY.to_owned(),
+        other => system(other),
+    }),
     ("quorum", |run| run.case.quorum.to_string()),
 ];
 

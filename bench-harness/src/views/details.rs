@@ -39,11 +39,11 @@ const TERMS: [(&str, &str); 12] = [
     (
         "adds",
         "to the median of the n before, or else of the first line. It comes from interleaved slices or from pairs of \
-         runs, in which drift cancels, so it need not be the difference of two medians. All intervals (±) under one \
-         load hold together with 99 % confidence",
+         runs, in which drift cancels, so it need not be the difference of two medians. All confidence intervals (±) under one \
+         load hold together at 99 %",
     ),
     ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
-    ("highest", "the most writes per second under any load that was measured"),
+    ("max writes/s", "the most writes per second under any load that was measured"),
     ("longest stop", "the longest time without an acknowledged write after a fault"),
     ("in flight", "calls that a client has sent and that are not answered yet"),
     ("unknown", "a call that was not answered in time: it may have happened or not"),
@@ -52,7 +52,7 @@ const TERMS: [(&str, &str); 12] = [
         "the least that a write can take here: the round trips, link delays and the sync that it waits for, each \
          with the 10th percentile that was measured before the runs",
     ),
-    ("repeats", "figures are medians over the repeats, but a max is the greatest of any"),
+    ("repeats", "results are medians over the repeats, but a max is the greatest of any"),
     (
         "emulated",
         "the harness adds the delay. Nodes that it starts share one machine and one disk with the load",

@@ -19,11 +19,11 @@ pub(super) fn title(question: Question) -> &'static str {
         Question::Quorums => "What a quorum costs",
         Question::Receipts => "What a quorum costs in your cluster",
         Question::Speed => "Latency, throughput and replication lag",
-        Question::Search => "The highest rate that keeps a goal",
+        Question::Search => "The maximum throughput that keeps a goal",
         Question::Versus => "Quorate beside other stores",
         Question::Builds => "This build beside another",
         Question::Scale => "How a cluster scales",
-        Question::Styles => "Styles of replication",
+        Question::Styles => "Replication models",
     }
 }
 

@@ -85,7 +85,7 @@ fn of_report(report: &Report) -> Vec<String> {
         remarks.push(format!("The measurement failed: {error}"));
     }
     if environment.profile == "debug" {
-        remarks.push("This is a debug build: for figures that count, build with --release.".to_owned());
+        remarks.push("This is a debug build: for results that count, build with --release.".to_owned());
     }
     if report.plan.nodes_max() == 0 {
         // The remaining remarks are about this machine's disk. They are skipped because the harness did not
@@ -178,7 +178,7 @@ fn problems(run: &Run) -> Vec<String> {
         let delay = generator.schedule_lag_us.known(Percentile::P99);
         let delay = delay.map_or(String::new(), |delay| format!(", p99 of the delay {}", us(Some(delay))));
         remarks.push(format!(
-            "the load generator was too slow and may have shaped the figures: {} of {} calls were sent late{delay}",
+            "the load generator was too slow and may have shaped the results: {} of {} calls were sent late{delay}",
             show_count(generator.late),
             show_count(generator.scheduled),
         ));

@@ -42,7 +42,7 @@ pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]
         let title = format!("{calls}: {} keys of {}", show_count(load.keys), load.value_bytes);
         (title, lines.iter().map(cells).collect())
     };
-    let header = ["", "calls/s", "ratio", "store of a node", "resident in a node", "processors used"];
+    let header = ["", "calls/s", "ratio", "store of a node", "resident in a node", "CPUs used"];
     document.sections("", &header, groups(lines).map(section).collect());
     if let Some(capacity) = lines[0].row.case.capacity {
         document.text(format!(
@@ -55,8 +55,8 @@ pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]
     };
     if let Some((all, harness)) = most(&share).zip(most(&harness_cores)) {
         let verdict = match all.max(harness) > BUSY_SHARE {
-            true => "The processors may have been the limit, so choose a lower --capacity",
-            false => "The processors were not the limit",
+            true => "The CPUs may have been the limit, so choose a lower --capacity",
+            false => "The CPUs were not the limit",
         };
         let (cores, all, harness) =
             (counted(report.environment.cores as u64, "core"), percent(all), percent(harness));

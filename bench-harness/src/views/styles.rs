@@ -14,14 +14,14 @@ use crate::model::units::{
 const WENT_ON: f64 = 0.99;
 
 pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<'_>]) {
-    document.add(Block::Lead("Choose a style by what you need most.".to_owned()));
+    document.add(Block::Lead("Choose a replication model by what you need most.".to_owned()));
     document.list(conclusion(columns));
     document.add(Block::Picture(vec![charts::styles::svg(columns)], charts::styles::legend()));
     let line = |name: &str, cell: &dyn Fn(&Column<'_>) -> String| -> Vec<String> {
         [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect()
     };
-    let writes = ALL.map(|at| line(&format!("write in place {}", at + 1), &|its| us(its.write_us(at))));
-    let reads = ALL.map(|at| line(&format!("read in place {}", at + 1), &|its| us(its.read_us(at))));
+    let writes = ALL.map(|at| line(&format!("write in site {}", at + 1), &|its| us(its.write_us(at))));
+    let reads = ALL.map(|at| line(&format!("read in site {}", at + 1), &|its| us(its.read_us(at))));
     let others = [
         line("copies at the ack", &|its| count(its.figure(|its| its.copies))),
         line("visible everywhere", &|its| us(its.visible_us())),
@@ -34,12 +34,12 @@ pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<
     if let Some(load) = columns.iter().find_map(|its| Some(&its.cut.as_ref()?.case.load)) {
         let [length, deadline] = [load.duration, load.deadline].map(format_duration);
         let lines = vec![
-            line("in place 1", &|its| show_share(its.went_on(0..1))),
-            line("in places 2 and 3", &|its| show_share(its.went_on(CONNECTED))),
+            line("in site 1", &|its| show_share(its.went_on(0..1))),
+            line("in sites 2 and 3", &|its| show_share(its.went_on(CONNECTED))),
             line("longest pause of all", &pause),
         ];
         sections.push((
-            format!("writes acknowledged within {deadline} while place 1 is cut off for {length}"),
+            format!("writes acknowledged within {deadline} while site 1 is cut off for {length}"),
             lines,
         ));
     }
@@ -50,8 +50,8 @@ pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<
     columns.iter().filter_map(|its| cost_of_regions(its, report)).for_each(|text| document.text(text));
     let skew = format_duration(columns[0].replication.clock_skew);
     document.note(format!(
-        "Times are medians from the start of a call; in brackets are the writes of the slowest place, without a cut. The \
-         one leader is in place 1. The clock of the client in place 3 is {skew} late, and only leaderless writes use it. \
+        "Times are medians from the start of a call; in brackets are the writes of the slowest site, without a cut. The \
+         one leader is in site 1. The clock of the client in site 3 is {skew} late, and only leaderless writes use it. \
          Multi-leader uses the clocks of the nodes, and none of those is late."
     ));
     document.note(remarks::conditions(report));
@@ -82,15 +82,15 @@ pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
         (!judged.is_empty()).then(|| format!("For {need}: {fit}."))
     };
     let lines = [
-        line("the fastest write in the slowest place", &|its| Some(its.slowest_us()? <= slowest(styles[0]))),
+        line("the fastest write in the slowest site", &|its| Some(its.slowest_us()? <= slowest(styles[0]))),
         line("a second copy at the acknowledgement", &|its| Some(its.figure(|its| its.copies)? >= 2.0)),
         // The other styles may have none in a short run, but do not promise that.
         line("no stale read, lost write or conflict", &|its| {
             let is_linearizable = matches!(its.replication.name, Style::Leader | Style::Abd);
             Some(is_linearizable && its.stale_share()? + its.lost_share()? + its.conflict_share()? == 0.0)
         }),
-        line("writes in a place that is cut off", &|its| Some(its.went_on(0..1)? >= WENT_ON)),
-        line("writes that go on when another place is lost", &|its| Some(its.went_on(CONNECTED)? >= WENT_ON)),
+        line("writes in a site that is cut off", &|its| Some(its.went_on(0..1)? >= WENT_ON)),
+        line("writes that go on when another site is lost", &|its| Some(its.went_on(CONNECTED)? >= WENT_ON)),
     ];
     lines.into_iter().flatten().collect()
 }

@@ -28,7 +28,7 @@ const COLUMNS: [Column; 18] = [
     ("median lag", |line| line.row.shown(&figures::LAG_P50)),
     ("lag p99", |line| line.row.shown(&figures::LAG_P99)),
     ("writes/s", |line| count(line.row.figure(&figures::WRITES_PER_S).filter(|_| !is_given(line)))),
-    ("highest writes/s", |line| count(line.answer.as_ref().and_then(|answer| answer.highest_per_second))),
+    ("max writes/s", |line| count(line.answer.as_ref().and_then(|answer| answer.highest_per_second))),
     ("reads/s", |line| line.row.shown(&figures::READS_PER_S)),
     ("read median", |line| line.row.shown(&figures::READ_P50)),
     ("read p99", |line| line.row.shown(&figures::READ_P99)),

@@ -1,4 +1,4 @@
-//! Quorate beside Redis: the table of `versus --figures`, and the headline that says it in a few sentences.
+//! Quorate beside Redis: the table of `versus --results`, and the headline that says it in a few sentences.
 
 use super::document::{Block, Document};
 use super::remarks::{conditions, times, warnings};
@@ -43,7 +43,7 @@ pub fn table(report: &Report) -> Option<Document> {
     ]));
     document.note(
         "16 × 64 means 16 clients with 64 calls in flight each, for which Redis waits once. Disk/write is what \
-                  the leader sends its disk for each write. Figures are \
+                  the leader sends its disk for each write. Results are \
                   medians, and the ratio is the median of Quorate ÷ Redis in pairs of runs. Within 5 % the \
                   stores count as equal.",
     );
@@ -92,7 +92,7 @@ fn behind(lines: &[Line<'_>]) -> String {
     let behind = lines.iter().filter(|line| line.standing() == Standing::Behind);
     let named: Vec<_> = behind.map(|line| format!("{} ({})", name(line), times(line.ratio))).collect();
     match named.is_empty() {
-        true => format!("Quorate is behind Redis in none of {}.", counted(lines.len() as u64, "figure")),
+        true => format!("Quorate is behind Redis in none of {}.", counted(lines.len() as u64, "metric")),
         false => format!("Quorate is behind Redis in {}.", listed(&named)),
     }
 }
@@ -220,7 +220,7 @@ mod tests {
         }
         let mut only_writes = report();
         only_writes.runs.truncate(2);
-        assert!(texts(&only_writes).iter().all(|text| text.contains("behind Redis in none of 4 figures.")));
+        assert!(texts(&only_writes).iter().all(|text| text.contains("behind Redis in none of 4 metrics.")));
     }
 
     #[test]

@@ -33,7 +33,7 @@ fn an_open_loop_over_a_narrow_link_has_a_backlog_and_gets_no_slices() {
 fn many_calls_in_flight_get_no_more_through_a_narrow_link_or_a_capacity() {
     side_by_side(["--link 2=50kB/s", "--capacity 50kB/s"], |limit| {
         let (code, said, runs) = measure(&format!(
-            "--replicas 2 {limit} --clients 2 --in-flight 40 --value-size 1000B --duration 500ms --deadline 60s"
+            "--replicas 2 {limit} --clients 2 --in-flight 40 --value-size 1000B --duration 500ms --timeout 60s"
         ));
         assert!(code == 0 && runs[0].writes.per_second <= FIT, "{limit}: {said}");
     });
@@ -54,7 +54,7 @@ fn the_data_at_risk_is_all_that_the_link_has_not_carried() {
 
 #[test]
 fn a_volume_carries_no_more_than_its_bytes_and_its_syncs() {
-    let one = "--replicas 1 --duration 2s --deadline 60s";
+    let one = "--replicas 1 --duration 2s --timeout 60s";
     let (_, said, runs) = measure(&format!("{one} --volume 4MB/s --rate 80 --clients 4 --value-size 100kB"));
     assert!(runs[0].writes.per_second <= 40.0, "{said}");
     assert!(said.starts_with("A backlog grows") && said.contains("node 1 (disk)"), "{said}");
@@ -65,7 +65,7 @@ fn a_volume_carries_no_more_than_its_bytes_and_its_syncs() {
 #[test]
 fn calls_that_were_never_sent_are_counted_and_infinitely_slow() {
     let (code, said, runs) = measure(
-        "--replicas 2 --link 2=50ms --rate 100 --arrivals constant --clients 1 --in-flight 1 --duration 1s --deadline 2s --fail-if p50>1m",
+        "--replicas 2 --link 2=50ms --rate 100 --arrivals constant --clients 1 --in-flight 1 --duration 1s --timeout 2s --fail-if p50>1m",
     );
     assert_eq!((code, runs[0].writes.acknowledged + runs[0].failed()), (3, 100), "{said}");
     assert!(said.contains("of 100 due calls were not acknowledged") && said.contains("never sent"), "{said}");
@@ -74,7 +74,7 @@ fn calls_that_were_never_sent_are_counted_and_infinitely_slow() {
 #[test]
 fn calls_that_were_refused_are_counted_and_infinitely_slow() {
     let (code, said, runs) = measure(
-        "--replicas 2 --rate 50 --clients 2 --duration 4s --deadline 500ms --fault 1s_kill_2 --fail-if p50>1m",
+        "--replicas 2 --rate 50 --clients 2 --duration 4s --timeout 500ms --fault 1s_kill_2 --fail-if p50>1m",
     );
     assert!(
         code == 3 && runs[0].writes.refused > 0 && said.contains("were not acknowledged. The main reason"),

@@ -153,7 +153,7 @@ fn a_fifth_less_fails_and_what_is_equal_passes() {
 
     let (code, table, errors) = outcome(directory.path(), "compare a same");
     assert_eq!((code, errors.as_str()), (0, ""), "{table}");
-    let result = "no difference could be shown in 6 figures\n";
+    let result = "no difference could be shown in 6 metrics\n";
     assert!(table.starts_with(result) && !table.contains("writes/s"), "{table}");
     let (code, table, _) = outcome(directory.path(), "compare a same --all");
     assert_eq!(code, 0);
@@ -161,14 +161,14 @@ fn a_fifth_less_fails_and_what_is_equal_passes() {
 
     let (code, table, errors) = outcome(directory.path(), "compare a slow");
     assert_eq!(code, 1, "{table}");
-    assert!(errors.starts_with("bench-harness: 6 figures got worse: writes/s at n = 2 fell by "), "{errors}");
-    assert!(table.starts_with("6 of 6 figures differ: all got worse\n"), "{table}");
+    assert!(errors.starts_with("bench-harness: 6 metrics got worse: writes/s at n = 2 fell by "), "{errors}");
+    assert!(table.starts_with("6 of 6 metrics differ: all got worse\n"), "{table}");
     assert!(table.contains("WORSE"), "{table}");
 
     let (code, table, _) = outcome(directory.path(), "compare slow a/report.json");
     assert_eq!(code, 0);
-    assert!(table.starts_with("6 of 6 figures differ: all got better\n"), "{table}");
-    let (code, ..) = outcome(directory.path(), "compare a slow --tolerance 50% --figure writes_per_s");
+    assert!(table.starts_with("6 of 6 metrics differ: all got better\n"), "{table}");
+    let (code, ..) = outcome(directory.path(), "compare a slow --tolerance 50% --metric writes_per_s");
     assert_eq!(code, 0);
     save(directory.path(), "many", &report(&case(2), 10, 50_000.0, 4));
     let (code, _, errors) = outcome(directory.path(), "compare many --tolerance 5%");
@@ -228,7 +228,7 @@ fn wrong_use_ends_with_one_sentence_and_code_2() {
         ("compare a nowhere", "nowhere"),
         ("compare a none.json", "is not a report"),
         ("compare a other --alpha 2", "such as 0.01"),
-        ("compare a other --figure speed", "choose from writes_per_s"),
+        ("compare a other --metric speed", "choose from writes_per_s"),
         ("compare a", "--repeats 10"),
         ("compare", "--help explains"),
         ("report a other", "--connect"),
@@ -267,7 +267,7 @@ fn forty_equal_runs_are_seldom_called_different_among_themselves() {
     }
     let (_, table, _) = outcome(directory.path(), "compare a");
     let result = table.lines().next().unwrap();
-    assert!(result.ends_with(" of 600 figures of equal runs differ"), "{table}");
+    assert!(result.ends_with(" of 600 metrics of equal runs differ"), "{table}");
     assert!(table.contains("of 28"), "{table}");
 }
 

@@ -102,7 +102,7 @@ fn a_short_run_measures_two_followers_and_loses_nothing() {
     // A fixed leader, a quorum of all replicas and a long deadline make this test independent of the
     // machine's speed.
     let arguments = "--duration 500ms --warmup 100ms --clients 8 --keys 1000 --format json --leader 1 --quorum 3 \
-                     --deadline 60s";
+                     --timeout 60s";
     let output = harness(directory.path(), arguments).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
     let report = saved(directory.path());

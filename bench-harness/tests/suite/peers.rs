@@ -80,7 +80,7 @@ fn names_are_read_as_they_are_written() {
     let refused = "mysql".parse::<PeerKind>().unwrap_err();
     assert_eq!(
         refused,
-        "\"mysql\" is not a system that can be measured: write one of redis, postgres, etcd, face"
+        "\"mysql\" is not a system that can be measured: write one of redis, postgres, etcd, proxy"
     );
 }
 
@@ -141,7 +141,7 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
     let page = directory.path().join("page.md");
     let marks = "<!-- bench-harness writes this table. -->\n<!-- End of what bench-harness writes. -->\n";
     fs::write(&page, marks).unwrap();
-    let arguments = "versus --figures --keys 5000 --repeats 1 --duration 2s --warmup 0s --deadline 60s \
+    let arguments = "versus --results --keys 5000 --repeats 1 --duration 2s --warmup 0s --timeout 60s \
                      --format markdown --output out --data-dir data --update page.md";
     let output = Command::new(PROGRAM).args(arguments.split(' ')).current_dir(&directory).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
@@ -162,8 +162,8 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
 fn the_face_is_measured_if_its_program_is_beside_the_harness() {
     let directory = tempfile::tempdir().unwrap();
     let measure = |harness: &Path| {
-        let arguments = "versus --target face --clients 4 --reads 0.5 --keys 100 --repeats 1 --duration 1s --warmup 0s \
-                         --deadline 60s --output out --data-dir data";
+        let arguments = "versus --target proxy --clients 4 --reads 0.5 --keys 100 --repeats 1 --duration 1s --warmup 0s \
+                         --timeout 60s --output out --data-dir data";
         Command::new(harness)
             .args(arguments.split(' '))
             .env("PATH", "")

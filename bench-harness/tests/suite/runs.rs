@@ -60,7 +60,7 @@ fn a_constant_rate_has_exactly_its_calls_the_stages_of_the_lag_add_up_and_an_idl
 fn reads_are_measured_beside_writes_and_come_from_followers_when_asked() {
     side_by_side(["leader", "followers"], |from| {
         let arguments = format!(
-            "--leader 1 --reads 50% --read-from {from} --clients 8 --duration 500ms --warmup 100ms --deadline 60s \
+            "--leader 1 --reads 50% --read-from {from} --clients 8 --duration 500ms --warmup 100ms --timeout 60s \
              --keys 2000 --key-size 64B"
         );
         let run = run_of(&arguments);
@@ -374,10 +374,10 @@ fn a_closed_cluster_is_measured_with_a_token_that_nothing_shows() {
     std::fs::write(directory.path().join("token"), format!("{token}\n")).unwrap();
     let wrong = token.replace('z', "y");
     for (variable, options, code, words) in [
-        ("", "", 2, "give the token with --token-file FILE"),
+        ("", "", 2, "give the access token with --token-file FILE"),
         (&wrong, "", 2, "refuses the harness: "),
-        (&secret, "", 2, "QUORATE_TOKEN is not a token"),
-        ("", &format!("--token-file {token}"), 2, "an argument has the token of a user"),
+        (&secret, "", 2, "QUORATE_TOKEN is not an access token"),
+        ("", &format!("--token-file {token}"), 2, "an argument has the access token of a user"),
         (&token, "", 0, ""),
         (&wrong, "--token-file token", 0, ""),
     ] {
@@ -412,7 +412,7 @@ fn a_cluster_without_its_leader_or_none_at_all_is_wrong_use() {
 fn the_last_calls_of_a_run_wait_for_a_slow_disk_like_all_others() {
     let run = run_of(
         "--replicas 1 --fault 0s_slow-sync_1_400ms --rate 50 --arrivals constant --clients 4 --probes 0 --warmup 0s \
-         --duration 2300ms --deadline 60s",
+         --duration 2300ms --timeout 60s",
     );
     // The last of these seconds lasts only 300 ms. Most of its calls wait for a sync that begins after the
     // measured time. A harness that undid its faults too early would have made the disk fast again by then.

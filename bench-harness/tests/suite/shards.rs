@@ -67,7 +67,7 @@ fn a_shard_that_is_added_under_load_gets_its_keys_and_the_rebalance_is_reported(
     let directory = tempfile::tempdir().unwrap();
     let (report, printed) = measure(
         directory.path(),
-        "--replicas 2 --durability os --keys 300 --clients 4 --deadline 60s --warmup 0s --duration 2s --fault 0s_add-shard",
+        "--replicas 2 --durability os --keys 300 --clients 4 --timeout 60s --warmup 0s --duration 2s --fault 0s_add-shard",
     );
     let run = &report.runs[0];
     assert_all_keys_were_found(run);

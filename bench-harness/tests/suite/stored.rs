@@ -83,7 +83,7 @@ fn every_released_flag_is_still_taken() {
         assert!(help.status.success(), "{command}");
         let help = text(&help.stdout);
         let named: Vec<_> =
-            help.split([' ', '\n', ',', '=', '[']).filter_map(|word| word.strip_prefix("--")).collect();
+            help.split([' ', '\n', ',', '=', '[', ']']).filter_map(|word| word.strip_prefix("--")).collect();
         let gone: Vec<_> = flags.split_whitespace().filter(|flag| !named.contains(flag)).collect();
         assert!(gone.is_empty(), "{command}: {gone:?}");
     }

@@ -69,7 +69,7 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
     }
 
     let printed = text(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
-    for words in ["For writes in a place that is cut off:", "The clock of the client in place 3 is"] {
+    for words in ["For writes in a site that is cut off:", "The clock of the client in site 3 is"] {
         assert!(printed.contains(words), "{words}: {printed}");
     }
     let safe = printed
@@ -84,7 +84,7 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
         "{safe}"
     );
     let page = std::fs::read_to_string(directory.path().join("out/report.html")).unwrap();
-    assert!(page.contains("<h1>Styles of replication") && page.contains("one leader: 0 % stale, 0 % lost"));
+    assert!(page.contains("<h1>Replication models") && page.contains("one leader: 0 % stale, 0 % lost"));
     assert!(page.contains("one leader, node 1 cut off"), "the details name the cut");
 
     // A run that happens to see no fault must not recommend a style that has them.

@@ -27,8 +27,7 @@ fn subcommand(directory: &Path, arguments: &str) -> Output {
 #[test]
 fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments =
-        "quorums --place far=10ms/40ms --duration 1500ms --rate 60 --keys 100 --durability os --slo p50=79ms";
+    let arguments = "quorums --topology far=10ms/40ms --duration 1500ms --rate 60 --keys 100 --durability os --slo p50=79ms";
     let output = subcommand(directory.path(), arguments);
     assert!(output.status.success(), "{}", text(&output.stderr));
     let report = saved(directory.path());

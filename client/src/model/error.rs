@@ -15,7 +15,7 @@ use quorate_protocol::{Index, NodeId, limits};
 use thiserror::Error;
 
 /// How [`Error::Unreachable`] begins, unless its text says more.
-const NO_SERVER: &str = "no server could be reached within the deadline: ";
+const NO_SERVER: &str = "no server could be reached within the timeout: ";
 
 /// What [`Error::Unreachable`] says of the leader if other nodes have answered.
 const OUT_OF_REACH: &str = "advertises an address that cannot be reached from here";
@@ -23,7 +23,7 @@ const OUT_OF_REACH: &str = "advertises an address that cannot be reached from he
 /// The beginning of every error message about TLS.
 pub(crate) const NOT_ENCRYPTED: &str = "no encrypted connection: ";
 
-pub(super) const NO_TOKEN: &str = "the token does not have the form NAME.SECRET: give it as 'quorate users add' or 'new-token' has printed it";
+pub(super) const NO_TOKEN: &str = "the access token does not have the form NAME.SECRET: give it as 'quorate users add' or 'new-token' has printed it";
 
 /// Why a call has no result. Decide by its [`kind`](Self::kind) and its [`reason`](Self::reason), and show its
 /// message to people.
@@ -76,7 +76,7 @@ pub enum Error {
     )]
     TooManyWatches,
     /// The deadline passed, and the call has certainly changed nothing.
-    #[error("the call did not succeed within its deadline, and nothing was changed")]
+    #[error("the call did not succeed within its timeout, and nothing was changed")]
     Deadline,
     /// The write may have happened, may still happen, or may never happen. Read before you write again.
     #[error("the outcome is unknown, so the change may have been made: {0}")]
@@ -113,7 +113,7 @@ pub enum Why {
     #[error("the connection was lost after the write was sent: {0}")]
     ConnectionLost(Arc<str>),
     /// No answer came before the deadline.
-    #[error("no answer came within the deadline")]
+    #[error("no answer came within the timeout")]
     Deadline,
     /// The leader has the write in its log, but could not say whether it will be committed: the deadline
     /// passed, or another node became leader.

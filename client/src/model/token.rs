@@ -43,7 +43,7 @@ impl SessionToken {
 
 /// The error for a text that is not a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("not a session token: pass it exactly as it was printed")]
+#[error("not a position: pass it exactly as it was printed")]
 pub struct InvalidToken;
 
 /// The version of the text form.

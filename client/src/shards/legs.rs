@@ -124,7 +124,7 @@ impl Place {
 
 /// The error for a text that is not the position of a watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("not a session token or the position of a watch: pass it exactly as it was printed")]
+#[error("not a position: pass it exactly as it was printed")]
 #[non_exhaustive]
 pub struct InvalidPosition;
 

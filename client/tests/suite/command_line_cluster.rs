@@ -78,9 +78,12 @@ fn a_watch_behind_what_no_replica_has_yet_says_so(cluster: &TestCluster) {
         let ended = command.ended();
         assert_eq!((ended.status.code(), ended.stdout.len()), (Some(4), 0));
         let said = String::from_utf8(ended.stderr).unwrap();
-        said.contains("the session token needs a later one").then_some(said)
+        said.contains("the given position needs a later one").then_some(said)
     });
-    assert!(said.contains("the token is from another cluster") && !said.contains("continue with"), "{said}");
+    assert!(
+        said.contains("the position is from another cluster") && !said.contains("continue with"),
+        "{said}"
+    );
 }
 
 fn import(servers: &str) -> Child {

@@ -104,7 +104,7 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     for (server, options, code, words) in [
         (server, "--tls expired", 2, "certificate.pem has expired: make another with 'quorate-server cert"),
         (server, "--tls early", 2, "certificate.pem is not valid yet: check the clock of this machine"),
-        (server, "--tls mixed", 2, "is of another authority than authority.pem: use files of one authority"),
+        (server, "--tls mixed", 2, "is of another CA than authority.pem: use files of one CA"),
         (server, "--tls billing", 2, "authority.pem is of the cluster \"test\": use files of one cluster"),
         (server, "--tls other-key", 2, "key.pem does not belong to certificate.pem: copy both files"),
         (server, "--tls cut", 2, "certificate.pem is damaged or incomplete: copy it again"),
@@ -112,7 +112,12 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
         (server, "--tls no-pem", 2, "authority.pem has no certificate: it needs a line that begins with"),
         (server, "--tls no-key", 2, "key.pem is missing: 'quorate-server certificates issue' makes all"),
         (server, "--tls nowhere", 2, "authority.pem is missing: 'quorate-server certificates issue' makes"),
-        (server, &format!("--tls {new}"), 2, "an argument has the token of a user, and others may see it"),
+        (
+            server,
+            &format!("--tls {new}"),
+            2,
+            "an argument has the access token of a user, and others may see it",
+        ),
         (server, "--tls other", 4, "that is not in authority.pem on this side: use files of one cluster"),
         (server, "--tls unknown", 4, "that is not in authority.pem on that side: use files of one cluster"),
         (server, "--tls node-1", 1, "takes only clients with a token or the certificate of a client"),

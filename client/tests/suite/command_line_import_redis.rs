@@ -199,7 +199,7 @@ fn what_cannot_be_copied_is_counted_by_reason_and_what_is_too_large_is_not_fetch
   changed type: 2 keys ("retyped", "hretyped")
   empty key: 1 key ("")
   expired or deleted: 4 keys ("none", "deleted", "hdeleted", …)
-  fields with deadlines: 1 key ("hfields")
+  fields with TTLs: 1 key ("hfields")
   key over 4 KiB: 1 key ("{}…")
   reserved key: 1 key ("\x00quorate\x00user\x00x")
   type list: 1 key ("list\x1b")

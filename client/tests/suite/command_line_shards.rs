@@ -100,7 +100,7 @@ fn a_mover_that_is_killed_leaves_all_keys_served_and_goes_on_when_it_is_run_agai
 fn a_watch_and_a_session_read_continue_from_the_tokens_of_other_commands() {
     let (_shards, first, second) = two_shards(1);
     let token = json(&first, &["set", "a", "0"])["token"].as_str().unwrap().to_owned();
-    assert_eq!(quorate(&first, &["get", "a", "--read", "session", "--token", &token]).printed(), "0\n");
+    assert_eq!(quorate(&first, &["get", "a", "--read", "session", "--position", &token]).printed(), "0\n");
     let mut watch = quorate(&first, &["watch", "--with-current", "--format", "json"]).start();
     let lines = std::io::BufRead::lines(std::io::BufReader::new(watch.stdout.take().unwrap()));
     let position = lines.map(|line| serde_json::from_str::<Json>(&line.unwrap()).unwrap()).find_map(|line| {

@@ -416,7 +416,7 @@ fn the_command_line_takes_every_flag_of_the_release() {
     for (command, flags) in FLAGS {
         let arguments: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();
         let help = quorate("127.0.0.1:1", &arguments).printed();
-        let words: BTreeSet<&str> = help.split([' ', '\n', ',', '=', '[']).collect();
+        let words: BTreeSet<&str> = help.split([' ', '\n', ',', '=', '[', ']']).collect();
         let everywhere =
             "servers timeout format tls token-file shard leaderless rounds credentials help".split(' ');
         let gone: Vec<&str> = flags

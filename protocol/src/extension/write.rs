@@ -140,7 +140,7 @@ pub enum InvalidWrite {
     #[error("a time to live must be from 1 ms to 100 years")]
     TimeToLive,
     /// A deadline is 0, or above [`limits::DEADLINE_MAX`].
-    #[error("a key's deadline must be in the years 1970 to 9999")]
+    #[error("a key's expiry must be in the years 1970 to 9999")]
     Deadline,
     /// An [`Action::Add`] is not the only step of its write.
     #[error("an increment cannot be part of a batch: send it alone")]

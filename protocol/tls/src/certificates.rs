@@ -107,7 +107,7 @@ pub(crate) fn domain_of(path: &Path, authorities: &[CertificateDer<'_>]) -> Resu
                 Ok(_) => "names no cluster".to_owned(),
                 Err(error) => problem(&error),
             };
-            let keep = "keep only the cluster's own authority, which has the cluster's name as a DNS name in \
+            let keep = "keep only the cluster's own CA, which has the cluster's name as a DNS name in \
                         subjectAltName, and no root above it";
             return match authorities.len() {
                 1 => wrong(path, format!("{what}: {keep}")),
@@ -119,7 +119,7 @@ pub(crate) fn domain_of(path: &Path, authorities: &[CertificateDer<'_>]) -> Resu
     domains.dedup();
     match domains.as_slice() {
         [domain] => Ok(domain.clone()),
-        _ => wrong(path, format!("has authorities of several clusters, {}: keep one", quoted(&domains))),
+        _ => wrong(path, format!("has CAs of several clusters, {}: keep one", quoted(&domains))),
     }
 }
 
@@ -145,7 +145,7 @@ fn is_authority(certificate: &CertificateDer<'static>) -> bool {
 fn renewal(certificate: &CertificateDer<'_>) -> &'static str {
     match algorithms::has(certificate, b"Quorate authority ") {
         true => "make another with 'quorate-server certificates issue'",
-        false => "get another from your authority",
+        false => "get another from your CA",
     }
 }
 
@@ -269,9 +269,9 @@ fn explain(error: &webpki::Error, own: &CertificateDer<'static>) -> String {
             format!("has an intermediate certificate that {problem}: {renewal}")
         }
         CertNotValidYet { .. } => format!("{problem}: check the clock of this machine, or {renewal}"),
-        UnknownIssuer => format!(
-            "{problem}: use files of one authority, or append the intermediate certificates that lead to it"
-        ),
+        UnknownIssuer => {
+            format!("{problem}: use files of one CA, or append the intermediate certificates that lead to it")
+        }
         _ => format!("{problem}: {renewal}"),
     }
 }
@@ -281,9 +281,9 @@ fn problem(error: &webpki::Error) -> String {
     match error {
         Found::CertExpired { .. } => "has expired".into(),
         Found::CertNotValidYet { .. } => "is not valid yet".into(),
-        Found::UnknownIssuer => format!("is of another authority than {AUTHORITY}"),
+        Found::UnknownIssuer => format!("is of another CA than {AUTHORITY}"),
         Found::InvalidSignatureForPublicKey => format!(
-            "is of another authority than {AUTHORITY} with the same name, or of one with an RSA key of fewer \
+            "is of another CA than {AUTHORITY} with the same name, or of one with an RSA key of fewer \
              than 2,048 bits"
         ),
         Found::UnsupportedSignatureAlgorithmContext(found) => format!(
@@ -291,22 +291,18 @@ fn problem(error: &webpki::Error) -> String {
             algorithms::signature(&found.signature_algorithm_id)
         ),
         Found::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
-            format!("is of an authority whose key is not {KEYS}")
+            format!("is of a CA whose key is not {KEYS}")
         }
         Found::RequiredEkuNotFoundContext(_) | Found::EmptyEkuExtension => {
             "is for another use, as its extendedKeyUsage and that of each intermediate certificate need \
              clientAuth, and for a node also serverAuth"
                 .into()
         }
-        Found::CaUsedAsEndEntity => {
-            "is the certificate of an authority, and not of a node or a client".into()
-        }
+        Found::CaUsedAsEndEntity => "is the certificate of a CA, and not of a node or a client".into(),
         Found::EndEntityUsedAsCa | Found::PathLenConstraintViolated => {
             "has an intermediate certificate that basicConstraints do not allow to sign".into()
         }
-        Found::NameConstraintViolation => {
-            "has a name that the nameConstraints of its authority forbid".into()
-        }
+        Found::NameConstraintViolation => "has a name that the nameConstraints of its CA forbid".into(),
         Found::UnsupportedCriticalExtension => "has a critical extension that Quorate does not know".into(),
         Found::UnsupportedCertVersion => "is not of X.509 version 3, so it has no subjectAltName".into(),
         _ => "is damaged, or of a kind that Quorate does not support".into(),
@@ -428,7 +424,7 @@ fn accepting(
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .expect("the provider knows TLS 1.3")
-        .with_client_cert_verifier(verifier.build().expect("there is an authority"))
+        .with_client_cert_verifier(verifier.build().expect("there is a CA"))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
     config.send_tls13_tickets = 0;
     Arc::new(config)
@@ -472,7 +468,7 @@ mod tests {
         assert_eq!(validity_of(&chain, &roots), Some(start_of(2020)..start_of(2100)));
         let later = UnixTime::since_unix_epoch(Duration::from_secs(start_of(2150)));
         let error = verify(&chain, &roots, KeyUsage::client_auth(), later).unwrap_err();
-        let told = "has an intermediate certificate that has expired: get another from your authority";
+        let told = "has an intermediate certificate that has expired: get another from your CA";
         assert_eq!(explain(&error, &chain[0]), told);
     }
 }

@@ -54,7 +54,7 @@ fn found(error: &CertificateError) -> String {
         }
         UnknownIssuer | BadSignature => {
             format!(
-                "was issued by an authority that is not in {AUTHORITY} on this side: use files of one cluster \
+                "was issued by a CA that is not in {AUTHORITY} on this side: use files of one cluster \
                  on both sides"
             )
         }
@@ -78,7 +78,7 @@ fn told(alert: AlertDescription) -> String {
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
             format!(
-                "was issued by an authority that is not in {AUTHORITY} on that side: use files of one cluster \
+                "was issued by a CA that is not in {AUTHORITY} on that side: use files of one cluster \
                  on both sides"
             )
         }

@@ -38,7 +38,7 @@ impl Files {
     pub(crate) fn read(directory: &Path, owner: Owner) -> Result<Self, TlsError> {
         let missing = |name: &str| {
             let what = "is missing: 'quorate-server certificates issue' makes all files of a node or a client; \
-                 those of another authority must have the same names";
+                 those of another CA must have the same names";
             wrong(&directory.join(name), what)
         };
         let Some(authority) = read(&directory.join(AUTHORITY))? else { return missing(AUTHORITY) };
@@ -87,7 +87,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => {
             let advice = match error.kind() {
-                ErrorKind::PermissionDenied => "; the user of this program needs the right to read it",
+                ErrorKind::PermissionDenied => "; the user of this program needs permission to read it",
                 ErrorKind::NotADirectory => "; give the directory that has the files, and not one of them",
                 _ => "",
             };

@@ -33,7 +33,7 @@ spec:
           env:
             - {name: QUORATE_SERVERS, value: "quorate:7401"}
             - {name: QUORATE_TLS, value: /etc/quorate/tls}
-            # A cluster with users needs the token of an administrator.
+            # A cluster with users needs the access token of an administrator.
             - name: QUORATE_TOKEN
               valueFrom:
                 secretKeyRef: {name: quorate-admin, key: token, optional: true}

@@ -1,4 +1,4 @@
-# The exchange of a region whose nodes are those of quorate.yaml. Name your own image below. It serves no port, so it
+# The replicator of a region whose nodes are those of quorate.yaml. Name your own image below. It serves no port, so it
 # has no probes: the metrics of the other regions' nodes show whether it works.
 apiVersion: apps/v1
 kind: Deployment
@@ -17,9 +17,9 @@ spec:
       containers:
         - name: exchange
           image: quorate:0.1.3
-          command: [/usr/bin/quorate, regions, exchange, --servers=quorate:7401]
+          command: [/usr/bin/quorate, regions, replicate, --servers=quorate:7401]
           # For TLS and users, remove the # from the lines below, and first run this for each region, with a directory
-          # that has its token and authority.pem. Here, eu is this region.
+          # that has its access token and authority.pem. Here, eu is this region.
           #   kubectl create secret generic region-eu --from-file=regions/eu
           # args: [--credentials=/regions, --tls=/regions/eu, --token-file=/regions/eu/token]
           # volumeMounts:

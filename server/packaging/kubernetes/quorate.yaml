@@ -157,7 +157,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           # All keys and values are in memory. The limit must leave room above --memory-mib: docs/limits.md#memory.
-          # Where a limit allows less than two processors, a node does not poll for traffic: it is slower then.
+          # Where a limit allows less than two CPUs, a node does not poll for traffic: it is slower then.
           resources:
             requests:
               cpu: 500m

@@ -1,4 +1,4 @@
-# An application with the Redis face beside it, for the nodes of quorate.yaml. Name your own images below. The
+# An application with the Redis proxy beside it, for the nodes of quorate.yaml. Name your own images below. The
 # application finds "Redis" at 127.0.0.1:6379, which no other pod can reach. This needs Kubernetes 1.29 or newer.
 apiVersion: apps/v1
 kind: Deployment
@@ -30,7 +30,7 @@ spec:
           ports:
             - name: face-http
               containerPort: 7410
-          # Neither probe depends on the cluster: a restart of the face would not help it.
+          # Neither probe depends on the cluster: a restart of the proxy would not help it.
           startupProbe:
             httpGet: {path: /livez, port: 7410}
             periodSeconds: 1

@@ -60,7 +60,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value | humanizeDuration }} behind the leader"
-          action: "Look whether its disk, the network or its processor is slow: docs/monitoring.md#alerts"
+          action: "Look whether its disk, the network or its CPU is slow: docs/monitoring.md#alerts"
 
       - alert: QuorateDiskFull
         expr: quorate_obstacle{kind="disk-full"} == 1
@@ -192,7 +192,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} does not get the changes of region {{ $labels.from }}"
-          action: "That region or its exchange is down or cut off: docs/monitoring.md#alerts"
+          action: "That region or its replicator is down or cut off: docs/monitoring.md#alerts"
 
       - alert: QuorateTombstonesGrow
         # "resets" counts how often the number fell. By default it does within 20 minutes after a delete.
@@ -217,7 +217,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has a problem with its shared keys: {{ $labels.kind }}"
-          action: "'quorate regions' says how to mend it: docs/monitoring.md#alerts"
+          action: "'quorate regions' says how to fix it: docs/monitoring.md#alerts"
 
       - alert: QuorateRegionConflicts
         # All nodes have the same count, but one that starts again is behind for a moment. So this is no "increase".

@@ -167,7 +167,7 @@ tests:
         eval_time: 1h
         exp_samples: [{ labels: "{}", value: 0 }]
 
-  - name: an exchange is dead, another has never run, tombstones grow, and a write has lost
+  - name: a replicator is dead, another has never run, tombstones grow, and a write has lost
     interval: 1m
     input_series:
       - { series: 'quorate_region_lag_seconds{job="quorate-eu", instance="a", from="us"}', values: "0+60x60" }
@@ -198,7 +198,7 @@ tests:
           - { labels: '{alertname="QuorateRegionNeedsRepair", kind="differs"}', value: 1 }
           - { labels: '{alertname="QuorateRegionFills"}', value: 1 }
 
-  - name: only the Redis faces that are down, keep failing or need a certificate raise an alarm
+  - name: only the Redis proxies that are down, keep failing or need a certificate raise an alarm
     interval: 15s
     input_series:
       - { series: 'up{job="redis-face", instance="down"}', values: "0x40" }

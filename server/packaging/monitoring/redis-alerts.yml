@@ -1,4 +1,4 @@
-# Alerts about the Redis face. docs/monitoring.md says how to scrape it, and what to do for each alert.
+# Alerts about the Redis proxy. docs/monitoring.md says how to scrape it, and what to do for each alert.
 # The name of its job begins with "redis-face". alerts.yml would take a job "quorate-…" for a cluster without a leader.
 groups:
   - name: quorate-redis
@@ -8,7 +8,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The Redis face {{ $labels.instance }} does not answer"
+          summary: "The Redis proxy {{ $labels.instance }} does not answer"
           action: "Read the end of its log, and start it again: docs/monitoring.md#redis-proxy"
 
       - alert: QuorateRedisCommandsFail
@@ -17,12 +17,12 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The Redis face {{ $labels.instance }} answers UNAVAILABLE or UNKNOWN"
+          summary: "The Redis proxy {{ $labels.instance }} answers UNAVAILABLE or UNKNOWN"
           action: "Run 'quorate status' on its machine: docs/monitoring.md#redis-proxy"
 
       - alert: QuorateRedisCertificateExpires
         expr: quorate_redis_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels: { severity: warning }
         annotations:
-          summary: "The certificate of the Redis face {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: "The certificate of the Redis proxy {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Give it a new certificate. It needs no restart: docs/monitoring.md#redis-proxy"

@@ -17,7 +17,7 @@ pub(super) struct Certificates {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Make the authority of a cluster, which all its nodes and clients trust
+    /// Make the certificate authority (CA) of a cluster, which all its nodes and clients trust
     ///
     /// The directory gets authority.pem, and authority-key.pem, with which 'issue' makes certificates. Keep
     /// this key secret, and away from the nodes.
@@ -33,7 +33,7 @@ A cluster of three nodes, and a client called ann:
 Exit codes:
   0  done
   1  failed
-  2  wrong use: no file is ever replaced")]
+  2  usage error: no file is ever replaced")]
     Init(Init),
     /// Make the files of a node or a client: the directory for its --tls
     ///
@@ -45,25 +45,25 @@ Exit codes:
 Exit codes:
   0  done
   1  failed
-  2  wrong use: no file is ever replaced")]
+  2  usage error: no file is ever replaced")]
     Issue(Issue),
 }
 
 #[derive(Args, Debug)]
 struct Init {
-    /// The directory for the files of the authority.
+    /// The directory for the files of the CA.
     dir: PathBuf,
     /// The name of the cluster: the --cluster of its nodes.
     #[arg(long, value_name = "NAME", env = "QUORATE_CLUSTER", default_value = CLUSTER)]
     cluster: String,
-    /// For how many days the authority is valid.
+    /// For how many days the CA is valid.
     #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36500))]
     days: u32,
 }
 
 #[derive(Args, Debug)]
 struct Issue {
-    /// The directory of the authority, which 'init' has made.
+    /// The directory of the CA, which 'init' has made.
     dir: PathBuf,
     /// The number of the node.
     #[arg(
@@ -97,7 +97,7 @@ fn make_authority(init: &Init) -> Result<String, CertificatesError> {
     let authority = Authority::new(&init.cluster, Validity::days(init.days))?;
     authority.save(&init.dir)?;
     Ok(format!(
-        "{} has the authority of the cluster \"{}\", valid for {} days. Certificates call the cluster \
+        "{} has the CA of the cluster \"{}\", valid for {} days. Certificates call the cluster \
          \"{}\".\n\
          Keep {AUTHORITY_KEY} secret: anyone who has it can make certificates.\n",
         init.dir.display(),

@@ -54,7 +54,7 @@ check a backup instead. No node can start on the directory while it is checked.
 Exit codes:
   0  nothing is wrong
   1  something is wrong
-  2  wrong use
+  2  usage error
   3  a node runs on the directory")]
     Check(Check),
     /// Print the entries of a data directory or a backup, or the records of a checkpoint
@@ -69,7 +69,7 @@ backup instead.
 Exit codes:
   0  everything was printed
   1  something is damaged
-  2  wrong use")]
+  2  usage error")]
     Dump(Dump),
     /// Copy the data of a node, which may be running, so that it can be restored
     ///
@@ -97,7 +97,7 @@ A backup every 6 hours, and those of the last week:
 Exit codes:
   0  done, or stopped on request
   1  failed, or the node's data is damaged
-  2  wrong use
+  2  usage error
   3  another process makes backups in the directory TO")]
     Backup(BackUp),
     /// Make the data directory of a node of a new cluster from a backup
@@ -124,7 +124,7 @@ Three nodes from one backup:
 Exit codes:
   0  done
   1  failed, or the backup is damaged
-  2  wrong use")]
+  2  usage error")]
     Restore(Box<Restore>),
     /// Make a new cluster of one node from the only copy left of a cluster: the last resort
     ///
@@ -139,7 +139,7 @@ backup: 'quorate-server check DIR' shows the last entry of each and its term.
 Exit codes:
   0  done
   1  failed, or the copy is damaged
-  2  wrong use, or not confirmed: nothing was changed
+  2  usage error, or not confirmed: nothing was changed
   3  a node runs on the directory")]
     Recover(Recover),
     /// Make the certificates with which nodes and clients encrypt their connections
@@ -219,7 +219,7 @@ pub(super) struct Restore {
     /// A TOML file with the node's settings; flags and environment variables override it.
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
-    /// Leave out the users, so that every client has all rights in the new cluster. Use this flag for all
+    /// Leave out the users, so that every client has all permissions in the new cluster. Use this flag for all
     /// nodes of the new cluster, or for none.
     #[arg(long)]
     without_users: bool,
@@ -464,7 +464,7 @@ fn describe_contents(Contents { has_users, shard, region }: Contents) -> String 
         )
     });
     waits.or(is_apart).unwrap_or_default()
-        + if has_users { "" } else { "There are no users, so every client has all rights.\n" }
+        + if has_users { "" } else { "There are no users, so every client has all permissions.\n" }
 }
 
 /// Asks for the cluster's name, and returns whether the next line of the input is this name.

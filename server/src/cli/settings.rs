@@ -63,7 +63,7 @@ pub(super) struct Settings {
     timing: TimingSettings,
     #[command(flatten, next_help_heading = "Disk")]
     disk: DiskSettings,
-    #[command(flatten, next_help_heading = "Memory and processor")]
+    #[command(flatten, next_help_heading = "Memory and CPU")]
     machine: MachineSettings,
     #[command(flatten, next_help_heading = "Monitoring")]
     monitoring: MonitoringSettings,
@@ -206,7 +206,7 @@ struct MachineSettings {
     #[arg(long, value_name = "MIB", env = "QUORATE_UNFINISHED_MIB", default_value_t = Number::mib(UNFINISHED_BYTES_MAX as u64))]
     unfinished_mib: Number,
     /// Microseconds for which a replica polls for more traffic before its thread sleeps. Writes are faster,
-    /// but a processor core is busy. The default is 0 where a control group limits the processor
+    /// but a CPU core is busy. The default is 0 where a cgroup limits the CPU
     #[arg(long, value_name = "US", env = "QUORATE_BUSY_POLL_US", default_value_t = Number(DEFAULTS.busy_poll.as_micros() as u32))]
     busy_poll_us: Number,
 }

@@ -138,7 +138,7 @@ impl EventLoop {
         let entries = match self.node.borrow().replica_version_min() {
             CONFIGURATION_VERSION => "that change the members and the quorum",
             quorate_protocol::PARCELS_VERSION => "of an upgraded region",
-            _ => "for deadlines, increments and the newer conditions",
+            _ => "for TTLs, increments and the newer conditions",
         };
         format!(
             "node {node} runs an older release, which does not know the log entries {entries}: upgrade node {node}"

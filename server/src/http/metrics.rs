@@ -221,7 +221,7 @@ fn log(text: &mut Exposition, status: &Status<'_>) {
 fn store(text: &mut Exposition, status: &Status<'_>, (expiring, expired): (u64, u64)) {
     for (name, help, value) in [
         ("quorate_keys", "The number of keys.", status.keys),
-        ("quorate_expiring_keys", "The number of keys that have a deadline.", expiring),
+        ("quorate_expiring_keys", "The number of keys that have an expiry.", expiring),
         ("quorate_store_bytes", "The size of all keys and values.", status.store_bytes),
         ("quorate_memory_bytes", "The memory that the store takes, as estimated.", status.memory_bytes),
         ("quorate_memory_limit_bytes", "Above this, writes are refused.", status.memory_bytes_max),
@@ -232,7 +232,7 @@ fn store(text: &mut Exposition, status: &Status<'_>, (expiring, expired): (u64, 
     ] {
         text.gauge(name, help).value(value);
     }
-    text.counter("quorate_expired_keys_total", "Keys that were removed because of their deadline.")
+    text.counter("quorate_expired_keys_total", "Keys that were removed because they had expired.")
         .value(expired);
 }
 
@@ -278,7 +278,7 @@ fn region(text: &mut Exposition, own: &State, now: Timestamp, ahead_ms: u64) {
         .value(own.conflicts);
     text.gauge(
         "quorate_region_stamps_ahead_seconds",
-        "How far the latest stamp is ahead of the node's time.",
+        "How far the latest timestamp is ahead of the node's time.",
     )
     .value(seconds(ahead_ms * 1000));
 }

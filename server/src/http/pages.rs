@@ -16,7 +16,7 @@ use crate::event_loop::figures::Figures;
 use crate::net::tls::TlsSettings;
 
 const INDEX: &str = "\
-/metrics  figures of this node for Prometheus
+/metrics  this node's metrics for Prometheus
 /livez    200 if the program works, whatever its cluster and its disk do; if not, restart it
 /readyz   200 if this node votes, knows a leader, and is at most a second behind
 /leader   200 if this node leads

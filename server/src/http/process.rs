@@ -12,7 +12,7 @@ use super::exposition::Exposition;
 /// The metrics in Prometheus' text format. `started` is when the process has started.
 pub(super) fn metrics(started: SystemTime) -> String {
     let mut text = Exposition::default();
-    text.counter("process_cpu_seconds_total", "Processor time that this process has used.")
+    text.counter("process_cpu_seconds_total", "CPU time that this process has used.")
         .value(processor_time().as_secs_f64());
     text.gauge("process_start_time_seconds", "When this process has started, in seconds since 1970.")
         .value(started.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs());

@@ -20,7 +20,7 @@ pub(super) fn entry(entry: &Entry<'_>, full: bool) -> String {
         }
         (Some(Ok(extension::Payload::Expire { now, keys: Keys(keys) })), _) => {
             let keys: Vec<_> = keys.iter().map(|key| quoted(key, full)).collect();
-            format!("{}  removes if past their deadline: {}", time(now), keys.join(", "))
+            format!("{}  removes if expired: {}", time(now), keys.join(", "))
         }
         (Some(Ok(extension::Payload::Shard(its))), _) => step(&its),
         (Some(Ok(extension::Payload::Region { now, step })), _) => {
@@ -41,20 +41,20 @@ fn region_step(step: &region::Step, full: bool) -> String {
     };
     let versions = step.versions().iter().map(version).collect::<Vec<_>>().join(", ");
     let merges = |page: &region::Page| {
-        format!("merges seat {} up to change {} [{versions}]", page.from.seat, page.through)
+        format!("merges member slot {} up to change {} [{versions}]", page.from.seat, page.through)
     };
     match step {
         Join { roster, own, .. } => {
-            format!("shares {} as the region in seat {own}", quoted(&roster.prefix, full))
+            format!("shares {} as the region in member slot {own}", quoted(&roster.prefix, full))
         }
-        Learn(_) => "merges a roster of the regions".into(),
+        Learn(_) => "merges the membership of the regions".into(),
         Close | Dismiss(_) => "takes no more writes to shared keys".into(),
         Merge(page) => merges(page),
         Deliver(parcel) => merges(&parcel.page),
         Upgrade => "upgrades the region".into(),
         SetConditions(to) => format!("sets conditions on shared keys to {to:?}").to_lowercase(),
         Put(_) => format!("merges {versions}"),
-        Tidy(_) | Purge(_) => "tidies up the stamps of shared keys".into(),
+        Tidy(_) | Purge(_) => "tidies up the timestamps of shared keys".into(),
         _ => UNKNOWN.into(),
     }
 }
@@ -187,7 +187,7 @@ mod tests {
         );
         assert_eq!(
             printed(extension::Payload::Expire { now, keys: Keys(vec![b"a", b"b"]) }),
-            r#"2001-09-09 01:46:40.007 UTC  removes if past their deadline: "a", "b""#
+            r#"2001-09-09 01:46:40.007 UTC  removes if expired: "a", "b""#
         );
     }
 }

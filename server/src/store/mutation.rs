@@ -143,8 +143,8 @@ pub(crate) fn describe(
     time: impl Fn(Timestamp) -> String,
 ) -> String {
     let lifetime = |expiry| match expiry {
-        Expiry::Never => "without a deadline".into(),
-        Expiry::Keep => "with the deadline that it has".into(),
+        Expiry::Never => "without an expiry".into(),
+        Expiry::Keep => "with the expiry that it has".into(),
         Expiry::After(ms) => format!("for {ms} ms"),
         Expiry::At(deadline) => format!("until {}", time(deadline)),
         _ => unknown(),

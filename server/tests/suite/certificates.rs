@@ -69,7 +69,7 @@ fn each_wrong_file_of_a_node_is_named_with_what_to_change() {
     for (files, file, words) in [
         (valid(now - 20 * DAY), CERTIFICATE, "has expired"),
         (valid(now + DAY), CERTIFICATE, "is not valid yet: check the clock"),
-        (of(&authority("orders"), Identity::Node(2)), CERTIFICATE, "is of another authority"),
+        (of(&authority("orders"), Identity::Node(2)), CERTIFICATE, "is of another CA"),
         (of(&authority("billing"), Identity::Node(2)), CERTIFICATE, "names \"node-2.billing\""),
         (of(&orders, Identity::Node(3)), CERTIFICATE, "of node 3, and this is node 2: correct --id"),
         (of(&orders, Identity::Client("ann".into())), CERTIFICATE, "certificate of the client \"ann\""),
@@ -148,7 +148,7 @@ fn a_refused_file_of_another_authority_is_told_its_own_fault_and_no_command_of_q
         ("p384", "by-p384-sha512", "node", "is signed with ECDSA and SHA-512"),
         ("rsa5120", "by-rsa-sha1", "node", "is signed with RSA and SHA-1"),
         ("rsa5120", "by-pss-long-salt", "node", "is signed with RSA-PSS and an unusual salt length"),
-        ("p521", "by-p521", "node", "is of an authority whose key is not ECDSA with P-256 or P-384"),
+        ("p521", "by-p521", "node", "is of a CA whose key is not ECDSA with P-256 or P-384"),
         ("rsa1024", "by-rsa1024", "node", "an RSA key of fewer than 2,048 bits"),
         ("orders", "node", "no-public", "convert it with 'openssl ec -param_enc named_curve"),
         ("orders", "node", "explicit", "convert it with 'openssl ec -param_enc named_curve"),
@@ -208,7 +208,7 @@ fn no_authority_in_a_file_is_overlooked_unless_it_is_commented_out() {
         assert!(said.contains("authority.pem has a certificate that cannot be read"), "{before}: {said}");
     }
     let commented = |old: &[u8]| with_authorities([old, b"# ", &new.authority].concat());
-    assert!(commented(&old.authority).contains("is of another authority"));
+    assert!(commented(&old.authority).contains("is of another CA"));
     assert!(commented(old.authority.trim_ascii()).contains("cannot be read"));
 }
 
@@ -222,7 +222,7 @@ fn a_client_needs_only_the_authority_and_no_file_of_another_cluster() {
     files.authority.extend(issue(&authority("billing"), &Identity::Node(1)).authority);
     put(&directory, &files);
     let said = Tls::load(&directory, Owner::Client).unwrap_err().to_string();
-    assert!(said.contains("authorities of several clusters, \"orders\" and \"billing\""), "{said}");
+    assert!(said.contains("CAs of several clusters, \"orders\" and \"billing\""), "{said}");
     files = Files { own: None, ..issue(&authority("orders"), &Identity::Node(1)) };
     put(&directory, &files);
     Tls::load(&directory, Owner::Client).unwrap();
@@ -281,7 +281,7 @@ fn a_node_starts_with_a_certificate_that_is_not_valid_now_and_takes_a_valid_one_
     let files = Files { authority: issue(&orders, &Identity::Node(2)).authority, ..other.unwrap() };
     put(&directory, &files);
     let said = Tls::load_at_start(&directory, Owner::Node(2)).unwrap_err().to_string();
-    assert!(said.contains("is of another authority"), "{said}");
+    assert!(said.contains("is of another CA"), "{said}");
 }
 
 /// Moves everything that one side has to say to the other one. Returns what the other one finds wrong.
@@ -341,7 +341,7 @@ fn a_certificate_that_only_the_other_side_refuses_is_explained_on_both() {
     let [said, told] =
         shake(&mut load(&stranger, Owner::Client).connect().unwrap(), &mut node.accept_client().unwrap());
     assert!(
-        said.contains("the other side was issued by an authority that is not in authority.pem on this side"),
+        said.contains("the other side was issued by a CA that is not in authority.pem on this side"),
         "{said}"
     );
     assert!(told.contains("the other side refuses certificate.pem of this side"), "{told}");
@@ -351,10 +351,10 @@ fn a_certificate_that_only_the_other_side_refuses_is_explained_on_both() {
     let client = load(&Files { authority, ..stranger }, Owner::Client);
     let [told, said] = shake(&mut client.connect().unwrap(), &mut node.accept_client().unwrap());
     assert!(
-        said.contains("the other side was issued by an authority that is not in authority.pem on this side"),
+        said.contains("the other side was issued by a CA that is not in authority.pem on this side"),
         "{said}"
     );
-    assert!(told.contains("was issued by an authority that is not in authority.pem on that side"), "{told}");
+    assert!(told.contains("was issued by a CA that is not in authority.pem on that side"), "{told}");
 
     let nobody = load(&Files { own: None, ..issue(&old, &Identity::Node(2)) }, Owner::Client);
     let [told, said] = shake(&mut nobody.connect().unwrap(), &mut node.accept_node().unwrap());

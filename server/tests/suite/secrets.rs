@@ -95,7 +95,7 @@ fn no_log_status_or_page_has_a_token_a_private_key_or_data() {
         assert!(output.contains(part), "the output is not complete, as it lacks {part}");
     }
     // The same user was refused once with its token, and once with a wrong one.
-    for cause in ["the user lacks the right", "the client has no valid token"] {
+    for cause in ["the user lacks the permission", "the client has no valid token"] {
         let is_logged = output.lines().any(|line| line.contains(cause) && line.contains("user=\"app\""));
         assert!(is_logged, "no refusal of the user app says that {cause}");
     }

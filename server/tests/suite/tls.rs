@@ -105,21 +105,21 @@ fn no_write_fails_while_the_authority_and_all_certificates_are_exchanged() {
         let of_new = directory.path().join("of-new");
         put(&of_new, &Files { authority: contents(&[&new, &old]), ..issue(&new, &ann) });
         for server in &addresses {
-            wait_for("trust in the new authority", || accepts(server, &of_new).then_some(()));
+            wait_for("trust in the new CA", || accepts(server, &of_new).then_some(()));
         }
         // 2. Everybody gets a certificate of the new authority.
         everybody.issue(&new, &[&new, &old]);
         let only_new = directory.path().join("only-new");
         put(&only_new, &issue(&new, &ann));
         for server in &addresses {
-            wait_for("a certificate of the new authority", || accepts(server, &only_new).then_some(()));
+            wait_for("a certificate of the new CA", || accepts(server, &only_new).then_some(()));
         }
         // 3. Nobody trusts the old authority any more.
         everybody.trust(&[&new]);
         let of_old = directory.path().join("of-old");
         put(&of_old, &Files { authority: contents(&[&new]), ..issue(&old, &ann) });
         for server in &addresses {
-            wait_for("no trust in the old authority", || (!accepts(server, &of_old)).then_some(()));
+            wait_for("no trust in the old CA", || (!accepts(server, &of_old)).then_some(()));
         }
         // All connections between the nodes begin again, with the new files.
         for node in nodes {

@@ -124,7 +124,7 @@ pub(super) fn differences(before: &Case, after: &Case) -> Vec<Remark> {
     let times: [Time; 3] = [
         ("measured for", |case| case.load.duration),
         ("warmed up for", |case| case.load.warmup),
-        ("deadline of calls", |case| case.load.deadline),
+        ("timeout of calls", |case| case.load.deadline),
     ];
     for (what, time) in times {
         if time(before) != time(after) {

@@ -34,13 +34,13 @@ const FACTS: [Fact; 14] = [
     ("compiler", Weight::Note, |here| here.rustc.clone()),
     ("profile", Weight::Warning, |here| here.profile.clone()),
     ("machine", Weight::Machine, |here| here.machine.clone()),
-    ("processors", Weight::Machine, |here| format!("{} × {}", here.cores, here.cpu)),
+    ("CPUs", Weight::Machine, |here| format!("{} × {}", here.cores, here.cpu)),
     ("memory", Weight::Machine, |here| show_bytes(here.memory_bytes)),
     ("virtual machine", Weight::Machine, |here| {
         here.virtual_machine.map_or("unknown", |is| if is { "yes" } else { "no" }).to_owned()
     }),
     ("system", Weight::Note, |here| format!("{} {}", here.os, here.kernel)),
-    ("processor clock", Weight::Warning, |here| here.cpu_governor.clone()),
+    ("CPU clock", Weight::Warning, |here| here.cpu_governor.clone()),
     ("file system", Weight::Warning, |here| here.file_system.clone()),
     ("device of the data", Weight::Note, |here| here.mount_device.clone()),
     ("mount options", Weight::Note, |here| here.mount_options.clone()),
@@ -90,7 +90,7 @@ fn environment(before: &Environment, after: &Environment) -> Vec<Remark> {
     }
     if before.profile == "debug" && after.profile == "debug" {
         remarks
-            .push(Remark::warning("both reports are of debug builds, whose figures mean little".to_owned()));
+            .push(Remark::warning("both reports are of debug builds, whose results mean little".to_owned()));
     }
     remarks
 }
@@ -139,7 +139,7 @@ mod tests {
             texts(&sample::whole(), &after),
             [
                 "WARNING: DIFFERENT MACHINES: a change may come from the machines, not from the code",
-                "WARNING: processors: 2 × Fast CPU in A, 64 × Fast CPU in B",
+                "WARNING: CPUs: 2 × Fast CPU in A, 64 × Fast CPU in B",
                 "commit: 0123456789ab in A, fedcba987654 with changes in B",
             ]
         );

@@ -220,7 +220,7 @@ mod tests {
             let at_random: usize = called_at_random(&figures, 20, 5, 0.01).iter().sum();
             assert!(at_random * 100 <= SPLITS * figures.len(), "{at_random} differ");
             let by_time: usize = called_by_time(&figures, 20, 5, 0.01).iter().sum();
-            assert_eq!(by_time, 0, "of 6 pairs with 12 figures each");
+            assert_eq!(by_time, 0, "of 6 pairs with 12 metrics each");
         }
     }
 

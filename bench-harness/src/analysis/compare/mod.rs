@@ -215,7 +215,7 @@ impl Comparison {
         let more = worse.len().saturating_sub(NAMED_MAX);
         let and_more = if more > 0 { format!("; and {more} more") } else { String::new() };
         let named = worse[..worse.len() - more].join("; ");
-        Err(Failure::Worse(format!("{} got worse: {named}{and_more}", counted(worse.len() as u64, "figure"))))
+        Err(Failure::Worse(format!("{} got worse: {named}{and_more}", counted(worse.len() as u64, "metric"))))
     }
 }
 

@@ -71,7 +71,7 @@ fn what_got_a_fifth_slower_is_worse_and_fails_the_comparison() {
         assert_eq!(figure(&comparison, 1, key).verdict, Verdict::NoDifferenceShown);
     }
     let Err(Failure::Worse(what)) = comparison.end() else { panic!("it passed") };
-    assert!(what.starts_with("2 figures got worse: writes/s at n = 2 fell by "), "{what}");
+    assert!(what.starts_with("2 metrics got worse: writes/s at n = 2 fell by "), "{what}");
     assert_eq!(what.lines().count(), 1, "{what}");
 }
 
@@ -80,12 +80,12 @@ fn the_first_line_is_the_result_and_only_what_differs_follows() {
     let (before, after) = (repeated(5, 1), slowed(repeated(5, 2), 2, 1.25));
     let text = |before: &Report, after: &Report| compared(before, after).text(false, WIDTH_MAX);
     let equal = text(&before, &repeated(5, 2));
-    let result = "no difference could be shown in 39 figures\n";
+    let result = "no difference could be shown in 39 metrics\n";
     assert!(equal.starts_with(result) && !equal.contains("write p50"), "{equal}");
     assert!(equal.lines().last().unwrap().starts_with("Method: "), "{equal}");
 
     let several = text(&before, &after);
-    assert!(several.starts_with("2 of 39 figures differ: all got worse\n"), "{several}");
+    assert!(several.starts_with("2 of 39 metrics differ: all got worse\n"), "{several}");
     assert!(several.contains("write p50") && several.contains("quorum 2 of 3"), "{several}");
     assert!(!several.contains("write p99") && !several.contains("quorum 1 of 3"), "{several}");
 
@@ -93,7 +93,7 @@ fn the_first_line_is_the_result_and_only_what_differs_follows() {
     let nodes = larger.runs.iter_mut().filter(|run| run.case.quorum == 2).flat_map(|run| &mut run.nodes);
     nodes.for_each(|node| node.disk_bytes_per_write = node.disk_bytes_per_write.map(|bytes| bytes * 1.13));
     let one = text(&before, &larger);
-    let result = "1 of 39 figures differs: disk bytes per write at n = 2 rose by 13 %\n";
+    let result = "1 of 39 metrics differs: disk bytes per write at n = 2 rose by 13 %\n";
     assert!(one.starts_with(result), "{one}");
     let row = one.lines().find(|line| line.starts_with("disk bytes")).unwrap();
     let row: Vec<_> = row.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();

@@ -18,7 +18,7 @@ use crate::model::statistics::median;
 use crate::model::units::{counted, format_duration, listed, show_us};
 
 const LEFT_OUT: &str = "\
-Left out: load and batching, as each write is alone and waits for no other; the processors' time; and that nodes may \
+Left out: load and batching, as each write is alone and waits for no other; CPU time; and that nodes may \
 be slow at the same time. Under load writes take longer.";
 
 const LEFT_OUT_OF_REPORTS: &str = "\

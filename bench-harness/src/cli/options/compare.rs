@@ -42,8 +42,9 @@ pub struct Compare {
     /// How much worse a measured value may get before the exit code is 1
     #[arg(long, value_name = "PERCENT", default_value = "0%", value_parser = words::parse_percent)]
     pub tolerance: f64,
-    /// Compare only these figures, such as writes_per_s,write_p99_us [default: all]
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = figures::parse)]
+    /// Compare only these metrics, such as writes_per_s,write_p99_us [default: all]
+    #[arg(long = "metric", visible_alias = "figure")]
+    #[arg( value_name = "NAME,…", value_delimiter = ',', value_parser = figures::parse)]
     pub figure: Vec<&'static Figure>,
     /// What is printed
     #[arg(long, value_enum, default_value_t = CompareFormat::Table)]
@@ -58,9 +59,9 @@ With --against, this build and the other one get unbroken runs in alternating or
 This takes about three minutes; more --repeats show smaller changes. Build both in the same way.
 
 A verdict on two reports needs repeats: with the default --alpha, at least five of each case in both reports (--repeats 5). Single \
-runs get none. Cases are compared if cluster, load and faults are the same, whatever their duration. The more figures \
-are compared, the larger a change must be to be told from chance. So a check in CI should name only the figures that \
-count: --figure writes_per_s,write_p99_us --tolerance 5%.
+runs get none. Cases are compared if cluster, load and faults are the same, whatever their duration. The more metrics \
+are compared, the larger a change must be to be told from chance. So a check in CI should name only the metrics that \
+count: --metric writes_per_s,write_p99_us --tolerance 5%.
 
 Without B, the runs of A are compared with one another. This needs ten runs of a case. It shows how often equal runs \
 differ by chance, and whether the machine's speed drifts.
@@ -69,7 +70,7 @@ Exit codes:
   0  nothing got significantly worse by more than the tolerance, or nothing
      could be judged, which a warning says
   1  something got worse
-  2  wrong use, or reports that have no case in common";
+  2  usage error, or reports that have no case in common";
 
 impl Compare {
     /// The figures to compare, such as writes per second.
@@ -79,7 +80,7 @@ impl Compare {
 
     /// Takes note of the options that the user typed. Fails if one is for the other kind of comparison.
     pub(super) fn check_given(&mut self, given: Vec<String>) -> Result<(), String> {
-        const OF_REPORTS: [&str; 3] = ["--all", "--alpha", "--figure"];
+        const OF_REPORTS: [&str; 3] = ["--all", "--alpha", "--metric"];
         let has_builds = self.builds.against.is_some();
         self.builds.load.given = given;
         let is_of_both = |given: &str| ["--tolerance", "--format"].contains(&given);

@@ -65,7 +65,8 @@ pub struct LoadOptions {
     pub key_distribution: Distribution,
 
     /// How long a call may take before its outcome counts as unknown
-    #[arg(long, value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
+    #[arg(long = "timeout", visible_alias = "deadline")]
+    #[arg( value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
     pub deadline: Duration,
 
     /// How long the unbroken run of each case lasts: 10s, 500ms, 2m

@@ -96,7 +96,7 @@ pub struct Measure {
     #[arg(long, value_name = "NODE=LINK", help_heading = "Cluster")]
     pub link: Vec<NodeLink>,
 
-    /// Measure another system instead, which must be installed: redis, postgres, etcd, or face for Quorate
+    /// Measure another system instead, which must be installed: redis, postgres, etcd, or proxy for Quorate
     /// through `quorate redis`
     #[arg(long, value_name = "SYSTEM", help_heading = "Cluster", conflicts_with_all = ["connect", "link", "leader", "heartbeat", "election_timeout", "lease", "busy_poll", "tls"])]
     pub target: Option<PeerKind>,
@@ -107,7 +107,7 @@ pub struct Measure {
             "busy_poll", "link", "fault", "scenario", "data_dir"])]
     pub connect: Vec<String>,
 
-    /// For --connect to a cluster with users: a file with the token of a user who may read and write the keys
+    /// For --connect to a cluster with users: a file with the access token of a user who may read and write the keys
     /// that begin with bench- [default: the token in the variable QUORATE_TOKEN]
     #[arg(long, value_name = "FILE", help_heading = "Cluster")]
     pub token_file: Option<PathBuf>,
@@ -143,7 +143,7 @@ pub struct Measure {
     #[arg(long, help_heading = "Plan")]
     pub in_order: bool,
 
-    /// Find the highest rate of calls at which the latency keeps this goal, such as p99=5ms; at low rates,
+    /// Find the maximum throughput at which the latency keeps this goal, such as p99=5ms; at low rates,
     /// runs take longer than --duration, to have enough calls; --fail-if then applies to the rate that was
     /// found
     #[arg(long, value_name = "GOAL", help_heading = "Plan", conflicts_with_all = ["rate", "repeats"])]
@@ -183,7 +183,7 @@ pub struct OutputOptions {
     #[arg(long, value_enum, default_value_t = Format::Table, help_heading = "Output")]
     pub format: Format,
 
-    /// Also print all figures, single runs, events and what the words mean
+    /// Also print all results, single runs, events and what the words mean
     #[arg(long, help_heading = "Output")]
     pub verbose: bool,
 
@@ -217,7 +217,7 @@ impl Measure {
         if self.slo.is_some() && plan.cases.len() > 1 {
             let cases = plan.cases.len();
             return Err(Failure::WrongUse(format!(
-                "--slo finds the highest rate for one case, but the options describe {cases} cases: give each \
+                "--slo finds the maximum throughput for one case, but the options describe {cases} cases: give each \
                  option a single value, such as --quorum 2"
             )));
         }

@@ -55,8 +55,8 @@ Examples:
       which n keeps this goal on your own cluster, which can stay in use
   bench-harness scale
       writes and memory over 1, 2 and 4 shards, reads over 1, 3 and 5 replicas
-  bench-harness styles
-      one leader, multi-leader and leaderless, with clients in three places
+  bench-harness models
+      one leader, multi-leader and leaderless, with clients in three sites
   bench-harness --replicas 3 --quorum 2
       write latency and replication lag, with 64 clients for 10 s
   bench-harness --quorum all
@@ -76,7 +76,7 @@ Examples:
   bench-harness --fault '3s add-shard'
       how long writes pause while half of the keys move to a new shard
   bench-harness --slo p99=5ms
-      the highest rate at which p99 stays below 5 ms
+      the maximum throughput at which p99 stays below 5 ms
   bench-harness --rate 2000 --fail-if 'p99>5ms'
       exit code 3 if p99 is above 5 ms
   bench-harness --connect 10.0.0.1:7401
@@ -85,7 +85,7 @@ Examples:
       each node has an emulated cloud volume
   bench-harness versus
       against every other system that is installed
-  bench-harness versus --figures
+  bench-harness versus --results
       writes, reads, memory and restart beside those of Redis
   bench-harness compare --against ../old/target/release/bench-harness
       whether this build is slower than that one
@@ -107,7 +107,7 @@ Faults are 'WHEN ACTION':
 Exit codes:
   0    done
   1    a run failed, or acknowledged writes were lost
-  2    wrong use
+  2    usage error
   3    a condition of --fail-if is true
   101  a fault of the harness itself
   130  interrupted, by Ctrl-C, SIGTERM or SIGHUP
@@ -136,7 +136,10 @@ pub enum Command {
     Quorums(QuorumSweep),
     /// Measure how writes and memory scale with shards, and reads with replicas, in 90 s
     Scale(Scale),
-    /// Measure one leader, multi-leader and leaderless replication in three places, in 100 s
+    /// Measure one leader, multi-leader and leaderless replication in three sites, in 100 s
+    ///
+    /// `styles` is another name of this command.
+    #[command(name = "models", alias = "styles")]
     Styles(Styles),
     /// Say which failures a cluster would survive, and how long its writes would take, without measuring it
     Predict(Predict),
@@ -164,10 +167,10 @@ pub struct Merge {
     /// What is printed
     #[arg(long, value_enum, default_value_t = Format::Table)]
     pub format: Format,
-    /// Also print all figures, single runs, events and what the words mean
+    /// Also print all results, single runs, events and what the words mean
     #[arg(long)]
     pub verbose: bool,
-    /// The pages that get the figures.
+    /// The pages that get the results.
     #[command(flatten)]
     pub pages: Pages,
 }
@@ -212,7 +215,7 @@ impl Options {
         let arguments: Vec<_> = arguments.into_iter().collect();
         // Errors and reports repeat arguments.
         if arguments.iter().any(|argument| has_token(&argument.to_string_lossy())) {
-            let why = "an argument has the token of a user, and others may see it there: put it into a file, and \
+            let why = "an argument has the access token of a user, and others may see it there: put it into a file, and \
                        add --token-file FILE";
             return Err(Failure::WrongUse(why.to_owned()));
         }
@@ -317,6 +320,20 @@ mod tests {
         for help in helps() {
             let wide: Vec<_> = help.lines().filter(|line| line.chars().count() > 80).collect();
             assert!(wide.is_empty(), "{wide:#?}");
+        }
+    }
+
+    #[test]
+    fn released_names_mean_the_same_as_the_new_ones() {
+        for lines in [
+            ["--deadline 1s --target face", "--timeout 1s --target proxy"],
+            ["quorums --place zones", "quorums --topology zones"],
+            ["compare a --figure writes_per_s", "compare a --metric writes_per_s"],
+            ["versus --figures", "versus --results"],
+            ["styles", "models"],
+        ] {
+            let [released, new] = lines.map(|line| format!("{:?}", options_of(line).unwrap()));
+            assert_eq!(released, new);
         }
     }
 

@@ -58,7 +58,7 @@ pub struct Predict {
 }
 
 const HELP: &str = "\
-No server is started. Example, with nodes 1, 4 and 5 in one place:
+No server is started. Example, with nodes 1, 4 and 5 at one site:
 
   bench-harness predict --replicas 5 --link 2=5ms --link 3=40ms --sync 1ms";
 

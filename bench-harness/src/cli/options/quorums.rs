@@ -61,7 +61,7 @@ pub struct QuorumSweep {
     #[arg(long, value_name = "DIR", requires = "connect", help_heading = "Running cluster")]
     pub tls: Option<PathBuf>,
 
-    /// A file with the token of a user who may read and write the keys that begin with bench- [default: the token
+    /// A file with the access token of a user who may read and write the keys that begin with bench- [default: the token
     /// in the variable QUORATE_TOKEN]
     #[arg(long, value_name = "FILE", requires = "connect", help_heading = "Running cluster")]
     pub token_file: Option<PathBuf>,
@@ -76,10 +76,11 @@ pub struct QuorumSweep {
 
     /// Where the nodes are: machine, zones, regions, slow-disk, or a name with the delay to each follower, each
     /// way, such as atlantic=1ms/40ms [default: the first four; only machine with --fail-if; none with --link]
-    #[arg(long, value_name = "PLACE,…", value_delimiter = ',', help_heading = "Cluster")]
+    #[arg(long = "topology", visible_alias = "place")]
+    #[arg(value_name = "NAME,…", value_delimiter = ',', help_heading = "Cluster")]
     pub place: Vec<Place>,
 
-    /// A place of your own: delay and rate of the links to and from a node, each way, such as 3=5ms±1ms; give it
+    /// A topology of your own: delay and rate of the links to and from a node, each way, such as 3=5ms±1ms; give it
     /// once for each node. Node 1 leads
     #[arg(long, value_name = "NODE=LINK", help_heading = "Cluster")]
     pub link: Vec<NodeLink>,
@@ -147,15 +148,15 @@ const HELP: &str = "\
 With --connect, each write asks for a receipt of each copy, so one run shows every n while the cluster keeps its own. \
 It needs no administrator, and its keys expire if the harness is killed.
 
-Without it, places are emulated on this machine:
+Without it, topologies are emulated on this machine:
 
   machine    the nodes are connected directly
   zones      each message between nodes takes 0.5 ms
   regions    the followers are 5 and 35 ms away, each way
   slow-disk  each sync of one follower takes 10 ms longer
 
-In each place, each quorum gets an unbroken run at --rate for latency and lag, and one with 4,096 calls in flight for \
-the maximum throughput. Interleaved slices show what each n adds. In the first place, a leader is also killed at each \
+In each topology, each quorum gets an unbroken run at --rate for latency and lag, and one with 4,096 calls in flight for \
+the maximum throughput. Interleaved slices show what each n adds. In the first topology, a leader is also killed at each \
 quorum. With 3 replicas all this takes under three minutes.";
 
 impl QuorumSweep {
@@ -272,7 +273,7 @@ impl QuorumSweep {
         {
             let case = case?;
             if cases.iter().any(|known| known.place == case.place) {
-                return Err(format!("the place {:?} is given twice: name each place once", case.place));
+                return Err(format!("the topology {:?} is given twice: name each topology once", case.place));
             }
             cases.push(case);
         }
@@ -338,22 +339,22 @@ mod tests {
             groups("quorums --link 3=2ms")[0],
             "3 x 8 clients: your links, link 3 = 2ms, 0 disks, 0 faults"
         );
-        let own = groups("quorums --replicas 4 --quorum 2,2 --place far=1ms/9ms,machine");
+        let own = groups("quorums --replicas 4 --quorum 2,2 --topology far=1ms/9ms,machine");
         assert_eq!(own[0], "2 x 8 clients: far, link 2 = 1ms, link 3 = 9ms, link 4 = 1ms, 0 disks, 0 faults");
         assert_eq!(own.len(), 8);
-        assert_eq!(groups("quorums --fail-if p99>5ms"), groups("quorums --place machine"));
+        assert_eq!(groups("quorums --fail-if p99>5ms"), groups("quorums --topology machine"));
         assert!(groups("quorums --durability os").iter().all(|group| group.contains("0 disks")));
     }
 
     #[test]
     fn a_wrong_place_is_refused_with_advice() {
         for (options, advice) in [
-            ("--place mars", "write machine, zones, regions or slow-disk"),
-            ("--place far=soon", "is not a link"),
-            ("--place zones,zones", "given twice"),
-            ("--place @far=1ms", "is no name for a place"),
-            ("--place far=1ms/2ms/3ms", "more delays than followers"),
-            ("--place slow-disk --durability os", "needs --durability fsync"),
+            ("--topology mars", "write machine, zones, regions or slow-disk"),
+            ("--topology far=soon", "is not a link"),
+            ("--topology zones,zones", "given twice"),
+            ("--topology @far=1ms", "is no name for a topology"),
+            ("--topology far=1ms/2ms/3ms", "more delays than followers"),
+            ("--topology slow-disk --durability os", "needs --durability fsync"),
             ("--link 4=1ms", "there is no node 4"),
             ("--quorum 1,4", "change --quorum or --replicas"),
         ] {

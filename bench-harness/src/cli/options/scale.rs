@@ -23,7 +23,7 @@ const IN_FLIGHT: u32 = 12;
 const READ_KEYS_MAX: u64 = 1_000;
 
 const HELP: &str = "\
-All nodes share this machine's processors, so more of them cannot do more. That is why each node gets an emulated \
+All nodes share this machine's CPUs, so more of them cannot do more. That is why each node gets an emulated \
 capacity: its link to the clients carries only --capacity each way. Values have 4 KiB. Each shard has 3 replicas, and \
 reads are session reads that are spread over all replicas.";
 

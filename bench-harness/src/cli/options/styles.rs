@@ -16,35 +16,35 @@ use crate::model::units::parse_duration;
 const TURN: Duration = Duration::from_millis(500);
 
 const HELP: &str = "\
-Each style has a node and a client in each of three places, and all traffic between places is delayed. Half of the \
-calls are reads. The styles are compared with nodes that share nothing. Then each runs alone while place 1, which has \
+Each model has a node and a client in each of three sites, and all traffic between sites is delayed. Half of the \
+calls are reads. The models are compared with nodes that share nothing. Then each runs alone while site 1, which has \
 the leader, is cut off.";
 
-/// A measurement of all styles of replication.
+/// A measurement of all replication models.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = HELP)]
 pub struct Styles {
-    /// The delay between a place and the others, each way; between two such places the later option counts
-    #[arg(long, value_name = "PLACE=LINK", default_values = ["2=20ms", "3=40ms"], help_heading = "Cluster")]
+    /// The delay between a site and the others, each way; between two such sites the later option counts
+    #[arg(long, value_name = "SITE=LINK", default_values = ["2=20ms", "3=40ms"], help_heading = "Cluster")]
     pub link: Vec<NodeLink>,
 
-    /// By how much the clock of the client in place 3 is late; the clocks of the nodes are right
+    /// By how much the clock of the client in site 3 is late; the clocks of the nodes are right
     #[arg(long, value_name = "T", default_value = "100ms", value_parser = parse_duration, help_heading = "Cluster")]
     pub clock_skew: Duration,
 
-    /// The keys that all places write; fewer have more conflicts
+    /// The keys that all sites write; fewer have more conflicts
     #[arg(long, value_name = "N", default_value_t = 100, help_heading = "Load")]
     pub keys: u64,
 
-    /// Calls per second of all places together
+    /// Calls per second of all sites together
     #[arg(long, value_name = "R", default_value_t = 600.0, help_heading = "Load")]
     pub rate: f64,
 
-    /// How long each style is measured
+    /// How long each model is measured
     #[arg(long, value_name = "T", default_value = "6s", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Duration,
 
-    /// How long each style is measured while place 1 is cut off; 0s leaves that out
+    /// How long each model is measured while site 1 is cut off; 0s leaves that out
     #[arg(long, value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
     pub cut: Duration,
 

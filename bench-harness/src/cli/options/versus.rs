@@ -14,10 +14,10 @@ use crate::model::units::listed;
 /// How long each system is measured under each load in one repeat, unless --duration is given.
 const DURATION: Duration = Duration::from_secs(4);
 
-/// The keys with which --figures measures memory and restart, unless --keys is given.
+/// The keys with which --results measures memory and restart, unless --keys is given.
 const FIGURES_KEYS: u64 = 2_000_000;
 
-/// The options that --figures decides.
+/// The options that --results decides.
 const DECIDED_BY_FIGURES: [&str; 11] = [
     "--target",
     "--replicas",
@@ -46,7 +46,7 @@ pub struct Versus {
 
     /// Measure writes, reads, disk, memory and restart beside Redis, in about 15 minutes; changes the default
     /// of --keys to 2000000
-    #[arg(long, help_heading = "Plan")]
+    #[arg(long = "results", visible_alias = "figures", help_heading = "Plan")]
     pub figures: bool,
 
     /// How many new clusters of each system are measured, in alternating order; each for 4s after 500ms,
@@ -66,7 +66,7 @@ pub struct Versus {
     #[command(flatten)]
     pub output_options: OutputOptions,
 
-    /// The pages that get the figures.
+    /// The pages that get the results.
     #[command(flatten)]
     pub pages: Pages,
 }
@@ -108,7 +108,7 @@ Other systems are built in with the features redis, postgres and etcd, or peers 
 The feature etcd needs protoc to build. The systems must be installed: on Debian, redis-server, postgresql and \
 etcd-server.
 
-The system face is Quorate through `quorate redis`, and is compared with Redis. It needs the feature redis, and the \
+The target `proxy` is Quorate through `quorate redis`, and is compared with Redis. It needs the feature redis, and the \
 program quorate beside the harness or on PATH.";
 
 impl Versus {
@@ -120,7 +120,7 @@ impl Versus {
         }
         if !self.pages.update.is_empty() {
             return Err(Failure::WrongUse(
-                "--update writes what --figures measures: add --figures".to_owned(),
+                "--update writes what --results measures: add --results".to_owned(),
             ));
         }
         let (peers, left_out) = self.peers()?;
@@ -138,7 +138,7 @@ impl Versus {
     fn plan_of_figures(&self) -> Result<Plan, String> {
         let decided = self.load.given(|given| DECIDED_BY_FIGURES.contains(&given));
         if !decided.is_empty() {
-            return Err(format!("--figures has its own clusters and loads: leave out {}", listed(&decided)));
+            return Err(format!("--results has its own clusters and loads: leave out {}", listed(&decided)));
         }
         let mut load = self.load.loads(&[CLIENTS], false).remove(0);
         self.load.shorten(&mut load, DURATION);
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn the_figures_compare_writes_of_clusters_reads_with_a_single_redis_and_restarts_of_single_servers() {
-        let plan = plan_of("versus --figures").unwrap();
+        let plan = plan_of("versus --results").unwrap();
         let of_pair = |pair: &[Case]| {
             assert!(pair[0].is_compared_with(&pair[1]) && pair[0].preparation == pair[1].preparation);
             let load = &pair[0].load;
@@ -212,9 +212,9 @@ mod tests {
     #[test]
     fn options_that_do_not_go_with_the_figures_are_refused() {
         for (line, advice) in [
-            ("versus --figures --quorum 3 --clients 8", "leave out --quorum and --clients"),
-            ("versus --figures --keys 0", "--keys 0"),
-            ("versus --update README.md", "add --figures"),
+            ("versus --results --quorum 3 --clients 8", "leave out --quorum and --clients"),
+            ("versus --results --keys 0", "--keys 0"),
+            ("versus --update README.md", "add --results"),
         ] {
             assert!(plan_of(line).unwrap_err().contains(advice), "{line}");
         }

@@ -117,7 +117,7 @@ impl Case {
             && self.place.chars().all(|letter| letter.is_alphanumeric() || " -".contains(letter));
         if !self.place.is_empty() && (!is_name || self.place.chars().count() > PLACE_LETTERS_MAX) {
             return Err(format!(
-                "{:?} is no name for a place: choose up to {PLACE_LETTERS_MAX} letters, digits, spaces and hyphens",
+                "{:?} is no name for a topology: choose up to {PLACE_LETTERS_MAX} letters, digits, spaces and hyphens",
                 self.place
             ));
         }
@@ -316,7 +316,7 @@ impl Load {
             return Err("--duration and --warmup can be at most 24h each".to_owned());
         }
         if !(Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&self.deadline) {
-            return Err("--deadline is out of range: choose from 1ms to 1h".to_owned());
+            return Err("--timeout is out of range: choose from 1ms to 1h".to_owned());
         }
         Ok(())
     }

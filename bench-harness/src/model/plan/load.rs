@@ -90,7 +90,7 @@ pub enum ReadFrom {
     Leader,
     /// The followers, which may lack the latest writes
     Followers,
-    /// All replicas in turn, with session reads
+    /// All replicas round-robin, with session reads
     Replicas,
 }
 

@@ -23,13 +23,16 @@ impl PeerKind {
     /// All peers.
     pub const ALL: [Self; 4] = [Self::Redis, Self::Postgres, Self::Etcd, Self::Face];
 
-    /// The store's name on the command line. Except for the face, it is also the name of its cargo feature.
+    /// The name of the proxy in JSON and CSV. The command line takes it, too.
+    pub(crate) const STORED_PROXY: &str = "face";
+
+    /// The store's name on the command line. Except for the proxy, it is also the name of its cargo feature.
     pub fn name(self) -> &'static str {
         match self {
             Self::Redis => "redis",
             Self::Postgres => "postgres",
             Self::Etcd => "etcd",
-            Self::Face => "face",
+            Self::Face => "proxy",
         }
     }
 
@@ -39,7 +42,7 @@ impl PeerKind {
             Self::Redis => "Redis",
             Self::Postgres => "PostgreSQL",
             Self::Etcd => "etcd",
-            Self::Face => "Quorate's Redis face",
+            Self::Face => "Quorate's Redis proxy",
         }
     }
 
@@ -65,7 +68,7 @@ impl FromStr for PeerKind {
     fn from_str(text: &str) -> Result<Self, String> {
         let names = Self::ALL.map(Self::name);
         let kind = Self::ALL.into_iter().find(|kind| kind.name() == text);
-        kind.ok_or_else(|| {
+        kind.or((text == Self::STORED_PROXY).then_some(Self::Face)).ok_or_else(|| {
             format!("{text:?} is not a system that can be measured: write one of {}", names.join(", "))
         })
     }

@@ -38,7 +38,7 @@ impl Place {
     pub fn of(&self, case: &Case) -> Result<Case, String> {
         if self.followers.len() >= usize::from(case.replicas) {
             return Err(format!(
-                "the place {:?} has more delays than followers: raise --replicas",
+                "the topology {:?} has more delays than followers: raise --replicas",
                 self.name
             ));
         }
@@ -69,7 +69,7 @@ impl FromStr for Place {
                 Some((name, delays)) if !name.is_empty() && !delays.is_empty() => (name, delays, None),
                 _ => {
                     return Err(format!(
-                        "{text:?} is not a place: write machine, zones, regions or slow-disk, or a name with the \
+                        "{text:?} is not a topology: write machine, zones, regions or slow-disk, or a name with the \
                          delay to each follower, such as atlantic=1ms/40ms"
                     ));
                 }

@@ -83,12 +83,12 @@ impl Case {
             Arrivals::Open { per_second, .. } if fits => {
                 match per_second * (load.warmup + load.duration).as_secs_f64() > CALLS_MAX {
                     true => {
-                        Err(format!("a style can get {CALLS_MAX} calls: choose a lower --rate, or less time"))
+                        Err(format!("a model can get {CALLS_MAX} calls: choose a lower --rate, or less time"))
                     }
                     false => self.check_faults(),
                 }
             }
-            _ => Err(format!("this case does not fit {name}: make a new plan with styles --dry-run")),
+            _ => Err(format!("this case does not fit {name}: make a new plan with models --dry-run")),
         }
     }
 }

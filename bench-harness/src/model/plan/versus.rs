@@ -1,4 +1,4 @@
-//! The plan of `versus --figures`: Quorate and Redis under the loads for which the project publishes figures.
+//! The plan of `versus --results`: Quorate and Redis under the loads for which the project publishes figures.
 
 use std::time::Duration;
 

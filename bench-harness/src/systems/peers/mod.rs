@@ -135,7 +135,7 @@ impl fmt::Display for Unavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotBuiltIn(PeerKind::Face) => {
-                f.write_str("face is not built in: build with --features redis")
+                f.write_str("proxy is not built in: build with --features redis")
             }
             Self::NotBuiltIn(kind) => write!(f, "{kind} is not built in: build with --features {kind}"),
             Self::NotInstalled(kind) => {

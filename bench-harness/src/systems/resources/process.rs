@@ -216,7 +216,7 @@ pub(super) mod tests {
         let begin = Sample::of(own).unwrap();
         let deadline = Instant::now() + Duration::from_secs(60);
         while Usage::between(&begin, &Sample::of(own).unwrap()).cpu_s() == 0.0 {
-            assert!(Instant::now() < deadline, "no processor time is counted");
+            assert!(Instant::now() < deadline, "no CPU time is counted");
             let end = Instant::now() + Duration::from_millis(20);
             while Instant::now() < end {}
         }

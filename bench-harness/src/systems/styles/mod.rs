@@ -209,7 +209,7 @@ impl RunningSystem for Placed {
     fn check_running(&mut self) -> anyhow::Result<()> {
         self.clusters.iter_mut().try_for_each(Cluster::check_running)?;
         if let Some(ended) = self.tasks.extract_if(.., |task| task.is_finished()).next() {
-            smol::block_on(ended).context("an exchange or a watch has ended")?;
+            smol::block_on(ended).context("a replicator or a watch has ended")?;
         }
         Ok(())
     }

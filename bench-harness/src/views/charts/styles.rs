@@ -8,7 +8,7 @@ use crate::model::units::{show_share, us};
 
 /// The kinds of bars, each with its CSS class.
 const PARTS: [(&str, &str); 3] =
-    [("write in place 1, 2, 3", "b2"), ("read in place 1, 2, 3", "b1"), ("until visible everywhere", "b0")];
+    [("write in site 1, 2, 3", "b2"), ("read in site 1, 2, 3", "b1"), ("until visible everywhere", "b0")];
 
 pub(in crate::views) fn svg(columns: &[Column<'_>]) -> String {
     let [(_, write), (_, read), (_, visible)] = PARTS;

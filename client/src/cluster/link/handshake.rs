@@ -42,7 +42,7 @@ pub(crate) enum ConnectError {
     Silent,
     /// The client has an access token, but does not send it: others could read it on the way to this address.
     #[error(
-        "the client's token is not sent to {0}, because the connection is not encrypted, and others could read \
+        "the client's access token is not sent to {0}, because the connection is not encrypted, and others could read \
          the token: use --tls, or `Builder::tls` in Rust"
     )]
     Unprotected(SocketAddr),

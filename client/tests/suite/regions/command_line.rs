@@ -29,7 +29,7 @@ impl Exchange {
     }
 
     fn of(servers: &str) -> Self {
-        Self::start(command(servers, "regions exchange"))
+        Self::start(command(servers, "regions replicate"))
     }
 
     /// Waits until it has said this, and returns all that it has said.
@@ -254,7 +254,7 @@ fn no_command_is_about_whichever_cluster_answers_first() {
         (other, "regions remove us", 1),
         (other, "regions", 2),
         (other, "regions conflicts", 2),
-        (us, "regions exchange", 2),
+        (us, "regions replicate", 2),
         (us, "regions conflicts --here", 2),
         (us, "regions remove us --dry-run", 0),
     ] {

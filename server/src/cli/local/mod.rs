@@ -58,7 +58,7 @@ one node would use by default.
 Exit codes:
   0  stopped on request
   1  failed
-  2  wrong use, or a port is in use
+  2  usage error, or a port is in use
   3  the directory is in use, or has another cluster
   4  a node's data is damaged";
 
@@ -68,7 +68,7 @@ pub(super) struct Local {
     /// add' [default: as in the kept data, or 1]
     #[arg(long, value_name = "COUNT")]
     shards: Option<Number<ShardId>>,
-    /// The number of regions, from 2 to 8, each with M nodes and an exchange. They share the keys that begin with
+    /// The number of regions, from 2 to 8, each with M nodes and a replicator. They share the keys that begin with
     /// shared/. This needs the program 'quorate' [default: as in the kept data, or none]
     #[arg(long, value_name = "COUNT", conflicts_with = "shards")]
     regions: Option<Number<u16>>,

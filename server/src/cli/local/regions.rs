@@ -36,7 +36,7 @@ impl Regions {
             .args((1..).zip(clusters).map(|(at, its)| format!("r{at}={}", its.servers())));
         let exchange = |its: &Cluster| {
             let log = its.group.path(data, "exchange.log");
-            Process::new(format!("the exchange of {}", its.group), command(its, "exchange"), log)
+            Process::new(format!("the replicator of {}", its.group), command(its, "exchange"), log)
         };
         let advice = format!(
             "The regions share the keys that begin with {PREFIX}. Try:\n  quorate set {PREFIX}greeting hello\n  \
@@ -59,7 +59,7 @@ impl Regions {
                 "'quorate regions add' has failed: {}",
                 String::from_utf8_lossy(&added.stderr).trim()
             ));
-            self.advice = format!("Mend what has failed, and run:\n  quorate {}\n\n", words.join(" "));
+            self.advice = format!("Fix what has failed, and run:\n  quorate {}\n\n", words.join(" "));
         }
         self.exchanges.iter_mut().try_for_each(|exchange| exchange.start().map(drop))?;
         Ok(self.advice.clone())

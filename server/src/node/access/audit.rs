@@ -56,7 +56,7 @@ impl AuditLog {
     ) {
         if self.refusals.has_room() {
             let why = match cause {
-                Cause::NoRight => "the user lacks the right for it",
+                Cause::NoRight => "the user lacks the permission for it",
                 Cause::NoUser => "the client has no valid token or certificate of this user",
             };
             tracing::warn!(user, operation, remote = shown(remote), "refused a request, because {why}");
@@ -84,7 +84,7 @@ impl AuditLog {
         if let Some(refusals) = self.refusals.end(now) {
             tracing::warn!(
                 refusals,
-                "more requests were refused for lack of a user or a right: the log shows only the first \
+                "more requests were refused for lack of a user or a permission: the log shows only the first \
                  {LINES_MAX} in each second"
             );
         }

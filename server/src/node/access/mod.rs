@@ -126,7 +126,7 @@ impl Access {
             let user = User::from_value(item.record.value).unwrap_or_else(|error| {
                 tracing::warn!(
                     user = name,
-                    "a user has no rights, because its record cannot be read: {error}"
+                    "a user has no permissions, because its record cannot be read: {error}"
                 );
                 User::default()
             });
@@ -333,7 +333,7 @@ fn refusal(why: Refusal, operation: &Operation<'_>, is_current: bool) -> Refusal
 fn check_settled(now: Time, operation: &Operation<'_>, replica: &Replica) -> Result<(), Refusal> {
     match is_change(operation) && !replica.has_applied_earlier_terms() && replica.leads_quorum(now) {
         true => Err(Refusal::NotReady(
-            "it has just become the leader, and does not know yet whether the rights of users have changed: try \
+            "it has just become the leader, and does not know yet whether the permissions of users have changed: try \
              again"
                 .into(),
         )),

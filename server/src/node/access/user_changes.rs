@@ -127,7 +127,7 @@ impl Access {
         self.check_users_after(client, write).map_err(Refusal::BadRequest)?;
         match members.links.older_than(CONFIGURATION_VERSION).next().filter(|_| !self.has_users()) {
             Some(node) => Err(Refusal::NotReady(format!(
-                "node {node} runs an older release, which ignores the rights of users: upgrade it first"
+                "node {node} runs an older release, which ignores the permissions of users: upgrade it first"
             ))),
             None => Ok(()),
         }

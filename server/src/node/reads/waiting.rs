@@ -246,8 +246,7 @@ impl WaitingReads {
                 let is_overdue = read.requester.is_overdue(now);
                 if is_overdue {
                     *bytes -= read.bytes();
-                    let why =
-                        "the deadline of the read passed while earlier answers were sent: set a later one";
+                    let why = "the read timed out while earlier answers were sent: set a longer timeout";
                     read.requester.refuse(Refusal::Overloaded(why.into()), effects);
                 }
                 !is_overdue

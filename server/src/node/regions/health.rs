@@ -87,7 +87,7 @@ impl Judge<'_> {
         };
         format!(
             "export what only {name} has, and run `quorate --servers {servers} regions remove {name} --force`, then \
-             {empty}, then `quorate --servers {others} regions add {name}={servers}`, and start its exchange again"
+             {empty}, then `quorate --servers {others} regions add {name}={servers}`, and start its replicator again"
         )
     }
 
@@ -103,7 +103,7 @@ impl Judge<'_> {
     fn floor(&self) -> Option<Problem> {
         let ahead_ms = (self.own.floor() / 1000).checked_sub(self.now).filter(|ms| *ms > SKEW_MS_MAX)?;
         let text = format!(
-            "{} stamps all writes {} s ahead of its clock, so the later write may lose a conflict: set the clock. If it \
+            "{} dates all writes {} s ahead of its clock, so the later write may lose a conflict: set the clock. If it \
              is right, wait that long, or remove all regions and add them again",
             self.this.name,
             ahead_ms / 1000
@@ -134,14 +134,14 @@ impl Judge<'_> {
         let text = if peer.lag_ms(self.now).is_some_and(|ms| ms <= LAG_MS_MAX) {
             link.taken_at.filter(|at| at.abs_diff(self.now) > LAG_MS_MAX)?;
             format!(
-                "the changes of {name} do not reach {other_name}: check the exchange of {name}, and the status of {other_name}"
+                "the changes of {name} do not reach {other_name}: check the replicator of {name}, and the status of {other_name}"
             )
         } else if link.swept > peer.merged {
             format!(
                 "{name} lags behind {other_name}, as its memory has been full: if this lasts, raise --memory-mib"
             )
         } else {
-            format!("{name} lags behind {other_name}: does `quorate regions exchange` run there?")
+            format!("{name} lags behind {other_name}: does `quorate regions replicate` run there?")
         };
         found(ProblemKind::RegionLags, text)
     }

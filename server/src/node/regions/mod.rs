@@ -115,7 +115,7 @@ impl Regions {
                 tell(requester, Answer::Room { bytes, bytes_max }, effects);
             }
             Request::Read { .. } | Request::Fetch { .. } if self.readers.len() >= READERS_MAX => {
-                return Err(Refusal::Overloaded("too many exchanges wait for changes: stop some".into()));
+                return Err(Refusal::Overloaded("too many replicators wait for changes: stop some".into()));
             }
             Request::Read { .. } | Request::Fetch { .. } if self.is_full => {
                 return Err(Obstacle::MemoryFull.into());
@@ -336,7 +336,7 @@ fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal
             }
         }
         (Some(own), Step::Join { .. }) if own.stage() == Stage::Left => {
-            Err(Refusal::NotReady("it was a region, and still removes its stamps: try again".into()))
+            Err(Refusal::NotReady("it was a region, and still removes its timestamps: try again".into()))
         }
         (Some(own), Step::Merge(page)) => {
             shorten(store, own, page);

@@ -65,9 +65,7 @@ impl ExtensionInLog {
             match write.released() {
                 Some(write) => return turn.propose(&Payload::Write { session, write }),
                 None if is_on(Mutant::VersionsIgnored) => {}
-                None => {
-                    check_versions(turn, STEPS_VERSION, "deadlines, increments and the newer conditions")?
-                }
+                None => check_versions(turn, STEPS_VERSION, "TTLs, increments and the newer conditions")?,
             }
         }
         let payload = extension::Payload::Write { now: turn.time(effects)?, session, write: write.clone() };

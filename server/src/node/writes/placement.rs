@@ -122,13 +122,14 @@ fn check_shared(store: &Store, own: &Region, write: &Write<'_>) -> Result<(), Re
         if !is_blind(&step) {
             return Err(Refusal::BadRequest(format!(
                 "keys that begin with {:?} are shared with other regions, which could change them at the same time. So \
-                 they can only be set and deleted: use another key for a condition, an increment, a lock or a new deadline",
+                 they can only be set and deleted: use another key for a condition, an increment, a lock or a new TTL",
                 String::from_utf8_lossy(&own.roster().prefix)
             )));
         } else if matches!(step.action, Action::Put { expiry: Expiry::Keep, .. })
             && store.get(step.key).is_none()
         {
-            let why = "the shared key is absent here, so its deadline in another region cannot be kept: name a deadline";
+            let why =
+                "the shared key is absent here, so its expiry in another region cannot be kept: give a TTL";
             return Err(Refusal::BadRequest(why.into()));
         }
     }

@@ -140,7 +140,7 @@ async fn ask_named(addresses: &[String], access: &Access) -> anyhow::Result<Vec<
         match answer {
             Ok(answer) => answers.push(answer),
             Err(Error::Refused(Refusal::BadRequest(why))) if access.token.is_none() => bail!(
-                "the node at {address} refuses the harness: {why}; give the token with --token-file FILE, or in \
+                "the node at {address} refuses the harness: {why}; give the access token with --token-file FILE, or in \
                  QUORATE_TOKEN"
             ),
             Err(error) if error.kind() == ErrorKind::Refused => {

@@ -74,12 +74,12 @@ pub(super) struct Arguments {
     #[arg(long, default_value = "2s", value_parser = duration, global = true, help_heading = EVERYWHERE)]
     pub(super) timeout: Duration,
 
-    /// File with the token of your user, in a cluster with users [default: the token in the variable
+    /// File with the access token of your user, in a cluster with users [default: the token in the variable
     /// QUORATE_TOKEN]
     #[arg(long, value_name = "FILE", global = true, help_heading = EVERYWHERE)]
     pub(super) token_file: Option<PathBuf>,
 
-    /// In a sharded cluster: the shard for `status`, `members`, `quorum`, `hand-over` and `admit`, or whose users
+    /// In a sharded cluster: the shard for `status`, `members`, `quorum`, `transfer-leader` and `admit`, or whose users
     /// are printed [default: that of --servers; `status` shows all]
     #[arg(long, value_name = "N", value_parser = shards::shard(), global = true, help_heading = EVERYWHERE)]
     pub(super) shard: Option<ShardId>,
@@ -131,10 +131,10 @@ pub(super) enum Command {
         #[arg(allow_hyphen_values = true)]
         value: OsString,
         /// Let the key expire after this time, for example 10s, 1h30m or 7d [default: it does not expire, even
-        /// if it had a deadline]
+        /// if it had an expiry]
         #[arg(long, value_name = "DURATION", value_parser = time_to_live, allow_hyphen_values = true)]
         ttl: Option<Duration>,
-        /// Keep the deadline that the key has
+        /// Keep the expiry that the key has
         #[arg(long, conflicts_with = "ttl")]
         keep_ttl: bool,
         #[command(flatten)]
@@ -180,7 +180,7 @@ pub(super) enum Command {
     Ttl {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
-        /// Let the key expire this long from now, for example 10s, 1h30m or 7d; `none` removes its deadline
+        /// Let the key expire this long from now, for example 10s, 1h30m or 7d; `none` removes its expiry
         #[arg(value_name = "DURATION|none", value_parser = time_to_live_or_none)]
         ttl: Option<TimeToLive>,
     },
@@ -195,7 +195,7 @@ pub(super) enum Command {
         #[arg(default_value_t = 1, allow_negative_numbers = true, value_parser = keys::amount)]
         by: i64,
         /// If this creates the key, let it expire after this time, for example 10s, 1h30m or 7d. A key that
-        /// exists keeps its deadline
+        /// exists keeps its expiry
         #[arg(long, value_name = "DURATION", value_parser = time_to_live, allow_hyphen_values = true)]
         ttl: Option<Duration>,
     },
@@ -237,7 +237,7 @@ pub(super) enum Command {
     /// and for `set` the value. A key that has expired is a `delete` with `expired` after the key, or
     /// with `"expired":true` in JSON.
     ///
-    /// A JSON line also has a `token`: another watch with `--after TOKEN` continues
+    /// A JSON line also has a `token`: another watch with `--after POSITION` continues
     /// after that line. A write that changes nothing is not printed. When the watch ends, it says on standard
     /// error how to continue; changes of a batch that was partly printed may then be printed again. If a node
     /// fails, the watch continues at another one without a gap. If it reaches no node for as long as
@@ -265,7 +265,7 @@ pub(super) enum Command {
     /// This is not a snapshot: each page of 1000 keys is read separately. Of two changes made during the
     /// export, the lines may contain only the later one.
     ///
-    /// The line of a key that expires has its deadline, as `expires_at_ms` in milliseconds since 1970. JSON
+    /// The line of a key that expires has its expiry, as `expires_at_ms` in milliseconds since 1970. JSON
     /// has that field and `kind` also in `scan` and `watch`.
     Export {
         /// Print only this database of the Redis proxy, from 1 to 15. An import puts the keys back into it
@@ -283,7 +283,7 @@ pub(super) enum Command {
     /// Lines are key, tab, value; with `--format json` they are objects with `key` or `key_hex` and `value`
     /// or `value_hex`. They are written in batches, several at a time. If two lines have the same key, the
     /// later one wins. If the outcome of a batch is unknown, it is sent again until `--timeout`, and never
-    /// written twice. Keys keep their deadlines, and a line whose deadline has passed is skipped.
+    /// written twice. Keys keep their TTLs, and a line that has expired is skipped.
     ///
     /// The text is UTF-8 or UTF-16, with the line ends of any system. UTF-16 needs a byte-order mark, unless it
     /// begins with two ASCII characters.
@@ -324,6 +324,9 @@ pub(super) enum Command {
     /// if this cluster cannot transfer leadership, and 4 if no other node has become leader.
     ///
     /// JSON has `term` and `leader`, which is null if no node could name it.
+    ///
+    /// `hand-over` is another name of this command.
+    #[command(name = "transfer-leader", alias = "hand-over")]
     HandOver {
         /// The number of the new leader [default: the follower with the most complete log]
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
@@ -351,7 +354,7 @@ pub(super) enum Command {
     },
     /// Print the users of the cluster, or change them
     ///
-    /// In a cluster with users, a client needs a token, and may only do what its user is allowed to do.
+    /// In a cluster with users, a client needs an access token, and may only do what its user is allowed to do.
     /// Without users, every client may do everything.
     ///
     /// In JSON, each user has `user`, the number of valid `tokens`, and `rights`, each with `right` (read, write,
@@ -394,8 +397,8 @@ pub(super) enum Command {
     /// Serve the keys of the cluster to Redis clients, until Ctrl-C
     ///
     /// Redis libraries and redis-cli then work with strings, hashes, expiry, transactions and Lua scripts. A
-    /// client on this machine has the rights of this command's token, unless it logs in. A client on another
-    /// machine must log in with AUTH and the token of a user, over TLS. `--timeout` applies to each command.
+    /// client on this machine has the permissions of this command's access token, unless it logs in. A client on another
+    /// machine must log in with AUTH and the access token of a user, over TLS. `--timeout` applies to each command.
     #[command(hide = !cfg!(feature = "redis"))]
     Redis(RedisArguments),
     #[command(flatten)]
@@ -420,7 +423,8 @@ pub(super) struct Freshness {
     pub(super) read: ReadConsistency,
     /// For `--read session`: the `token` that an earlier command printed with `--format json`. The read sees
     /// at least what that command has seen
-    #[arg(long, required_if_eq("read", "session"))]
+    #[arg(long = "position", visible_alias = "token", value_name = "POSITION")]
+    #[arg(required_if_eq("read", "session"))]
     pub(super) token: Option<SessionToken>,
 }
 
@@ -432,9 +436,9 @@ pub(super) struct WatchArguments {
     /// Watch this key only, instead of a prefix
     #[arg(long, conflicts_with = "prefix")]
     pub(super) key: Option<OsString>,
-    /// Continue after this token, which an earlier command printed with `--format json` [default:
+    /// Continue after this position, which an earlier command printed with `--format json` [default:
     /// begin with the next change]
-    #[arg(long, value_name = "TOKEN", value_parser = |text: &str| text.parse::<WatchPosition>().or(Err(InvalidToken)))]
+    #[arg(long, value_name = "POSITION", value_parser = |text: &str| text.parse::<WatchPosition>().or(Err(InvalidToken)))]
     pub(super) after: Option<WatchPosition>,
     /// First print each key that is there as a `set`, and then a line `current`. No change is missed in
     /// between. If the nodes lose the history that it needs, it prints what differs, and `current` again
@@ -501,7 +505,7 @@ pub(super) struct MemberAddress {
 pub(super) enum ReadConsistency {
     /// Sees every write committed before the read began
     Linearizable,
-    /// Sees at least as much as the command that printed the token given with `--token`
+    /// Sees at least as much as the command that printed the position given with `--position`
     Session,
     /// Answered at once by any node; the latest writes may be missing
     Local,
@@ -516,7 +520,7 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> 
     match quorate_command_line::arguments::parse(arguments.clone()) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => with_help_as_data(arguments).ok_or(error),
         // The user has given an access token where none belongs, for example to `--token`, which takes
-        // session tokens. The error would print this secret, so replace the error.
+        // positions. The error would print this secret, so replace the error.
         Err(error) if has_token(&error.to_string()) => {
             let mut command = quorate_command_line::arguments::command::<Arguments>();
             Err(command.error(ErrorKind::InvalidValue, token::MISPLACED))

@@ -21,7 +21,7 @@ pub(super) const HELP: &str = "\
 Exit codes:
   0  done
   1  refused, nothing was done: change what the message names
-  2  wrong use, or a wrong line of the input
+  2  usage error, or a wrong line of the input
   3  the key is absent
   4  nothing was done, try later: not reachable, no quorum, overloaded
   5  the outcome is unknown, or could not be printed: check before you try again
@@ -38,10 +38,10 @@ Bytes in JSON:
   key, value          null if they are not UTF-8
   key_hex, value_hex  the bytes in that case
 
-Token in the JSON output of all commands on keys except export:
+Position in the JSON output of all commands on keys except export:
   token  what the command has seen: a later get, scan or export with
-         --read session --token TOKEN sees at least that, and a watch
-         with --after TOKEN continues after it
+         --read session --position POSITION sees at least that, and a watch
+         with --after POSITION continues after it
 
 Keys and values that begin with a dash:
   quorate set -- -KEY -VALUE
@@ -84,7 +84,7 @@ impl From<Error> for Failure {
             error if advises_to_read(error) => "",
             Error::OutcomeUnknown(_) => "; read the key before writing again",
             Error::Refused(Refusal::Behind { .. }) => {
-                "; allow more time with --timeout; if no replica ever reaches that entry, the token is from \
+                "; allow more time with --timeout; if no replica ever reaches that entry, the position is from \
                  another cluster"
             }
             // The other reasons bring their own advice.

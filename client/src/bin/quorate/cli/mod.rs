@@ -247,7 +247,7 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         Command::Shards { command: Some(command) } => shards::run(client, command, format, out).await,
         #[cfg(not(feature = "redis"))]
         Command::Redis(_) => {
-            let message = "this program was built without the Redis face: install a C++ compiler, and build it \
+            let message = "this program was built without the Redis proxy: install a C++ compiler, and build it \
                            again with `./install` or `--features redis`";
             Err(Failure::new(Exit::WrongUse, message))
         }
@@ -326,7 +326,8 @@ fn reader(client: &Client, freshness: Freshness) -> Result<Client, Failure> {
     };
     if let Some(token) = freshness.token {
         if consistency != Consistency::Session {
-            let message = "--token has an effect only on session reads: add --read session, or leave it out";
+            let message =
+                "--position has an effect only on session reads: add --read session, or leave it out";
             return Err(Failure::new(Exit::WrongUse, message));
         }
         client.see(token);

@@ -30,7 +30,7 @@ pub(super) async fn run(
     token: Option<&str>,
 ) -> Result<(), Failure> {
     if arguments.shard.is_some() {
-        return Err(Failure::new(Exit::WrongUse, "the face serves all shards: leave out --shard"));
+        return Err(Failure::new(Exit::WrongUse, "the proxy serves all shards: leave out --shard"));
     }
     let certificate = certificate(redis)?;
     let connections_max = listener::allow_connections();
@@ -132,9 +132,9 @@ fn bind(option: &str, address: SocketAddr) -> Result<Async<TcpListener>, Failure
 fn exposure(redis: &RedisArguments) -> Option<&'static str> {
     match redis {
         _ if redis.listen.ip().to_canonical().is_loopback() => None,
-        RedisArguments { trust_network: true, .. } => {
-            Some("with --trust-network, every program that reaches the port has all rights of this face")
-        }
+        RedisArguments { trust_network: true, .. } => Some(
+            "with --trust-network, every program that reaches the port has all permissions of this proxy",
+        ),
         RedisArguments { certificate: None, .. } => Some(
             "clients on other machines are refused, as they must log in over TLS: add --certificate and --key, \
              or in a private network --trust-network",
@@ -162,7 +162,7 @@ mod tests {
         }
         assert!(warning("0.0.0.0:1").unwrap().contains("are refused"));
         for open in ["[::]:1 --trust-network", "10.0.0.9:1 --trust-network --certificate a --key b"] {
-            assert!(warning(open).unwrap().contains("all rights"), "{open}");
+            assert!(warning(open).unwrap().contains("all permissions"), "{open}");
         }
     }
 }

@@ -18,7 +18,7 @@ const VARIABLE: &str = "QUORATE_TOKEN";
 const FILE_BYTES_MAX: u64 = 4 << 10;
 
 /// What the user is told instead of an error that would show a token.
-pub(super) const MISPLACED: &str = "an argument has the token of a user, and others may see it there: put it into \
+pub(super) const MISPLACED: &str = "an argument has the access token of a user, and others may see it there: put it into \
                                     a file, and add --token-file FILE; a user's name is only the part before \
                                     the last dot";
 
@@ -31,7 +31,7 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
             Ok(token) => checked(token, VARIABLE).map(Some),
             Err(env::VarError::NotPresent) => Ok(None),
             Err(env::VarError::NotUnicode(_)) => Err(wrong(format!(
-                "{VARIABLE} is not a token: set it to the one that 'quorate users add' or 'new-token' has printed"
+                "{VARIABLE} is not an access token: set it to the one that 'quorate users add' or 'new-token' has printed"
             ))),
         };
     };

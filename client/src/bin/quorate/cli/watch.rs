@@ -107,7 +107,7 @@ fn failure(error: Error, token: Option<WatchPosition>) -> Failure {
 fn said(token: Option<WatchPosition>, ended: Result<(), Failure>) -> Result<(), Failure> {
     match token {
         Some(token) => say(format_args!("to continue from here, use --after {token}")),
-        None => say("the watch ended too early: there is no token to continue from"),
+        None => say("the watch ended too early: there is no position to continue from"),
     }
     ended
 }

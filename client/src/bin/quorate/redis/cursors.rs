@@ -35,7 +35,7 @@ impl Cursors {
     /// Returns the key after which the page of a cursor begins.
     pub(super) fn find(&self, cursor: u64) -> Result<Vec<u8>, Reply> {
         let mut places = self.0.borrow_mut();
-        let unknown = "ERR invalid cursor: it is too old, or from another face, so begin again with 0";
+        let unknown = "ERR invalid cursor: it is too old, or from another proxy, so begin again with 0";
         let (after, before) =
             places.get(&cursor).map(|its| (its.after.clone(), its.before)).ok_or(Reply::error(unknown))?;
         places.remove(&before);

@@ -91,7 +91,7 @@ fn metrics(listener: &Listener) -> String {
         ("scripts_total", counts.scripts.get(), "Runs of scripts, also repeated ones"),
         ("commits_total", counts.commits.get(), "Writes to the cluster, each for one or more commands"),
         ("conflicts_total", counts.conflicts.get(), "Writes that began again, as a key had changed"),
-        ("tickets_total", counts.tickets.get(), "Turns at a hot key that other proxies want, too"),
+        ("tickets_total", counts.tickets.get(), "Queue tickets for a hot key that other proxies want, too"),
         ("unavailable_total", counts.unavailable.get(), "Answers UNAVAILABLE: nothing was done"),
         ("unknown_total", counts.unknown.get(), "Answers UNKNOWN: the write may have happened"),
         ("failed_logins_total", counts.failed_logins.get(), "Logins that were refused"),

@@ -76,7 +76,7 @@ const REASONS: [Reason; 12] = [
     Reason {
         label: "login",
         starts: &["NOAUTH", "WRONGPASS", "ERR a client on another", "ERR the cluster has no users"],
-        remedy: "the password is the token of a user, and clients on other machines need TLS or --trust-network",
+        remedy: "the password is the access token of a user, and clients on other machines need TLS or --trust-network",
     },
     Reason {
         label: "permission",

@@ -9,7 +9,7 @@ use crate::database::Database;
 #[derive(Args, Debug)]
 #[command(next_help_heading = "From Redis")]
 pub(in crate::cli) struct RedisSource {
-    /// Copy the strings, hashes and deadlines of this Redis, and read no lines. redis://HOST:PORT/N names
+    /// Copy the strings, hashes and TTLs of this Redis, and read no lines. redis://HOST:PORT/N names
     /// database N. Stop its writers first
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "skip_bad")]
     pub(in crate::cli) from_redis: Option<String>,

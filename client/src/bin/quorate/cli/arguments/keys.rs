@@ -69,7 +69,7 @@ pub(super) fn time_to_live(text: &str) -> Result<Duration, String> {
 
 pub(super) fn time_to_live_or_none(text: &str) -> Result<TimeToLive, String> {
     let ttl = (text != "none").then(|| time_to_live(text)).transpose();
-    ttl.map(TimeToLive).map_err(|reason| format!("{reason}; `none` removes the deadline"))
+    ttl.map(TimeToLive).map_err(|reason| format!("{reason}; `none` removes the expiry"))
 }
 
 /// A shorter lock would leave no time to end the command.

@@ -18,7 +18,7 @@ const HEADING: &str = "Options for regions";
 pub(super) const EXAMPLES: &str = "\
 Examples:
   quorate regions add eu=10.0.0.1:7401 us=10.1.0.1:7401 --prefix shared/
-  quorate regions exchange    keep this running in each region
+  quorate regions replicate   keep this running in each region
   quorate regions conflicts   show the writes that have lost
   quorate regions remove us   make that region an ordinary cluster
 ";
@@ -69,8 +69,11 @@ pub(in crate::cli) enum RegionsCommand {
     },
     /// Send the changes of the region of --servers to all others, until Ctrl-C
     ///
-    /// Each region needs one exchange, near its nodes; a second one does no harm. It keeps no state, finds new
+    /// Each region needs one replicator, near its nodes; a second one does no harm. It keeps no state, finds new
     /// regions by itself, and tries again after each failure.
+    ///
+    /// `exchange` is another name of this command.
+    #[command(name = "replicate", alias = "exchange")]
     Exchange,
     /// Print the writes that have lost against one in another region, the oldest first
     ///

@@ -22,7 +22,7 @@ pub(in crate::cli) enum ShardsCommand {
     /// Add an empty cluster as a shard, without slots
     ///
     /// Start its nodes with `quorate-server --shard N`, where N is a free number from 2 on, and with the name and
-    /// the certificate authority of this cluster. The shard gets the users of this cluster.
+    /// the CA of this cluster. The shard gets the users of this cluster.
     ///
     /// With the address of a shard that is being removed, this calls the removal off.
     #[command(after_help = "Example:\n  quorate shards add 10.0.0.4:7401")]

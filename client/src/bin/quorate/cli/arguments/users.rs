@@ -21,11 +21,11 @@ pub(in crate::cli) struct UsersArguments {
 
 #[derive(Subcommand, Debug)]
 pub(in crate::cli) enum UsersChange {
-    /// Add a user, and print its token
+    /// Add a user, and print its access token
     ///
     /// The token is printed only once, and the cluster keeps only its hash. The first user has to be an
     /// administrator. It is added together with the user `anonymous`, which stands for all clients without a
-    /// token, and which keeps all rights until you remove it.
+    /// token, and which keeps all permissions until you remove it.
     Add {
         /// 1 to 64 letters, digits, `-`, `_` and `.`; or `anonymous` for clients without a token
         #[arg(value_parser = user_name)]
@@ -36,7 +36,7 @@ pub(in crate::cli) enum UsersChange {
         #[arg(long)]
         no_token: bool,
     },
-    /// Give a user more rights
+    /// Give a user more permissions
     Allow {
         /// The name of the user
         #[arg(value_parser = user_name)]
@@ -44,7 +44,7 @@ pub(in crate::cli) enum UsersChange {
         #[command(flatten)]
         rights: RightsArguments,
     },
-    /// Take rights from a user; write them as `quorate users` shows them
+    /// Take permissions from a user; write them as `quorate users` shows them
     Deny {
         /// The name of the user
         #[arg(value_parser = user_name)]
@@ -52,7 +52,7 @@ pub(in crate::cli) enum UsersChange {
         #[command(flatten)]
         rights: RightsArguments,
     },
-    /// Print a second token for a user; the old token stays valid
+    /// Print a second access token for a user; the old token stays valid
     ///
     /// Once all clients have the new token, end the old one with `--drop-old`.
     NewToken {
@@ -69,21 +69,21 @@ pub(in crate::cli) enum UsersChange {
         #[arg(long, conflicts_with_all = ["drop_old", "drop_new"])]
         drop_all: bool,
     },
-    /// Remove a user; its clients lose its rights at once
+    /// Remove a user; its clients lose its permissions at once
     ///
-    /// In a cluster without users, every client has all rights. So the last user is removed only with
+    /// In a cluster without users, every client has all permissions. So the last user is removed only with
     /// `--open-cluster`, unless it is `anonymous`.
     Remove {
         /// The name of the user
         #[arg(value_parser = user_name)]
         name: String,
-        /// Remove the user even if it is the last one, so that every client has all rights
+        /// Remove the user even if it is the last one, so that every client has all permissions
         #[arg(long)]
         open_cluster: bool,
     },
 }
 
-/// The rights that a command gives or takes.
+/// The permissions that a command gives or takes.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct RightsArguments {
     /// Read the keys that begin with PREFIX; "" for all keys. Can be given several times

@@ -229,7 +229,7 @@ impl Copier {
             match self.source.answer(0).await? {
                 Reply::Array(ttls) if ttls.iter().all(|ttl| *ttl == Reply::Integer(-1)) => pairs.push(pair),
                 // A field that is absent by now may just have expired.
-                Reply::Array(_) => _ = self.skip("fields with deadlines", &pair.key),
+                Reply::Array(_) => _ = self.skip("fields with TTLs", &pair.key),
                 reply if is_error(&reply, "ERR unknown command") => {
                     self.has_field_deadlines = false;
                     pairs.push(pair);

@@ -42,11 +42,11 @@ pub(super) async fn run(
         (Task::Add(named), _) => {
             let names: Vec<_> = named.iter().map(|(name, _)| name).collect();
             print(format!("added {}", numbered("region", &names)), json!({ "added": names }))?;
-            say("each region needs a running `quorate regions exchange`, which sends its changes");
+            say("each region needs a running `quorate regions replicate`, which sends its changes");
         }
         (Task::Remove(name), None) => {
             print(format!("removed region {name}"), json!({ "removed": name }))?;
-            say(format_args!("{name} keeps its keys, as an ordinary cluster: stop its exchange"));
+            say(format_args!("{name} keeps its keys, as an ordinary cluster: stop its replicator"));
             if change.plan.drain.is_none() {
                 say("if it was removed by force before, the other regions lack its last writes");
             }

@@ -75,8 +75,8 @@ pub(in crate::cli) async fn run(
         }
         _ => {
             return wrong(
-                "--leaderless works only with `get`, `set` and `delete` of one key, without conditions, deadlines, \
-                 --acks, --progress, --read and --token",
+                "--leaderless works only with `get`, `set` and `delete` of one key, without conditions, TTLs, \
+                 --acks, --progress, --read and --position",
             );
         }
     };
@@ -89,7 +89,7 @@ pub(in crate::cli) async fn run(
     };
     let stored = unless_interrupted(stored, write::LOOK).await?;
     if stored.is_superseded {
-        say("superseded: a member has a write with a later stamp, so this one has no effect");
+        say("superseded: a member has a write with a later timestamp, so this one has no effect");
     }
     let line = match is_json {
         true => json!({ "copies": stored.copies, "superseded": stored.is_superseded }).to_string(),

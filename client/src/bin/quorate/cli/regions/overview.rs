@@ -47,7 +47,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
                 // Release 0.1.2 does not judge itself.
                 if state == "serving" && survey.problems.is_empty() && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
                     problems.push(format!(
-                        "{name} lags behind {other}: does `quorate regions exchange` run there?"
+                        "{name} lags behind {other}: does `quorate regions replicate` run there?"
                     ));
                 }
             }
@@ -105,21 +105,21 @@ fn older_exchange(sender: &RegionReport, all: &[RegionReport]) -> Option<String>
         && upgraded.any(|its| its.gets_pages[usize::from(sender.occupant.seat)]);
     let name = &sender.region.name;
     is_older.then(|| {
-        format!("the exchange of {name} compares neither data nor clocks: restart it with this release")
+        format!("the replicator of {name} compares neither data nor clocks: restart it with this release")
     })
 }
 
 /// What an operator should know about a region, although nothing has to be mended.
 fn notes_on(name: &str, survey: &Survey) -> impl Iterator<Item = String> {
     let ahead = format!(
-        "has keys that a wrong clock has stamped {} s ahead: in their conflicts, the later write may lose",
+        "has keys that a wrong clock has dated {} s ahead: in their conflicts, the later write may lose",
         survey.stamps_ahead_ms / 1000
     );
     let is_alone = survey.report.state.as_ref().is_some_and(|own| own.others().next().is_none());
     let notes = [
         (
             !survey.is_upgraded && !is_alone,
-            "goes by the rules of release 0.1.2 until its nodes and its exchange are newer".into(),
+            "goes by the rules of release 0.1.2 until its nodes and its replicator are newer".into(),
         ),
         (survey.conditions == Conditions::Local, "decides conditions by its own copy".into()),
         (survey.stamps_ahead_ms > SKEW_MS_MAX, ahead),

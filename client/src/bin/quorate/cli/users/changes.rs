@@ -130,7 +130,7 @@ async fn add(
         let sets = records.iter().map(|(key, value)| client.set(key, value));
         if is_dry || client.batch_of(sets).if_absent().await.map_err(failure)?.is_ok() {
             if records.len() > 1 && !is_dry {
-                say("clients without a token still have all rights");
+                say("clients without a token still have all permissions");
                 say("when all clients have a token, run 'quorate --token-file FILE users remove anonymous'");
             }
             return Ok(Changed::Token { name: name.into(), token });
@@ -150,13 +150,13 @@ async fn remove(client: &Client, name: &str, may_open: bool, is_dry: bool) -> Re
         // If `anonymous` is the last user, it is the administrator.
         if other.is_none() && !may_open && name != ANONYMOUS {
             return refused(format!(
-                "\"{name}\" is the last user, and without users every client has all rights: to replace its token, \
+                "\"{name}\" is the last user, and without users every client has all permissions: to replace its token, \
                  use 'quorate users new-token {name}'; to let every client in, add --open-cluster"
             ));
         }
         if is_dry || delete(client, &key, other).await.map_err(failure)? {
             if other.is_none() && !is_dry {
-                say("there are no users any more, so every client has all rights");
+                say("there are no users any more, so every client has all permissions");
             }
             return Ok(Changed::Removed(name.into()));
         }
@@ -204,7 +204,9 @@ fn read(name: &str, value: &[u8]) -> Result<User, Failure> {
 
 fn some(rights: Vec<Right>) -> Result<Vec<Right>, Failure> {
     match rights.is_empty() {
-        true => Err(Failure::new(Exit::WrongUse, "name a right: --read PREFIX, --write PREFIX or --admin")),
+        true => {
+            Err(Failure::new(Exit::WrongUse, "name a permission: --read PREFIX, --write PREFIX or --admin"))
+        }
         false => Ok(rights),
     }
 }
@@ -217,7 +219,7 @@ fn allow(user: &mut User, rights: &[Right]) -> Result<(), Failure> {
     }
     match user.rights.len() > RIGHTS_MAX {
         true => refused(format!(
-            "a user has at most {RIGHTS_MAX} rights: replace several with one for a shorter prefix"
+            "a user has at most {RIGHTS_MAX} permissions: replace several with one for a shorter prefix"
         )),
         false => Ok(()),
     }
@@ -227,7 +229,7 @@ fn deny(name: &str, user: &mut User, rights: &[Right]) -> Result<(), Failure> {
     for right in rights {
         let Some(at) = user.rights.iter().position(|its| its == right) else {
             return refused(format!(
-                "user \"{name}\" does not have exactly this right: 'quorate users' shows its rights"
+                "user \"{name}\" does not have exactly this permission: 'quorate users' shows its permissions"
             ));
         };
         user.rights.remove(at);

@@ -16,7 +16,7 @@ pub(super) fn users(out: &mut impl Write, format: Format, users: &[NamedUser]) -
         Format::Json => users.iter().try_for_each(|user| writeln!(out, "{}", json_of(user))),
         Format::Text if users.is_empty() => writeln!(
             out,
-            "there are no users, so every client has all rights;\n'quorate users add NAME --admin' adds the first"
+            "there are no users, so every client has all permissions;\n'quorate users add NAME --admin' adds the first"
         ),
         Format::Text => {
             let mut table = table(["user", "tokens", "may"]);
@@ -53,7 +53,7 @@ pub(super) fn step(change: &UsersChange, changed: &Changed) -> String {
         (_, Changed::Removed(name)) => format!("remove user {name}"),
         (_, Changed::User(NamedUser { name, user })) => {
             format!(
-                "leave user {name} {}, and these rights: {}",
+                "leave user {name} {}, and these permissions: {}",
                 count(user.tokens.len() as u64, "token"),
                 rights(user)
             )
