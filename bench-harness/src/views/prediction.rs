@@ -96,7 +96,9 @@ fn quickest(latencies: &[Latency]) -> Option<String> {
 
 fn after_death(row: &QuorumPrediction) -> &'static str {
     match row.failures.after_leader_death {
-        LeaderDeath::Replaced => "another node takes over in about half a second, or later on slow links",
+        LeaderDeath::Replaced => {
+            "another node takes over (after the election timeout, if the leader only falls silent)"
+        }
         LeaderDeath::ReadsOnly => "another node leads, but writes stop until the dead one is back",
         LeaderDeath::Stopped => "writes stop until it is back",
     }
@@ -169,7 +171,7 @@ mod tests {
     fn sentences_say_what_the_death_of_the_leader_and_single_failures_do() {
         let text = words("--replicas 4 --sync 1ms");
         for sentence in [
-            "If the leader dies, at n = 1 writes stop until it is back; at n = 2 and 3 another node takes over in",
+            "If the leader dies, at n = 1 writes stop until it is back; at n = 2 and 3 another node takes over",
             "at n = 4 another node leads, but writes stop until the dead one is back.",
             "Of single failures, at n = 1 only that of the leader stops writes; at n = 2 and 3 none stops writes; \
              at n = 4 that of any node stops writes.",
