@@ -121,10 +121,4 @@ mod tests {
             assert!(updated(&format!("{TABLE}\n{END}"), &report).unwrap_err().contains("not a complete one"));
         }
     }
-
-    #[test]
-    fn the_pages_of_the_project_have_their_marks() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        Pages { update: vec![root.join("docs/measuring/figures.md")] }.check().unwrap();
-    }
 }

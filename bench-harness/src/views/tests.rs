@@ -110,7 +110,7 @@ fn a_backlog_comes_first_and_rules_out_the_quorums_that_need_its_follower() {
 #[test]
 fn each_kind_of_report_has_its_own_title_and_first_sentence() {
     let reports = ["quorums", "versus", "styles", "catch-up"].map(|name| {
-        Report::load(format!("{}/../results/reference/{name}.json", env!("CARGO_MANIFEST_DIR")).as_ref())
+        Report::load(format!("{}/tests/stored/kinds/{name}.json", env!("CARGO_MANIFEST_DIR")).as_ref())
             .unwrap()
     });
     let titles: BTreeSet<_> = reports.iter().map(|report| headline::title(Question::of(report))).collect();
