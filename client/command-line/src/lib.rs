@@ -4,6 +4,7 @@
 //! - [`arguments`] parses the command line and environment variables.
 //! - [`duration`] reads and writes durations with their units.
 //! - [`hangup`] tells whether a program should continue without its terminal.
+//! - [`help`] keeps the help of `-h` short.
 //! - [`message`] writes to standard error, and ignores failures to write.
 //! - [`parent`] ends the processes of `quorate-server local` together with it.
 //! - [`reference`](mod@reference) prints completions for shells and pages for `man`.
@@ -11,6 +12,7 @@
 pub mod arguments;
 pub mod duration;
 pub mod hangup;
+pub mod help;
 pub mod message;
 #[cfg(unix)]
 pub mod parent;

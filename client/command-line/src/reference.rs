@@ -8,13 +8,13 @@ use clap_mangen::Man;
 /// The commands that print shell completions and `man` pages.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Reference {
-    /// Print a script with which a shell completes this program's commands and options
+    /// Print the completion script for a shell
     Completions {
         /// The shell that will run the script
         #[arg(value_enum)]
         shell: Shell,
     },
-    /// Print the man page of this program, or of one of its commands
+    /// Print the man page of this program, or of a command
     Man {
         /// The command, in one or more words
         #[arg(value_name = "COMMAND")]

@@ -99,11 +99,12 @@ fn commands(parent: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn each_help_fits_a_terminal_of_80_columns() {
+fn each_help_fits_80_columns_and_each_short_one_a_screen() {
     for command in commands(&[]).iter().map(String::as_str).chain([""]) {
         for help in ["-h", "--help"] {
             let text = quorate("", &command.split_whitespace().chain([help]).collect::<Vec<_>>()).printed();
             assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+            assert!(help == "--help" || text.lines().count() <= 50, "{text}");
         }
     }
 }

@@ -44,6 +44,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
+use quorate_command_line::help::usual;
 use quorate_command_line::{arguments, message};
 
 use crate::disk::{Disk, RealDisk};
@@ -62,7 +63,8 @@ const EXIT_DISK: u8 = 5;
 #[command(
     name = PROGRAM,
     version,
-    after_help = AFTER_HELP,
+    after_long_help = AFTER_HELP,
+    mut_args = usual(&["config", "id", "data", "listen", "replica", "quorum", "tls"]),
     args_conflicts_with_subcommands = true,
     subcommand_help_heading = "Tools, instead of running a replica"
 )]

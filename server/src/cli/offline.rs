@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use quorate_command_line::help::usual;
 use quorate_command_line::{duration, message};
 use quorate_protocol::Index;
 use serde::Serialize;
@@ -31,14 +32,16 @@ use crate::offline::{
 /// The tools that the program can run instead of a replica.
 #[derive(Subcommand, Debug)]
 pub(super) enum Tool {
-    /// Run a whole cluster on this machine, to try Quorate or to develop with it
+    /// Run a whole cluster on this machine, for trials and development
     ///
     /// Starts one process for each node, listening only at 127.0.0.1, and says how to reach them once the
     /// cluster takes writes. If a node ends after that, the others go on. Ctrl-C stops all nodes. The
     /// next start goes on with their data.
-    #[command(after_help = local::AFTER_HELP)]
+    #[command(after_long_help = local::AFTER_HELP)]
     Local(Local),
-    /// Verify a data directory or a backup, offline: what it holds, what is wrong and where
+    /// Verify a data directory or a backup, offline
+    ///
+    /// Says what it holds, what is wrong and where.
     ///
     /// Reads everything and changes nothing: identity, both copies of the vote, every checkpoint down to the
     /// hash of its file, every batch and entry of the log, and whether the log reaches back to the
@@ -57,7 +60,7 @@ Exit codes:
   2  usage error
   3  a node runs on the directory")]
     Check(Check),
-    /// Print the entries of a data directory or a backup, or the records of a checkpoint
+    /// Print the log or a checkpoint of a data directory or a backup
     ///
     /// Each line is an entry: index, term, and what it does. Damage is reported in a line that begins with
     /// !!, and printing continues with the next intact data. Entries that a later truncation removed are left
@@ -71,7 +74,7 @@ Exit codes:
   1  something is damaged
   2  usage error")]
     Dump(Dump),
-    /// Copy the data of a node, which may be running, so that it can be restored
+    /// Back up the data of a node, which may be running
     ///
     /// Copies the newest checkpoint and the log after it into a new directory, on the same machine and
     /// without disturbing the node. Everything copied is verified and synced. The manifest is written last:
@@ -125,8 +128,9 @@ Exit codes:
   0  done
   1  failed, or the backup is damaged
   2  usage error")]
+    #[command(mut_args = usual(&["config", "without-users", "id", "data", "replica", "quorum"]))]
     Restore(Box<Restore>),
-    /// Make a new cluster of one node from the only copy left of a cluster: the last resort
+    /// Make a cluster of one from the only copy left: the last resort
     ///
     /// For a cluster whose other members are lost for good. First says what this copy has and what may be
     /// lost, and asks for the cluster's name as a confirmation. Then makes a new data directory with
@@ -142,7 +146,7 @@ Exit codes:
   2  usage error, or not confirmed: nothing was changed
   3  a node runs on the directory")]
     Recover(Recover),
-    /// Make the certificates with which nodes and clients encrypt their connections
+    /// Make the TLS certificates for nodes and clients
     #[cfg(feature = "tls")]
     Certificates(Certificates),
     #[command(flatten)]

@@ -313,6 +313,15 @@ fn every_help_text_fits_a_terminal_of_80_columns() {
 }
 
 #[test]
+fn each_short_help_fits_a_screen() {
+    for tool in ["", "local", "check", "dump", "backup", "restore", "recover", "certificates issue"] {
+        let output = command(PROGRAM).args(tool.split_whitespace()).arg("-h").output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success() && text.lines().count() <= 50, "{tool}: {text}");
+    }
+}
+
+#[test]
 fn it_tells_about_itself_as_the_transcript_says() {
     check("help", tempfile::tempdir().unwrap().path(), &[("VERSION", env!("CARGO_PKG_VERSION"))]);
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ValueEnum;
+use quorate_command_line::help::usual;
 
 use super::load::{CLIENTS, LoadOptions};
 use super::versus::ClusterOptions;
@@ -25,7 +26,8 @@ const DURATION: Duration = Duration::from_secs(3);
 
 /// Two builds or two reports to compare.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = COMPARE_HELP)]
+#[command(after_long_help = COMPARE_HELP)]
+#[command(mut_args = usual(&["all", "tolerance", "metric", "format", "against", "repeats"]))]
 pub struct Compare {
     /// The earlier report: a report.json, or its directory
     #[arg(value_name = "A", required_unless_present = "against", conflicts_with = "against")]

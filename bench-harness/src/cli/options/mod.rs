@@ -22,6 +22,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use quorate_command_line::arguments;
+use quorate_command_line::help::usual;
 use quorate_command_line::reference::Reference;
 use quorate_protocol::user::has_token;
 
@@ -118,8 +119,9 @@ ends.";
 
 /// The parsed command line.
 #[derive(Parser, Clone, Debug)]
-#[command(name = "bench-harness", version, about = ABOUT, long_about = LONG_ABOUT, after_help = EXAMPLES,
-    args_conflicts_with_subcommands = true)]
+#[command(name = "bench-harness", version, about = ABOUT, long_about = LONG_ABOUT, args_conflicts_with_subcommands = true)]
+#[command(after_help = "Example: bench-harness --replicas 3 --quorum 2", after_long_help = EXAMPLES)]
+#[command(mut_args = usual(&["replicas", "quorum", "connect", "clients", "rate", "duration"]))]
 pub struct Options {
     /// The subcommand. Without one, the harness measures a cluster.
     #[command(subcommand)]
@@ -132,22 +134,30 @@ pub struct Options {
 /// The subcommands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Command {
-    /// Say which quorum to take: on your own cluster in 20 s, or in emulated topologies in three minutes
+    /// Say which quorum to take
+    ///
+    /// This takes 20 s on your own cluster, or three minutes in emulated topologies.
     Quorums(QuorumSweep),
-    /// Measure how writes and memory scale with shards, and reads with replicas, in 90 s
+    /// Measure how Quorate scales with shards and replicas
+    ///
+    /// Measures writes and memory over shards, and reads over replicas, in 90 s.
     Scale(Scale),
-    /// Measure one leader, multi-leader and leaderless replication in three sites, in 100 s
+    /// Measure one leader, multi-leader and leaderless replication
+    ///
+    /// This takes 100 s, with three emulated sites.
     ///
     /// `styles` is another name of this command.
     #[command(name = "models", alias = "styles")]
     Styles(Styles),
-    /// Say which failures a cluster would survive, and how long its writes would take, without measuring it
+    /// Predict what a cluster survives, and how long its writes take
     Predict(Predict),
-    /// Show what changed between two builds or two reports, and whether it may be chance
+    /// Show what changed between two builds or two reports
+    ///
+    /// Also says whether a change may be chance.
     Compare(Compare),
-    /// Measure Quorate and every other installed system with the same load
+    /// Measure Quorate and other installed systems with the same load
     Versus(Versus),
-    /// Write the files of a report again, or merge the reports of several load generators into one
+    /// Write a report again, or merge those of several load generators
     Report(Merge),
     /// Print the completions for a shell, or the manual page
     #[command(flatten)]
@@ -306,20 +316,27 @@ mod tests {
         options_of(line)?.measure.plan(0).map_err(|failure| failure.to_string())
     }
 
-    /// The output of --help for the program and for each of its commands.
-    fn helps() -> Vec<String> {
+    /// The help of the program and of each of its commands.
+    fn helps(render: fn(&mut clap::Command) -> clap::builder::StyledStr) -> Vec<String> {
         let mut program = arguments::command::<Options>();
         program.build();
         let commands: Vec<_> = program.get_subcommands().cloned().collect();
         let all = std::iter::once(program).chain(commands);
-        all.map(|mut command| command.render_long_help().to_string()).collect()
+        all.map(|mut command| render(&mut command).to_string()).collect()
     }
 
     #[test]
     fn help_fits_a_terminal_of_80_columns() {
-        for help in helps() {
+        for help in helps(clap::Command::render_long_help) {
             let wide: Vec<_> = help.lines().filter(|line| line.chars().count() > 80).collect();
             assert!(wide.is_empty(), "{wide:#?}");
+        }
+    }
+
+    #[test]
+    fn each_short_help_fits_a_screen() {
+        for help in helps(clap::Command::render_help) {
+            assert!(help.lines().count() <= 50, "{help}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_command_line::help::usual;
 use quorate_protocol::Durability;
 
 use super::measure::parse_replicas;
@@ -29,7 +30,8 @@ reads are session reads that are spread over all replicas.";
 
 /// A measurement of both ways to scale.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = HELP)]
+#[command(after_long_help = HELP)]
+#[command(mut_args = usual(&["shards", "replicas", "capacity", "keys", "duration", "output"]))]
 pub struct Scale {
     /// The numbers of shards for writes and memory
     #[arg(long, value_name = "N,N…", default_value = "1,2,4", help_heading = "Cluster")]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_command_line::help::usual;
 use quorate_protocol::Durability;
 
 use super::OutputOptions;
@@ -22,7 +23,8 @@ the leader, is cut off.";
 
 /// A measurement of all replication models.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = HELP)]
+#[command(after_long_help = HELP)]
+#[command(mut_args = usual(&["link", "clock-skew", "keys", "rate", "duration", "cut", "output"]))]
 pub struct Styles {
     /// The delay between a site and the others, each way; between two such sites the later option counts
     #[arg(long, value_name = "SITE=LINK", default_values = ["2=20ms", "3=40ms"], help_heading = "Cluster")]

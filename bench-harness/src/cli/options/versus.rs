@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_command_line::help::usual;
 use quorate_protocol::Durability;
 
 use super::OutputOptions;
@@ -34,7 +35,8 @@ const DECIDED_BY_FIGURES: [&str; 11] = [
 
 /// A comparison with other systems.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = VERSUS_HELP)]
+#[command(after_long_help = VERSUS_HELP)]
+#[command(mut_args = usual(&["target", "replicas", "quorum", "results", "clients", "reads", "duration", "output"]))]
 pub struct Versus {
     /// Systems to compare with [default: all that are built in and installed]
     #[arg(long, value_name = "SYSTEM,…", value_delimiter = ',', help_heading = "Cluster")]

@@ -19,6 +19,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorate_client::{
     Acks, Error, Expected, InvalidToken, NodeId, SessionToken, WatchPosition, internal, limits,
 };
+use quorate_command_line::help::usual;
 use quorate_command_line::reference::Reference;
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::has_token;
@@ -40,7 +41,8 @@ const EVERYWHERE: &str = "Options of every command";
 
 /// Talks to a Quorate cluster.
 #[derive(Parser, Debug)]
-#[command(name = "quorate", version, after_help = exit::HELP)]
+#[command(name = "quorate", version, after_long_help = exit::HELP)]
+#[command(mut_args = usual(&["servers", "tls", "timeout", "token-file", "format"]))]
 pub(super) struct Arguments {
     /// Addresses of the cluster's nodes; `quorate` finds the leader among them. `status` asks each of them
     #[arg(
@@ -146,7 +148,9 @@ pub(super) enum Command {
         #[arg(long, conflicts_with_all = ["acks", "Conditions"])]
         progress: bool,
     },
-    /// Print the value of a key and a newline; exit code 3 if the key is absent
+    /// Print the value of a key
+    ///
+    /// A newline follows it. The exit code is 3 if the key is absent.
     Get {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -156,7 +160,9 @@ pub(super) enum Command {
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Remove a key, or all keys with a prefix; no error if there is none
+    /// Remove a key, or all keys with a prefix
+    ///
+    /// It is no error if there is none.
     #[command(
         override_usage = "quorate delete [OPTIONS] <KEY>\n       quorate delete [OPTIONS] --prefix <PREFIX>"
     )]
@@ -173,7 +179,9 @@ pub(super) enum Command {
         #[command(flatten)]
         acknowledged: Acknowledged,
     },
-    /// Print how long a key has left, or change that; exit code 3 if the key is absent
+    /// Print how long a key has left, or change that
+    ///
+    /// The exit code is 3 if the key is absent.
     ///
     /// The time is printed like 1h29m58s, or as `none` if the key does not expire. JSON has `key`, `exists`
     /// and `ttl_ms`, which is null without an expiry.
@@ -184,7 +192,7 @@ pub(super) enum Command {
         #[arg(value_name = "DURATION|none", value_parser = time_to_live_or_none)]
         ttl: Option<TimeToLive>,
     },
-    /// Add to the whole number in a key, exactly once, and print the sum
+    /// Add to a counter, exactly once, and print the sum
     ///
     /// An absent key counts as 0. The exit code is 1, and nothing changes, if the value is no whole number or
     /// the sum does not fit into 64 bits. JSON has `key`, and the sum in `number`.
@@ -199,7 +207,9 @@ pub(super) enum Command {
         #[arg(long, value_name = "DURATION", value_parser = time_to_live, allow_hyphen_values = true)]
         ttl: Option<Duration>,
     },
-    /// Give a key a value if the key has the expected revision; exit code 1 if it has not
+    /// Give a key a value if it has the expected revision
+    ///
+    /// The exit code is 1 if it has not.
     Cas {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -212,7 +222,7 @@ pub(super) enum Command {
         #[command(flatten)]
         acknowledged: Acknowledged,
     },
-    /// Print the keys that begin with PREFIX, in order: key, tab, value
+    /// Print the keys with a prefix, in order: key, tab, value
     ///
     /// This is not a snapshot: each page of 1000 keys is read separately.
     Scan {
@@ -231,7 +241,9 @@ pub(super) enum Command {
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Print every change of the keys that begin with PREFIX, in order, as it is committed, until Ctrl-C
+    /// Print every change of the keys with a prefix, until Ctrl-C
+    ///
+    /// The changes come in order, as they are committed.
     ///
     /// A text line has these columns, separated by tabs: `set` or `delete`, the index in the log, the key,
     /// and for `set` the value. A key that has expired is a `delete` with `expired` after the key, or
@@ -246,7 +258,9 @@ pub(super) enum Command {
     ///
     /// If its output is not read, a signal ends the watch after 2 s, and it does not say how to continue.
     Watch(WatchArguments),
-    /// Wait for a lock, run a command while holding it, and pass on the command's exit code
+    /// Run a command while holding a lock
+    ///
+    /// Waits for the lock, and passes on the command's exit code.
     ///
     /// The command finds the lock's fencing token in QUORATE_FENCING_TOKEN. Each holder gets a higher number
     /// than those before it. Standard input and output belong to the command. With `--format json`, one object
@@ -260,7 +274,7 @@ pub(super) enum Command {
     /// expires. The exit code is then 7. It is 4 if the lock was not free in time, 126 or 127 if the command
     /// cannot be started, and 128 + N if signal N has ended it.
     Lock(LockArguments),
-    /// Print the keys that begin with PREFIX, in order, as lines that `import` can read
+    /// Print the keys with a prefix, in order, for `import`
     ///
     /// This is not a snapshot: each page of 1000 keys is read separately. Of two changes made during the
     /// export, the lines may contain only the later one.
@@ -277,8 +291,9 @@ pub(super) enum Command {
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Write the lines of standard input, as `export` and `scan` print them, or the keys of a Redis, and print
-    /// how many were written
+    /// Write the lines of an export, or the keys of a Redis
+    ///
+    /// Reads the lines from standard input, as `export` and `scan` print them, and prints how many were written.
     ///
     /// Lines are key, tab, value; with `--format json` they are objects with `key` or `key_hex` and `value`
     /// or `value_hex`. They are written in batches, several at a time. If two lines have the same key, the
@@ -305,14 +320,17 @@ pub(super) enum Command {
         #[command(flatten)]
         redis: RedisSource,
     },
-    /// Print whether the cluster is healthy: the state of each node, how far it lags behind the leader, and
-    /// what prevents writes
+    /// Print whether the cluster is healthy, and what blocks writes
+    ///
+    /// Also prints the state of each node, and how far it lags behind the leader.
     Status {
         /// Also print the details of each node: its log, elections, clients, messages and followers
         #[arg(long, short)]
         verbose: bool,
     },
-    /// Let a node with a new data directory vote again, once it has caught up
+    /// Let a node with a new data directory vote again
+    ///
+    /// The node must have caught up.
     Admit {
         /// The number of the node
         #[arg(value_name = "ID", value_parser = clap::value_parser!(u8).range(1..=63))]
@@ -332,7 +350,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
         to: Option<u8>,
     },
-    /// Print the members of the cluster and what it survives, or change its members while it runs
+    /// Print the members and what they survive, or change them
     ///
     /// A change waits until it is complete, and prints its steps on standard error. If it was interrupted or
     /// has failed, run it again: it continues. With `--format json`, one object is printed at the end.
@@ -343,7 +361,9 @@ pub(super) enum Command {
     /// behind, not-admitted, not-reached) and `entries_behind`, which are null without a leader or a needed access
     /// token.
     Members(MembersArguments),
-    /// Set how many voting members must store a write durably before it is acknowledged
+    /// Set how many voting members must store each write
+    ///
+    /// A write is acknowledged when that many have stored it durably.
     Quorum {
         /// From 1 to the number of voting members; the leader counts as one of them
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
@@ -361,7 +381,7 @@ pub(super) enum Command {
     /// administer) and, for the first two, `prefix` or `prefix_hex`. `add` and `new-token` print `user` and
     /// `token`, which is null with --no-token.
     Users(UsersArguments),
-    /// Print the shards of the cluster, or add, balance and remove them while it runs
+    /// Print the shards, or add, balance and remove them
     ///
     /// Each key belongs to one of 16384 slots, and each slot to one shard, which has nodes of its own. A change
     /// waits until it is complete, at least 15 s for each step, and prints its progress on standard error. You
@@ -379,7 +399,7 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: Option<ShardsCommand>,
     },
-    /// Print the regions with which the cluster shares keys, or add, connect and remove them
+    /// Print the regions that share keys, or change them
     ///
     /// Each region is a cluster that takes writes to the shared keys, also while it is cut off. Of two writes to a
     /// key, the later one wins. The lag is the time since a region last had all changes of another; a second is

@@ -4,8 +4,10 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use clap::Args;
+use quorate_command_line::help::usual;
 
 #[derive(Args, Debug)]
+#[command(mut_args = usual(&["listen", "certificate", "key", "http"]))]
 #[command(after_help = "\
 Examples:
   quorate redis --servers 10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401
