@@ -12,7 +12,7 @@
 //! Entries follow each other without a separator: the next entry begins where the body ends. The checksum
 //! that the leader has computed stays with the entry. So it shows damage on any connection or disk.
 //!
-//! Numbers such as R27 are the rules of replication in `docs/internals/rules.md`.
+//! Numbers such as R27 are the rules in `docs/internals/replication.md`.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -3,7 +3,7 @@
 //!
 //! This crate only converts between bytes and values. It uses no socket, clock, file or runtime, so the
 //! server, the client, tests and fuzzers all run the same code. Numbers such as R26 are the rules in
-//! `docs/internals/rules.md`.
+//! `docs/internals/replication.md`.
 //!
 //! - [`frame`]: length, checksum and body of a message. Decoding is a function over a buffer, and an
 //!   incomplete frame is a normal result.

@@ -6,7 +6,7 @@
 //!
 //! From version 7 on, a [`Postscript`] may follow a message in its frame.
 //!
-//! Numbers such as R8 are the rules of replication in `docs/internals/rules.md`.
+//! Numbers such as R8 are the rules in `docs/internals/replication.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 //! A connection can carry many requests at once. The client gives each request an id, and answers come in any
 //! order. Keys and values are not copied: they refer to the buffer with the received bytes.
 //!
-//! Numbers such as R24 are the rules of replication in `docs/internals/rules.md`.
+//! Numbers such as R24 are the rules in `docs/internals/replication.md`.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! Settings on which all replicas of a cluster agree: quorums, durability, and how the leader is chosen.
 //!
-//! Numbers such as R2 are the rules of replication in `docs/internals/rules.md`.
+//! Numbers such as R2 are the rules in `docs/internals/replication.md`.
 
 use std::fmt;
 

@@ -2,7 +2,7 @@
 //! log, and sends the log to every replica; a write is acknowledged when n of the m replicas hold it durably.
 //!
 //! docs/internals/architecture.md explains how the modules work together. Numbers such as R8 are the rules in
-//! `docs/internals/rules.md`. The modules, from the inside out:
+//! `docs/internals/replication.md`. The modules, from the inside out:
 //!
 //! - [`replica`]: every replication decision, as a pure state machine.
 //! - [`store`]: the data in memory.

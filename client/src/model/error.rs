@@ -138,7 +138,7 @@ pub enum Why {
 }
 
 /// A write that is in a leader's log but not known to be committed. A later leader may keep or drop it (rule
-/// R20 in `docs/internals/rules.md`).
+/// R20 in `docs/internals/replication.md`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "the leader last reported the write as log entry {index}, durable on {copies} {} and not yet committed",

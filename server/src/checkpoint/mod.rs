@@ -1,7 +1,7 @@
 //! A checkpoint is a file with the complete state of the store at one log index. It is called
 //! `<index, 20 digits>.ckpt`.
 //!
-//! Numbers such as R23 are the rules of replication in `docs/internals/rules.md`.
+//! Numbers such as R23 are the rules in `docs/internals/replication.md`.
 //!
 //! ```text
 //! header                                          the same layout in every version

@@ -16,7 +16,7 @@
 //! DIR/checkpoint/        checkpoints: the data at one index of the log
 //! ```
 //!
-//! Numbers such as R26 are the rules of replication in `docs/internals/rules.md`.
+//! Numbers such as R26 are the rules in `docs/internals/replication.md`.
 //!
 //! # Invariants
 //!

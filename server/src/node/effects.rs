@@ -78,7 +78,7 @@ pub trait Effects {
     fn store_promise(&mut self, promise: Promise) -> Result<(), DirectoryError>;
 
     /// Stores that this node leads in the term of `promise`, and returns when this is durable. At n = 1, this
-    /// record lets the node lead again after a restart without votes (docs/internals/rules.md, "Edges").
+    /// record lets the node lead again after a restart without votes (docs/internals/replication.md#at-n--1).
     fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError>;
 
     /// Stores the term and the index of the last entry that the log held before it was damaged; `None` once

@@ -130,7 +130,7 @@ fn votes_needed(quorums: Quorums) -> u8 {
 impl Replica {
     /// Whether this node may lead after a restart without an election, because no other node can have been
     /// elected. That holds if this node is the only replica. It also holds if every election needs this
-    /// node's vote, and this node led in its last term (rules.md, Edges).
+    /// node's vote, and this node led in its last term (docs/internals/replication.md#at-n--1).
     pub(super) fn goes_on_alone(&self, led: &RangeInclusive<Term>) -> bool {
         let has_led = self.has_led_its_term(led);
         let is_fit = self.is_elected() && self.may_campaign() && self.held.is_none();

@@ -5,7 +5,7 @@
 //! order. Time is an argument. The core uses no socket, file, clock, randomness or thread. So tests, models
 //! and simulators run exactly the code that production runs.
 //!
-//! Numbers such as R16 are the rules of replication in `docs/internals/rules.md`.
+//! Numbers such as R16 are the rules in `docs/internals/replication.md`.
 //!
 //! # Invariants
 //!
