@@ -10,8 +10,7 @@ use csv::Writer;
 use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::names::system;
 use crate::model::figures::{DISK_BYTES, SYNCS};
-use crate::model::plan::Arrivals;
-use crate::model::plan::{PeerKind, System};
+use crate::model::plan::{Arrivals, PeerKind, System};
 use crate::model::report::{Calls, Distribution, Follower, Report, Run, Second};
 use crate::model::units::rounded;
 

@@ -22,8 +22,8 @@ pub(crate) async fn keep_judging(event_loop: Rc<EventLoop>, demands_tls: bool) {
             must_warn = false;
             tracing::warn!(
                 "the cluster has users, but this node takes connections without TLS: a program that reaches the \
-                 port for replicas can pose as a node, and gets all data without an access token. Give all nodes --tls DIR, and \
-                 leave out --tls-optional"
+                 port for replicas can pose as a node, and gets all data without an access token. Give all nodes \
+                 --tls DIR, and leave out --tls-optional"
             );
         }
     }

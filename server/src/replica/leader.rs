@@ -100,9 +100,9 @@ impl Replica {
         let is_whole = self.durable == self.last;
         if goes_on_alone && is_whole {
             // Every election needs this node's vote. So after a restart it may lead without an election, if
-            // its disk says that it led in its last term (docs/internals/replication.md#at-n--1). One write must store the term,
-            // the vote and the fact that it leads. After a crash between separate writes, the next election
-            // would need all replicas.
+            // its disk says that it led in its last term (docs/internals/replication.md#at-n--1). One write
+            // must store the term, the vote and the fact that it leads. After a crash between separate writes,
+            // the next election would need all replicas.
             self.outputs.pop_if(|output| *output == Output::Promise(self.promise));
             self.outputs.push(Output::Lead(self.promise));
         }

@@ -119,7 +119,8 @@ ends.";
 
 /// The parsed command line.
 #[derive(Parser, Clone, Debug)]
-#[command(name = "bench-harness", version, about = ABOUT, long_about = LONG_ABOUT, args_conflicts_with_subcommands = true)]
+#[command(name = "bench-harness", version, about = ABOUT, long_about = LONG_ABOUT,
+    args_conflicts_with_subcommands = true)]
 #[command(after_help = "Example: bench-harness --replicas 3 --quorum 2", after_long_help = EXAMPLES)]
 #[command(mut_args = usual(&["replicas", "quorum", "connect", "clients", "rate", "duration"]))]
 pub struct Options {

@@ -52,7 +52,7 @@ const WARMUP: Duration = Duration::from_millis(300);
 /// A measurement of every quorum of a cluster.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = HELP)]
-#[command(mut_args = usual(&["connect", "tls", "token-file", "replicas", "topology", "rate", "value-size", "slo", "output"]))]
+#[command(mut_args = usual(&["connect", "tls", "token-file", "replicas", "topology", "rate", "slo", "output"]))]
 pub struct QuorumSweep {
     /// Measure the running cluster that has a node at one of these client addresses. No setting is changed
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_server, help_heading = "Running cluster",

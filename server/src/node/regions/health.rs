@@ -134,7 +134,8 @@ impl Judge<'_> {
         let text = if peer.lag_ms(self.now).is_some_and(|ms| ms <= LAG_MS_MAX) {
             link.taken_at.filter(|at| at.abs_diff(self.now) > LAG_MS_MAX)?;
             format!(
-                "the changes of {name} do not reach {other_name}: check the replicator of {name}, and the status of {other_name}"
+                "the changes of {name} do not reach {other_name}: check the replicator of {name}, and the status of \
+                 {other_name}"
             )
         } else if link.swept > peer.merged {
             format!(

@@ -86,8 +86,8 @@ fn judge(status: &NodeStatus, running: &[u8]) -> Result<Term, String> {
 }
 
 /// Whether the leader has committed an entry of its own term, `term`. A linearizable read tests this, as a
-/// leader answers none before such a commit (R15 in docs/internals/replication.md). The answer names a term, which must still
-/// be `term`.
+/// leader answers none before such a commit (R15 in docs/internals/replication.md). The answer names a term,
+/// which must still be `term`.
 async fn has_committed(leader: &Client, term: Term) -> bool {
     let leader = leader.with_consistency(Consistency::Linearizable).with_deadline(ANSWER_TIME_MAX);
     leader.get(ANY_KEY).await.is_ok_and(|read| read.token.term() == term)
