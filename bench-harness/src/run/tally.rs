@@ -197,9 +197,9 @@ fn seconds(load: &load::Report) -> Vec<Second> {
     load.seconds.iter().zip(&load.answered).map(second).collect()
 }
 
-/// A gap between acknowledgements is a stall only as far as a call has waited through it.
+/// A gap between acknowledged writes is a stall only as far as a write has waited through it.
 fn stall_max_us(load: &load::Report) -> u64 {
     let gaps = load.gaps.iter().map(|gap| gap.end.unwrap_or(load.elapsed).saturating_sub(gap.begin));
-    let waited_ns = load.writes.service_ns.max().max(load.reads.service_ns.max());
+    let waited_ns = load.writes.service_ns.max();
     (gaps.max().unwrap_or_default().as_micros() as u64).min(waited_ns / 1_000)
 }

@@ -63,6 +63,12 @@ fn a_volume_carries_no_more_than_its_bytes_and_its_syncs() {
 }
 
 #[test]
+fn a_load_without_writes_has_no_stall() {
+    let (_, said, runs) = measure("--replicas 1 --reads 100% --clients 2 --duration 500ms --timeout 60s");
+    assert_eq!(runs[0].stall_max_us, Some(0), "{said}");
+}
+
+#[test]
 fn calls_that_were_never_sent_are_counted_and_infinitely_slow() {
     let (code, said, runs) = measure(
         "--replicas 2 --link 2=50ms --rate 100 --arrivals constant --clients 1 --in-flight 1 --duration 1s --timeout 2s --fail-if p50>1m",
