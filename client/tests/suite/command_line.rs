@@ -173,7 +173,7 @@ fn exit_codes_tell_errors_apart() {
     ends_with(2, &gone, &["get"]);
     ends_with(2, &gone, &["get", ""]);
     let no_token = ends_with(2, &gone, &["get", "a", "--read", "session"]);
-    assert!(String::from_utf8_lossy(&no_token.get_output().stderr).contains("--token"));
+    assert!(String::from_utf8_lossy(&no_token.get_output().stderr).contains("--position"));
     for read in [["--read", "local"].as_slice(), &["--read", "linearizable"], &[]] {
         let unused = ends_with(2, &gone, &[&["get", "a", "--token", "q1-1-4"], read].concat());
         assert!(error(&unused).contains("add --read session"), "a token is not passed over in silence");
