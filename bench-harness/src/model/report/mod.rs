@@ -151,7 +151,7 @@ pub struct Run {
     /// Reads that found no value. None if they were not counted.
     #[serde(default)]
     pub reads_missed: Option<u64>,
-    /// The longest time in which a call waited and none was acknowledged, in microseconds.
+    /// The longest time in which a write waited and none was acknowledged, in microseconds.
     #[serde(default)]
     pub stall_max_us: Option<u64>,
 }
