@@ -16,8 +16,8 @@ const SMALL_BATCH_BYTES_MAX: u64 = 16 << 10;
 
 /// The next segment's file is filled with zeros in pieces, and each piece is synced. This is the usual size
 /// of a piece in bytes. If the log syncs its current segment at the same time, it has to wait for the piece.
-/// With this size, that happens to less than one batch in a hundred.
-const PIECE_BYTES: u64 = 512 << 10;
+/// While segments double, more than one lone write in a hundred does, so larger pieces raise the p99.
+const PIECE_BYTES: u64 = 128 << 10;
 
 /// The next segment's file is filled with zeros in pieces, and each piece is synced. This is the maximum size
 /// of a piece in bytes. Pieces grow only if the zeros have fallen behind.
@@ -149,12 +149,6 @@ mod tests {
         let tail = tail(BYTES_MAX, SEGMENT_HEADER_BYTES as u64);
         assert_eq!(fill(tail, 1, SMALL_BATCH_BYTES_MAX + BLOCK_BYTES), (vec![], false));
         assert_eq!(fill(tail, SMALL_BATCH_ENTRIES_MAX + 1, BLOCK_BYTES), (vec![], false));
-    }
-
-    #[test]
-    fn few_writes_of_a_log_with_full_grown_segments_meet_a_piece() {
-        let pieces = fill(tail(BYTES_MAX, SEGMENT_HEADER_BYTES as u64), 1, BLOCK_BYTES).0.len() as u64;
-        assert!(pieces * 100 < BYTES_MAX / BLOCK_BYTES, "{pieces}");
     }
 
     #[test]
