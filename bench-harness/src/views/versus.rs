@@ -31,7 +31,11 @@ pub fn table(report: &Report) -> Option<Document> {
         let won = format!("{} of {}", line.pairs_won, line.pairs);
         [name(line), quorate, redis, times(line.ratio), won, standing.to_owned()]
     };
-    document.table("", ["", "Quorate", "Redis", "ratio", "pairs won", "Quorate is"], lines.iter().map(cells));
+    document.table(
+        "",
+        ["", "Quorate", "Redis", "paired ratio", "pairs won", "Quorate is"],
+        lines.iter().map(cells),
+    );
     document.list(guarantees(first).into_iter().chain([
         "Reads: those of Quorate's cluster are linearizable. A single Redis answers GET, and has no server that \
          could take over."
@@ -43,10 +47,10 @@ pub fn table(report: &Report) -> Option<Document> {
     ]));
     document.note(
         "16 × 64 means 16 clients with 64 calls in flight each, for which Redis waits once. Disk/write is what \
-                  the leader sends its disk for each write. Results are \
-                  medians, and the ratio is the median of Quorate ÷ Redis in pairs of runs. Within 5 % the \
-                  stores count as equal.",
-    );
+         the leader sends its disk for each write. Results are medians. The paired ratio is the median of \
+         Quorate ÷ Redis in pairs of runs, and not the ratio of the two medians. Within 5 % the stores count as \
+         equal.",
+);
     lines.iter().filter_map(floor).chain(generator_limits(&lines)).for_each(|note| document.note(note));
     document.note(conditions(report));
     Some(document)
