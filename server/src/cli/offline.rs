@@ -89,9 +89,8 @@ Exit codes:
     /// the backup is made with a warning. With --every, its name then ends with -doubtful, and it replaces no
     /// good backup. A learner gets only the warning.
     #[command(after_help = "\
-Back up the leader: it holds every acknowledged write, and a follower may hold
-less. The backup may be moved or copied as a directory, and
-'quorate-server check TO' verifies it at any time.
+Back up the leader, as a follower may hold less. The backup may be moved or
+copied as a directory, and 'quorate-server check TO' verifies it at any time.
 
 A backup every 6 hours, and those of the last week:
 

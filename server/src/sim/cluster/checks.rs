@@ -293,7 +293,7 @@ impl Cluster {
 
     /// Checks that an elected leader has the votes of an election quorum of the voting members after entry
     /// `last` (R2, R26). If an election needs the votes of all members, a restarted leader may continue
-    /// without votes (replication.md#at-n--1). A vote counts only if its disk is among these members, or has
+    /// without votes (docs/internals/replication.md#at-n--1). A vote counts only if its disk is among these members, or has
     /// replaced one of them for good.
     fn check_votes(&self, place: Place, term: Term, last: Index) {
         let later = self.known_change(place, last).map(|(_, members)| members);
