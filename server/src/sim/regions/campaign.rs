@@ -85,8 +85,8 @@ const EVENTS: &[&str] = &[
 
 const MUTANTS: [(Mutant, u64); 8] = [
     (Mutant::TombstoneGoesOnceAllHaveIt, 0),
-    (Mutant::LatePageMerged, 0),
-    (Mutant::NoFloor, 105),
+    (Mutant::LatePageMerged, 6),
+    (Mutant::NoFloor, 107),
     (Mutant::StampFromWallClock, 1),
     (Mutant::PositionBeforePage, 0),
     (Mutant::NoWriterInOrder, 11),
