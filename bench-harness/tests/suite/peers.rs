@@ -147,9 +147,9 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
     let output = Command::new(PROGRAM).args(arguments.split(' ')).current_dir(&directory).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
     let table = text(&output.stdout);
-    // A file system in memory gives no lines about the disk.
-    let lines = table.lines().filter(|line| line.contains(" × | ") && !line.contains("disk/write"));
-    assert_eq!(lines.count(), 17, "{table}");
+    // A file system in memory gives no lines about the disk, and one slow client too few writes for a p99.
+    let is_sure = |line: &&str| !line.contains("disk/write") && !line.contains("p99 at 1 × 1");
+    assert_eq!(table.lines().filter(|line| line.contains(" × | ")).filter(is_sure).count(), 16, "{table}");
     assert!(fs::read_to_string(page).unwrap().contains(&table), "{table}");
     // Only the preparation writes the keys that are read.
     let runs = saved(directory.path()).runs;
