@@ -142,14 +142,15 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
     let page = directory.path().join("page.md");
     let marks = "<!-- bench-harness writes this table. -->\n<!-- End of what bench-harness writes. -->\n";
     fs::write(&page, marks).unwrap();
-    let arguments = "versus --results --keys 5000 --repeats 1 --duration 2s --warmup 0s --timeout 60s \
+    // In a debug build, a lone client needs some seconds to write enough for a p99.
+    let arguments = "versus --results --keys 5000 --repeats 1 --duration 8s --warmup 0s --timeout 60s \
                      --format markdown --output out --data-dir data --update page.md";
     let output = Command::new(PROGRAM).args(arguments.split(' ')).current_dir(&directory).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
     let table = text(&output.stdout);
-    // A file system in memory gives no lines about the disk, and one slow client too few writes for a p99.
-    let is_sure = |line: &&str| !line.contains("disk/write") && !line.contains("p99 at 1 × 1");
-    assert_eq!(table.lines().filter(|line| line.contains(" × | ")).filter(is_sure).count(), 16, "{table}");
+    // A file system in memory gives no lines about the disk.
+    let lines = table.lines().filter(|line| line.contains(" × | ") && !line.contains("disk/write"));
+    assert_eq!(lines.count(), 17, "{table}");
     assert!(fs::read_to_string(page).unwrap().contains(&table), "{table}");
     // Only the preparation writes the keys that are read.
     let runs = saved(directory.path()).runs;
