@@ -69,8 +69,8 @@ pub(crate) struct Tally {
     without_quorum: u64,
     /// Cuts that held back bytes.
     held: u64,
-    /// Longest time until a write succeeded during a fault, in milliseconds.
-    longest_ms: u64,
+    /// Longest time until a write succeeded during a fault, in milliseconds, and what happened in that round.
+    longest_wait: (u64, String),
     /// Changes of the quorum that succeeded.
     quorum_changes: u64,
     /// Changes of the members that succeeded. To remove a member and add it again takes three.
@@ -96,7 +96,7 @@ impl std::ops::AddAssign for Tally {
         self.leaders += other.leaders;
         self.without_quorum += other.without_quorum;
         self.held += other.held;
-        self.longest_ms = self.longest_ms.max(other.longest_ms);
+        self.longest_wait = mem::take(&mut self.longest_wait).max(other.longest_wait);
         self.quorum_changes += other.quorum_changes;
         self.member_changes += other.member_changes;
         self.rounds_of_changes += other.rounds_of_changes;
@@ -110,8 +110,8 @@ impl fmt::Display for Tally {
             f,
             "{} rounds, {} of them without a quorum: {} kills, {} stopped processes, {} isolated nodes, {} one-way and \
              {} both-way cuts (bytes held back in {}), {} slow links, {} hung and {} slow disks; {} met the leader; \
-             longest until a write succeeded {} ms; {} changes of the quorum and {} of the members; longest time \
-             without an acknowledged write in {} rounds with only a change {} ms ({})",
+             longest until a write succeeded {} ms ({}); {} changes of the quorum and {} of the members; longest \
+             time without an acknowledged write in {} rounds with only a change {} ms ({})",
             self.rounds,
             self.without_quorum,
             self.kills,
@@ -124,7 +124,8 @@ impl fmt::Display for Tally {
             self.hung_disks,
             self.slow_disks,
             self.leaders,
-            self.longest_ms,
+            self.longest_wait.0,
+            self.longest_wait.1,
             self.quorum_changes,
             self.member_changes,
             self.rounds_of_changes,
@@ -200,8 +201,9 @@ impl Nemesis {
         // have hit the new leader, so the check does not rely on the old one.
         let leads_on = leader.filter(|leader| scene.leader() == Some(*leader));
         if scene.must_go_on(leads_on) {
-            let took = scene.wait_for_progress(&format!("{faults:?}, {change:?}, node {leader:?} led"));
-            self.tally.longest_ms = self.tally.longest_ms.max(took.as_millis() as u64);
+            let what = format!("{faults:?}, {change:?}, node {leader:?} led");
+            let wait_ms = scene.wait_for_progress(&what).as_millis() as u64;
+            self.tally.longest_wait = mem::take(&mut self.tally.longest_wait).max((wait_ms, what));
             self.moment(HOLD_MS / 3);
         } else {
             self.tally.without_quorum += 1;
