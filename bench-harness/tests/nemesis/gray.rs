@@ -143,3 +143,17 @@ fn a_leader_whose_disk_hangs_gives_way_while_its_process_goes_on() {
     println!("a leader whose disk hangs: node {new} followed node {old}, a write succeeded after {took:.1?}");
     scene.finish();
 }
+
+#[test]
+fn writes_go_on_if_a_cut_makes_the_leaders_slow_disk_necessary() {
+    let mut scene = start();
+    let (leader, follower) = leader_and_follower(&scene);
+    // The disk counts as stalled during each sync, but answers before the leader has found a successor.
+    scene.slow_disk(leader, Duration::from_millis(650));
+    scene.cut(leader, follower);
+    scene.cut(follower, leader);
+    wait_stuck(&scene, leader);
+    let took = scene.wait_for_progress("the leader's disk is slow, and one of its links is cut");
+    println!("a slow leader that reaches only one follower: a write succeeded after {took:.1?}");
+    scene.finish();
+}

@@ -291,10 +291,11 @@ impl Scene {
     /// took.
     pub(crate) fn wait_for_progress(&mut self, when: &str) -> Duration {
         let began = Instant::now();
+        let probe = self.probe.with_deadline(self.time_for_a_write());
         loop {
             self.check_up();
             let action = Action::Set(self.recorder.new_value());
-            let error = match smol::block_on(clients::call(&self.probe, &self.recorder, 0, action)) {
+            let error = match smol::block_on(clients::call(&probe, &self.recorder, 0, action)) {
                 Ok(Outcome::Open) => "its outcome is unknown".to_owned(),
                 Ok(_) => return began.elapsed(),
                 Err(error) => error.to_string(),
@@ -304,6 +305,15 @@ impl Scene {
                 panic!("{when}: no write succeeds ({error}) with {broken:?}\n{nodes}");
             }
             thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// A cut can leave the leader only a quorum with a slow disk in it, and it need not give way then (R10).
+    /// A write waits for the sync that is under way there, and for its own. So does the opening of its session.
+    fn time_for_a_write(&self) -> Duration {
+        match self.disk_delays.values().filter(|delay| **delay < HUNG).max() {
+            Some(slowest) if !self.broken.cut.is_empty() => CALL + 4 * *slowest,
+            _ => CALL,
         }
     }
 

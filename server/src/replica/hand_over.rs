@@ -22,7 +22,8 @@
 //! # Limits
 //!
 //! If the read quorum is below the election quorum, a leader waits for an election timeout after its disk has begun
-//! to count as hung. If the disk always answers within that time, the node keeps leading.
+//! to count as hung. If it has to search for a successor, it waits for at least three. If the disk always answers
+//! within that time, the node keeps leading.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
