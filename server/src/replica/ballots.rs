@@ -87,6 +87,18 @@ impl Replica {
             || is_on(Mutant::WipedNodeVotes)
     }
 
+    /// Lets a new leader learn which admissions its voters know to be committed. Only answers count in the place of
+    /// an earlier directory, so it could otherwise win with a replica that it cannot commit with. As it leads, its
+    /// log has every committed entry (R8), which is not true of a candidate.
+    pub(super) fn learn_admissions(&mut self, ballots: &Ballots) {
+        let known = self.members.last_committed(self.commit);
+        let proofs = ballots.0.iter().filter(|(member, index)| self.members.admits(known, **index, **member));
+        let committed = proofs.map(|(_, index)| *index).max().unwrap_or(0);
+        if self.members.commit(committed.min(self.durable)) {
+            self.note_members();
+        }
+    }
+
     /// How many members of a group have answered.
     pub(super) fn count(&self, voters: &Voters, ballots: &Ballots) -> usize {
         let ballots = ballots.0.iter().map(|(&member, &committed)| Ballot { member, committed });

@@ -306,7 +306,7 @@ impl Replica {
         let Candidate { votes, answers, .. } = candidate.clone();
         if !self.is_elected_by(&votes) {
             if self.have_quorum(&answers, Quorums::quorum) {
-                self.lead_on();
+                self.lead_on(&answers);
             }
             return;
         }
@@ -316,6 +316,7 @@ impl Replica {
             false => {
                 self.elections.won += 1;
                 self.lead();
+                self.learn_admissions(&votes);
             }
         }
     }
@@ -327,7 +328,7 @@ impl Replica {
     /// If this node did not lead again, the cluster might have no leader, because an election may need more
     /// than n replicas. The n replicas need not vote for this node. For instance, a replica that repairs its
     /// log cannot vote, but needs a leader.
-    fn lead_on(&mut self) {
+    fn lead_on(&mut self, answers: &Ballots) {
         let is_current = |silenced: &Silenced| silenced.term == self.promise.term;
         let Some(Silenced { round, lease_has_ended, .. }) = self.silenced.take_if(|its| is_current(its))
         else {
@@ -338,6 +339,7 @@ impl Replica {
             self.promise.term
         ));
         self.lead();
+        self.learn_admissions(answers);
         if let Role::Leader(leader) = &mut self.role {
             leader.round = round + 1;
             leader.confirmations.lease_has_ended = lease_has_ended;

@@ -157,8 +157,8 @@ fn a_member_that_returns_before_its_replacement_is_committed_is_admitted_again()
     assert_agreement(&cluster);
 }
 
-#[test]
-fn a_candidate_that_does_not_know_of_the_commit_of_an_admission_counts_the_newcomer_that_does() {
+/// Admits B and takes node 1 away. Node 2 has the admission, but only B knows that it is committed.
+fn admitted_unknown_to_2() -> (Cluster, Index) {
     let mut cluster = cluster(3, 2);
     let (_, admission) = replace(&mut cluster);
     cluster.sync(1);
@@ -169,7 +169,22 @@ fn a_candidate_that_does_not_know_of_the_commit_of_an_admission_counts_the_newco
     talk(&mut cluster, 3);
     assert!(cluster.replica(2).commit() < admission && cluster.replica(3).commit() >= admission);
     cluster.isolate(1);
+    (cluster, admission)
+}
+
+#[test]
+fn a_candidate_that_does_not_know_of_the_commit_of_an_admission_counts_the_newcomer_that_does() {
+    let (mut cluster, _) = admitted_unknown_to_2();
     assert!(campaign_with_3(&mut cluster, 2).is_some());
+}
+
+#[test]
+fn a_leader_commits_with_the_newcomer_that_elected_it_although_that_has_lost_its_commit_index() {
+    let (mut cluster, admission) = admitted_unknown_to_2();
+    cluster.crash(3);
+    assert!(cluster.replica(3).commit() < admission);
+    assert!(campaign_with_3(&mut cluster, 2).is_some());
+    assert!(cluster.replica(2).commit() > admission);
 }
 
 /// Exchanges the running process of node 3 with the one that runs beside the cluster. Neither restarts.
