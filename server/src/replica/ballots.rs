@@ -19,6 +19,9 @@
 //! In that last case, a candidate that knows of neither commit and needs this vote waits for a node that is down.
 //! This takes a change that began before the admission was committed. The candidate's last term cannot settle the
 //! doubt, as a node that has joined knows no term for its members.
+//!
+//! A leader that won without the newcomer's vote gets no proof. If all have restarted since the admission, it may need
+//! the copies of its voters to commit. If one of their disks is full or hangs, writes wait until it works or its node stops.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,7 @@
 use quorate_protocol::Incarnation;
 use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::peer::RequestVote;
+use quorate_protocol::response::Obstacle;
 
 use super::super::cluster::{Disk, LONG};
 use super::*;
@@ -184,6 +185,22 @@ fn a_leader_commits_with_the_newcomer_that_elected_it_although_that_has_lost_its
     cluster.crash(3);
     assert!(cluster.replica(3).commit() < admission);
     assert!(campaign_with_3(&mut cluster, 2).is_some());
+    assert!(cluster.replica(2).commit() > admission);
+}
+
+#[test]
+fn a_leader_that_a_full_node_elected_commits_with_the_newcomer_once_the_full_node_is_stopped() {
+    let (mut cluster, admission) = admitted_unknown_to_2();
+    cluster.crash(1);
+    cluster.crash(3);
+    cluster.set_obstacle(1, Some(Obstacle::DiskFull));
+    link(&mut cluster, 1, 2);
+    cluster.elect(2);
+    cluster.connect_all();
+    pass(&mut cluster, 40);
+    assert!(cluster.replica(2).commit() < admission, "the limit that `ballots` describes has gone");
+    cluster.isolate(1);
+    pass(&mut cluster, 40);
     assert!(cluster.replica(2).commit() > admission);
 }
 
