@@ -230,6 +230,8 @@ impl Plan {
         if seed % 7 == 5 {
             // Checkpoints then run short of memory, both when they are written and when they are loaded.
             plan.settings.memory_bytes_max = 12 << 10;
+            // The results of sessions alone can fill so little memory. Then only deletes outside a session go on.
+            plan.sessions.writes_in_100 = plan.sessions.writes_in_100.min(80);
         }
         if seed % 25 == 3 {
             plan.fill_memory();
