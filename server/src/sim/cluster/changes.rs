@@ -185,7 +185,9 @@ impl Cluster {
             asked.request == id && (is_new || matches!(asked.change, ConfigurationChange::Remove { .. }))
         };
         assert!(
-            known.has_settled(index) || !self.changes.open.as_ref().is_some_and(must_settle),
+            known.has_settled(index)
+                || self.has_settled_unapplied(from, &Roster::of(&configuration))
+                || !self.changes.open.as_ref().is_some_and(must_settle),
             "the change with entry {index} is answered as done, but has not settled"
         );
         let committed = match index <= self.oracle.last() {
@@ -197,6 +199,19 @@ impl Cluster {
             Some(configuration.quorums()),
             "entry {index} is answered as {configuration:?}"
         );
+    }
+
+    /// Whether a node has committed a `Settle` that no node has applied, and n of `members` really hold it. The oracle
+    /// learns of a commit only by its apply, which a checkpoint can hold back.
+    fn has_settled_unapplied(&self, place: Place, members: &Roster) -> bool {
+        let Some(replica) = self.members[place].replica() else { return false };
+        let (commit, needed) = (replica.commit(), usize::from(members.quorums().quorum()));
+        replica.members().is_settled(commit)
+            && !replica.members().is_settled(self.oracle.last())
+            && self
+                .oracle
+                .made_at(commit)
+                .any(|mark| self.holders_of(commit, Some(mark), members).len() >= needed)
     }
 
     /// Drops a requested change that no node has handled yet. When the faults end, only some nodes are healed

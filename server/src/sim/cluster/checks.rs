@@ -98,7 +98,7 @@ impl Cluster {
         self.holders_of(index, self.oracle.mark(index), members)
     }
 
-    fn holders_of(&self, index: Index, mark: Option<Mark>, members: &Roster) -> Vec<Place> {
+    pub(super) fn holders_of(&self, index: Index, mark: Option<Mark>, members: &Roster) -> Vec<Place> {
         let holds = |member: &&Machine| {
             let counts = members.incarnation(member.id());
             counts.is_some_and(|incarnation| member.has_held(incarnation, index, mark))
