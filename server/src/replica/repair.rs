@@ -19,8 +19,8 @@
 //! If the settings name a fixed leader and its log is damaged, the log is not repaired, because this leader
 //! can never be a follower.
 //!
-//! If the damaged log never had the admission of another replica, that replica's answers do not count. Enough others
-//! must then be there to elect a leader.
+//! If the damaged log never had the admission of another replica, that replica's answers do not count. If it never
+//! had a removal, it needs as many answers as before. Enough others must then be there to elect a leader.
 
 use quorate_protocol::peer::{Inquire, PeerMessage, Position};
 use quorate_protocol::{Index, NodeId, Quorums, Term};

@@ -123,7 +123,11 @@ impl Machine {
         if self.newest_checkpoint() >= configurations.last_change() {
             return true;
         }
-        let knows_all = |noted: Membership| configurations.newest().voters().all(|member| noted.has(member));
+        // A node that has missed a removal waits for more answers than the members can give.
+        let voters = || configurations.newest().voters();
+        let knows_all = |noted: Membership| {
+            voters().all(|member| noted.has(member)) && noted.at(Index::MAX).len() == voters().count()
+        };
         self.has_noted_admission(admitted) && self.noted().is_some_and(knows_all)
     }
 
