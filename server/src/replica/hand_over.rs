@@ -33,7 +33,7 @@ use quorate_protocol::response::Obstacle;
 use quorate_protocol::{NodeId, NodeSet};
 use thiserror::Error;
 
-use super::{Progress, Replica, Role, Time};
+use super::{Progress, Replica, Role, Standing, Time};
 use crate::mutant::{Mutant, is_on};
 
 /// A leadership transfer has failed if it takes longer than this number of election timeouts.
@@ -241,6 +241,7 @@ impl Replica {
         // election are needed, too.
         let needed = if is_full || !may_promise { votes } else { needed };
         let suffices = heard >= needed && !(is_full && self.has_given_way)
+            || self.obstacle.is_none() && heard + self.readmitted(now) >= needed
             || votes > quorums.replicas().saturating_sub(hanging);
         let is_elected = self.is_elected();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -289,6 +290,18 @@ impl Replica {
              reaches enough"
         ));
         self.ask_to_campaign(now, next, votes);
+    }
+
+    /// How many heard followers are being admitted again, after another disk of their node. They give pre-votes, but
+    /// count for writes only once that is committed. So a successor would seem better, and hand over in its turn.
+    fn readmitted(&self, now: Time) -> u8 {
+        let is_readmitted = |(_, its): &(NodeId, &Progress)| {
+            its.standing == Standing::Outgoing
+                && its.groups.contains(self.pending_changes())
+                && its.obstacle.is_none()
+                && its.is_heard(now, self.settings.election_timeout)
+        };
+        self.followers().filter(is_readmitted).count() as u8
     }
 
     /// Steps down if this leader's disk does not answer and the other replicas can elect another leader

@@ -158,6 +158,25 @@ fn a_member_that_returns_before_its_replacement_is_committed_is_admitted_again()
     assert_agreement(&cluster);
 }
 
+#[test]
+fn a_leader_stays_while_the_admission_of_a_returned_member_waits_for_a_slow_disk() {
+    let mut cluster = cluster(3, 3);
+    let (a, _) = replace(&mut cluster);
+    cluster.swap(3, a);
+    cluster.connect_all();
+    pass(&mut cluster, 3);
+    let (second, term) = (admit(&mut cluster).unwrap(), cluster.replica(1).term());
+    for _ in 0..100 {
+        cluster.advance(HEARTBEAT);
+        talk(&mut cluster, 2);
+        cluster.pairs().into_iter().for_each(|(from, to)| exchange(&mut cluster, from, to));
+    }
+    assert!(cluster.replica(1).commit() < second, "node 3 has synced nothing");
+    assert_eq!(cluster.replica(1).term(), term);
+    pass(&mut cluster, 3);
+    assert!(cluster.replica(1).commit() >= second);
+}
+
 /// Admits B and takes node 1 away. Node 2 has the admission, but only B knows that it is committed.
 fn admitted_unknown_to_2() -> (Cluster, Index) {
     let mut cluster = cluster(3, 2);
