@@ -241,7 +241,7 @@ impl Replica {
         // election are needed, too.
         let needed = if is_full || !may_promise { votes } else { needed };
         let suffices = heard >= needed && !(is_full && self.has_given_way)
-            || self.obstacle.is_none() && heard + self.readmitted(now) >= needed
+            || self.can_commit_readmission(now)
             || votes > quorums.replicas().saturating_sub(hanging);
         let is_elected = self.is_elected();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -292,16 +292,20 @@ impl Replica {
         self.ask_to_campaign(now, next, votes);
     }
 
-    /// How many heard followers are being admitted again, after another disk of their node. They give pre-votes, but
-    /// count for writes only once that is committed. So a successor would seem better, and hand over in its turn.
-    fn readmitted(&self, now: Time) -> u8 {
-        let is_readmitted = |(_, its): &(NodeId, &Progress)| {
-            its.standing == Standing::Outgoing
-                && its.groups.contains(self.pending_changes())
-                && its.obstacle.is_none()
-                && its.is_heard(now, self.settings.election_timeout)
-        };
-        self.followers().filter(is_readmitted).count() as u8
+    /// Whether a follower is being admitted again, after another disk of its node, and the heard replicas can commit
+    /// that. It gives pre-votes, but does not count for writes yet. So each successor would seem better in its turn.
+    fn can_commit_readmission(&self, now: Time) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let stores =
+            |its: &&Progress| its.obstacle.is_none() && its.is_heard(now, self.settings.election_timeout);
+        let of =
+            |group| leader.followers.values().filter(stores).filter(move |its| its.groups.contains(group));
+        let has = |group, needed| of(group).count() as u8 + u8::from(leader.groups.contains(group)) >= needed;
+        let (mut earlier, newest) = (self.voting.pending.iter().enumerate(), self.pending_changes());
+        self.obstacle.is_none()
+            && of(newest).any(|its| its.standing == Standing::Outgoing)
+            && has(newest, self.quorums().quorum())
+            && earlier.all(|(group, (_, voters))| has(group, voters.quorums.read_quorum()))
     }
 
     /// Steps down if this leader's disk does not answer and the other replicas can elect another leader

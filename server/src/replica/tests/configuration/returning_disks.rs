@@ -177,6 +177,21 @@ fn a_leader_stays_while_the_admission_of_a_returned_member_waits_for_a_slow_disk
     assert!(cluster.replica(1).commit() >= second);
 }
 
+#[test]
+fn a_leader_gives_way_if_it_hears_a_returned_member_but_too_few_to_commit_its_admission() {
+    let mut cluster = cluster(5, 3);
+    let (a, _) = replace(&mut cluster);
+    cluster.swap(3, a);
+    [1, 2, 4, 5].into_iter().for_each(|other| link(&mut cluster, other, 3));
+    probe(&mut cluster);
+    talk(&mut cluster, 3);
+    let second = admit(&mut cluster).unwrap();
+    cluster.set_obstacle(5, Some(Obstacle::DiskStalled));
+    cut(&mut cluster, 1, 4);
+    pass(&mut cluster, 100);
+    assert!(!cluster.replica(1).is_leader() && cluster.replica(2).commit() >= second);
+}
+
 /// Admits B and takes node 1 away. Node 2 has the admission, but only B knows that it is committed.
 fn admitted_unknown_to_2() -> (Cluster, Index) {
     let mut cluster = cluster(3, 2);
