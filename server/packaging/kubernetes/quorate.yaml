@@ -113,7 +113,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: quorate:0.1.3
+          image: quorate:0.1.4
           args:
             - --id-from-hostname # quorate-0 is node 1
             - --quorum=2
