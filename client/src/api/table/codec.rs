@@ -20,6 +20,18 @@ pub trait Codec<V>: Send + Sync {
 /// Values as JSON, the default. Fields are stored with their names, so a type can gain fields that have
 /// `#[serde(default)]`, and lose fields. JSON has no NaN and no infinity, so a value with one is refused. So is a map
 /// whose keys are structs. `Some(None)` and `Some(())` are taken, and read as `None`.
+///
+/// **A write by an older program drops the fields that it does not know.** If two releases of your application run
+/// at once, let the type keep them:
+///
+/// ```
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct User {
+///     visits: u64,
+///     #[serde(flatten)]
+///     rest: serde_json::Map<String, serde_json::Value>,
+/// }
+/// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Json;
 

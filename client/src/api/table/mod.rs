@@ -151,6 +151,9 @@ impl<K: Key, V> Table<K, V> {
 
     /// Replaces the value of a key by what `change` makes of it, and returns the new value. For both, none means
     /// that the key is absent. As in [`Client::update`], `change` is called again if another write comes between.
+    ///
+    /// If the old and the new value encode alike, nothing is written. **Otherwise stored fields that `V` lacks are
+    /// dropped.** [`Json`] shows how to keep them.
     pub async fn update<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -160,9 +163,12 @@ impl<K: Key, V> Table<K, V> {
         K: Borrow<Q>,
     {
         let key = self.key(key);
-        let changed = |old: Option<&[u8]>| {
-            let new = change(old.map(|old| self.decode_value(&key, old)).transpose()?);
-            new.map(|new| self.encode(&key, &new)).transpose()
+        let changed = |stored: Option<&[u8]>| {
+            let old = stored.map(|stored| self.decode_value(&key, stored)).transpose()?;
+            // The stored bytes may have fields that `V` lacks, so they do not show whether the value has changed.
+            let unchanged = old.as_ref().and_then(|old| self.codec.encode(old).ok());
+            let new = change(old).map(|new| self.encode(&key, &new)).transpose()?;
+            Ok::<_, Error>(if new.is_some() && new == unchanged { stored.map(Vec::from) } else { new })
         };
         let new = self.client.try_update(&key, changed).await?;
         new.map(|new| self.decode_value(&key, &new)).transpose()
