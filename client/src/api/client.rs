@@ -1,9 +1,8 @@
 //! [`Client`]: the handle to a cluster, and the calls about the cluster itself.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use async_io::Timer;
 use quorate_protocol::health::Health;
 use quorate_protocol::request::{Operation, Token};
 use quorate_protocol::response::{Refusal, Role};
@@ -14,7 +13,7 @@ use crate::api::shards::routing::Routing;
 use crate::api::turns::Turns;
 use crate::api::watch::Watch;
 use crate::cluster::call::{Call, Policy, Target};
-use crate::cluster::deadline::{Deadline, within};
+use crate::cluster::deadline::Deadline;
 use crate::cluster::link::Outgoing;
 use crate::cluster::shared::{Handle, Shared};
 use crate::model::reply::Reply;
@@ -257,6 +256,10 @@ impl Client {
     /// ends the session in the cluster. Ending the session takes at most 5 s, and no longer than the client's
     /// deadline. If it fails, the session expires later.
     ///
+    /// A call of several requests, such as [`update`](Self::update), [`delete_range`](Self::delete_range) or a
+    /// change of the shards, runs to its end. So does the release of a lock whose guard is dropped meanwhile. Scans,
+    /// watches and waits for a lock end with [`Error::Closed`].
+    ///
     /// A call ends only while its future is polled. If the application no longer polls a call, `close` waits
     /// for it at most until the latest deadline of all the client's calls. If the call is polled again later,
     /// it ends with [`Error::Closed`], [`Error::Deadline`] or an unknown outcome.
@@ -266,23 +269,42 @@ impl Client {
         if let Ok(_entered) = shared.calls.enter(Duration::ZERO)
             && shared.calls.close()
         {
-            within(Timer::at(shared.calls.latest_deadline()), shared.calls.down_to(1)).await;
-            let deadline = Deadline::after(for_sessions);
-            let end_sessions = |shard: Arc<Shared>| async move {
-                for session in shard.sessions.leave() {
+            shared.calls.drain(1, Duration::ZERO).await;
+            // A guard that is dropped meanwhile opens another session for its release.
+            while self.end_sessions(Deadline::after(for_sessions)).await {
+                shared.calls.drain(1, Duration::ZERO).await;
+            }
+        } else {
+            // Another clone is ending the sessions. If its `close` was dropped, it never finishes.
+            shared.calls.drain(0, for_sessions).await;
+        }
+        shared.calls.give_up();
+    }
+
+    /// Ends the sessions in all shards, and returns whether there were any.
+    async fn end_sessions(&self, deadline: Deadline) -> bool {
+        let mut ends = Vec::new();
+        for shard in self.handle.routing.clusters.all() {
+            for session in shard.sessions.leave() {
+                let shard = shard.clone();
+                ends.push(async move {
                     // If this fails, the session expires later.
                     let mut call = Call::new(&shard, deadline, Policy::Harmless(Target::Leader));
-                    let _ = call.run(&Operation::CloseSession { session }).await;
-                }
-            };
-            join_all(self.handle.routing.clusters.all().into_iter().map(end_sessions).collect()).await;
-            shared.calls.give_up();
+                    _ = call.run(&Operation::CloseSession { session }).await;
+                });
+            }
         }
-        // Another clone may still be ending the sessions. Wait for it, but only until `latest`: if the
-        // `close` of that clone was dropped, it never finishes.
-        let latest = shared.calls.latest_deadline().max(Instant::now()) + for_sessions;
-        within(Timer::at(latest), shared.calls.down_to(0)).await;
-        shared.calls.give_up();
+        !join_all(ends).await.is_empty()
+    }
+
+    /// Runs work of several calls, which [`close`](Self::close) lets finish.
+    pub(crate) async fn operation<T, E: From<Error>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let calls = &self.handle.shared.calls;
+        let _open_call = calls.enter(self.deadline)?;
+        calls.finish(self.deadline, Box::pin(work)).await
     }
 
     async fn call(

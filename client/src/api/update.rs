@@ -52,14 +52,22 @@ impl Client {
     pub async fn try_update<'a, V: AsRef<[u8]>, E: From<Error>>(
         &self,
         key: impl Into<Data<'a>>,
+        change: impl FnMut(Option<&[u8]>) -> Result<Option<V>, E>,
+    ) -> Result<Option<V>, E> {
+        self.operation(self.update_in_turn(&key.into().0, change)).await
+    }
+
+    async fn update_in_turn<V: AsRef<[u8]>, E: From<Error>>(
+        &self,
+        key: &[u8],
         mut change: impl FnMut(Option<&[u8]>) -> Result<Option<V>, E>,
     ) -> Result<Option<V>, E> {
-        let (key, began) = (key.into().0, Instant::now());
+        let began = Instant::now();
         let left = || self.deadline.saturating_sub(began.elapsed());
         // A write that the deadline cuts short has an unknown outcome, so none begins just before it.
         let check_time = |pause| (left() > pause + self.deadline / 10).then_some(()).ok_or(Error::Deadline);
         let patience = PATIENCE_MAX.min(self.deadline / 2);
-        let ticket = self.handle.updates.join(&key);
+        let ticket = self.handle.updates.join(key);
         while !ticket.wait(left().min(patience / 2)).await {
             check_time(Duration::ZERO)?;
         }
@@ -71,7 +79,7 @@ impl Client {
                 Some(old) => old,
                 None => {
                     let sent = Instant::now();
-                    let read = self.get(&key).consistency(Consistency::Linearizable).deadline(left()).await?;
+                    let read = self.get(key).consistency(Consistency::Linearizable).deadline(left()).await?;
                     ticket.hand_on(sent, read.value.clone());
                     read.value
                 }
@@ -80,12 +88,12 @@ impl Client {
             let new = change(old_value)?;
             let write = match new.as_ref().map(V::as_ref) {
                 same if same == old_value => return Ok(new),
-                Some(value) => self.set(&key, value).keep_ttl(),
-                None => self.delete(&key),
+                Some(value) => self.set(key, value).keep_ttl(),
+                None => self.delete(key),
             };
             check_time(Duration::ZERO)?;
             let sent = Instant::now();
-            let unmet = match write.only_if(&key, Condition::of(&old)).deadline(left()).await? {
+            let unmet = match write.only_if(key, Condition::of(&old)).deadline(left()).await? {
                 Ok(written) => {
                     let value = |new: &V| Value { revision: written.revision(), value: new.as_ref().into() };
                     ticket.hand_on(sent, new.as_ref().map(value));
@@ -131,6 +139,10 @@ impl Client {
     /// This is not atomic: it reads the keys and removes them in batches, each within the client's deadline. After
     /// an error of any kind some keys may be gone, and it does no harm to call it again.
     pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
+        self.operation(self.delete_pages(range.into())).await
+    }
+
+    async fn delete_pages(&self, range: KeyRange) -> Result<u64, Error> {
         let mut scan = self
             .scan(range)
             .keys_only()

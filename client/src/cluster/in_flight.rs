@@ -1,11 +1,20 @@
 //! The open calls of a client: how many there are, the latest of their deadlines, and whether the client is
 //! closed.
+//!
+//! An *operation* is work of several calls, such as an update. A closed client refuses new calls, but not those of
+//! an operation that has begun.
 
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::ptr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use async_io::Timer;
+
 use crate::cluster::changes::Changes;
-use crate::cluster::deadline::Deadline;
+use crate::cluster::deadline::{Deadline, within};
 use crate::model::error::Error;
 use crate::model::lock;
 
@@ -43,17 +52,32 @@ impl Drop for OpenCall<'_> {
     }
 }
 
+thread_local! {
+    /// The client whose operation this thread is polling. Only a closed client looks at it, so that calls need not
+    /// carry a flag.
+    static OPERATING: Cell<*const InFlight> = const { Cell::new(ptr::null()) };
+}
+
+/// Gives [`OPERATING`] its earlier value when it is dropped.
+struct Restore(*const InFlight);
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        OPERATING.set(self.0);
+    }
+}
+
 impl InFlight {
     pub(crate) fn new() -> Self {
         let state = State { open: 0, latest_deadline: Instant::now(), is_closed: false, is_over: false };
         Self { state: Mutex::new(state), ended: Changes::default() }
     }
 
-    /// Counts a call and starts its deadline. Fails if the client is closed.
+    /// Counts a call and starts its deadline. Fails if the client is closed, unless an operation makes the call.
     pub(crate) fn enter(&self, deadline: Duration) -> Result<OpenCall<'_>, Error> {
         let deadline = Deadline::after(deadline);
         let mut state = lock(&self.state);
-        if state.is_closed {
+        if state.is_closed && (state.is_over || !ptr::eq(OPERATING.get(), self)) {
             return Err(Error::Closed);
         }
         if state.open == 0 || state.latest_deadline < deadline.at {
@@ -61,6 +85,27 @@ impl InFlight {
         }
         state.open += 1;
         Ok(OpenCall { calls: self, deadline })
+    }
+
+    /// Runs an operation, even if the client is being closed. It counts as an open call whose deadline is `patience`
+    /// after its last poll.
+    pub(crate) async fn finish<T>(&self, patience: Duration, operation: impl Future<Output = T>) -> T {
+        let (mut operation, mut _open_call) = (pin!(operation), None);
+        poll_fn(|cx| {
+            let _restore = Restore(OPERATING.replace(self));
+            _open_call = self.enter(patience).ok();
+            operation.as_mut().poll(cx)
+        })
+        .await
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        lock(&self.state).is_closed
+    }
+
+    /// Waits until the client is [closed](Self::close).
+    pub(crate) async fn closed(&self) {
+        self.until(|state| state.is_closed).await;
     }
 
     /// Refuses further calls. Returns true if the client was not closed before: then the caller has to finish
@@ -74,10 +119,25 @@ impl InFlight {
     /// Waits until the client is [closed](Self::close) and the number of open calls has fallen to `calls`.
     /// Also returns when [`give_up`](Self::give_up) was called.
     pub(crate) async fn down_to(&self, calls: u64) {
-        let is_down = |state: &State| state.is_over || state.is_closed && state.open == calls;
+        self.until(|state| state.is_over || state.is_closed && state.open == calls).await;
+    }
+
+    /// Like [`down_to`](Self::down_to), but ends `grace` after all deadlines: the application may have stopped
+    /// polling the calls.
+    pub(crate) async fn drain(&self, calls: u64, grace: Duration) {
+        let mut latest = Instant::now();
+        // Operations move their deadlines while they go on.
+        while within(Timer::at(latest + grace), self.down_to(calls)).await.is_none()
+            && latest < self.latest_deadline()
+        {
+            latest = self.latest_deadline();
+        }
+    }
+
+    async fn until(&self, holds: impl Fn(&State) -> bool) {
         loop {
             let listener = self.ended.listen();
-            if is_down(&lock(&self.state)) {
+            if holds(&lock(&self.state)) {
                 return;
             }
             listener.await;
@@ -85,7 +145,7 @@ impl InFlight {
     }
 
     /// Returns the time by which all open calls have passed their deadlines.
-    pub(crate) fn latest_deadline(&self) -> Instant {
+    fn latest_deadline(&self) -> Instant {
         lock(&self.state).latest_deadline
     }
 
@@ -117,6 +177,17 @@ mod tests {
         assert_eq!(calls.latest_deadline(), first.deadline.at);
         let (long, _short) = (begin(5), begin(1));
         assert_eq!(calls.latest_deadline(), long.deadline.at);
+    }
+
+    #[test]
+    fn a_closed_client_takes_only_the_calls_of_its_own_operations_until_it_gives_up() {
+        let (calls, other) = (InFlight::new(), InFlight::new());
+        let enters = async || calls.enter(SECOND).is_ok();
+        calls.close();
+        assert!(block_on(calls.finish(SECOND, enters())));
+        assert!(!block_on(enters()) && !block_on(other.finish(SECOND, enters())));
+        calls.give_up();
+        assert!(!block_on(calls.finish(SECOND, enters())));
     }
 
     #[test]

@@ -26,6 +26,7 @@ use crate::shards::Boxed;
 
 pub use decision::{Drain, Loss, Named, Plan};
 pub(crate) use decision::{merged, refuse, seat_of, state};
+pub(crate) use exchange::PATIENCE;
 pub use exchange::{Until, exchange};
 pub(crate) use membership::surveys;
 pub use membership::{add, remove};

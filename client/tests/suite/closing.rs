@@ -5,9 +5,11 @@ use std::task::{Context, Wake};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::fake::calls::{brief, client, in_time};
+use crate::fake::calls::{SteppedDriver, brief, client, in_time};
 use crate::fake::{Fake, nobody, value};
-use futures_lite::future::{block_on, poll_once};
+use crate::shards::{builder, connect};
+use futures_lite::future::{block_on, poll_once, zip};
+use quorate_client::internal::join_all;
 use quorate_client::{Client, Error, Lookup};
 
 #[test]
@@ -90,4 +92,26 @@ fn who_closes_again_does_not_depend_on_who_has_given_up_closing() {
     assert!(block_on(poll_once(Box::pin(client.close()))).is_none());
     block_on(client.close());
     assert!(block_on(forgotten).is_err());
+}
+
+#[test]
+fn closing_finishes_updates_and_deletions_of_ranges_that_have_begun() {
+    for shards in [vec![builder(1).start().unwrap()], builder(1).start_shards(2).unwrap()] {
+        let other = connect(&shards[0]);
+        (0..20).for_each(|at| _ = in_time(other.set(format!("old/{at}"), "")).unwrap());
+        let (client, driver) = SteppedDriver::of(Client::builder().servers(shards[0].addresses()));
+        let append = |_| client.update("key", |old| Some([old.unwrap_or_default(), b"x"].concat()));
+        let begun = zip(join_all((0..3).map(append).collect()), client.delete_prefix("old/"));
+        let ((updated, deleted), ((), late)) = driver.run(zip(begun, zip(client.close(), append(3))));
+        assert!(updated.iter().all(Result::is_ok), "{updated:?}");
+        assert_eq!((deleted, late), (Ok(20), Err(Error::Closed)));
+        assert_eq!(in_time(other.get("key")).unwrap().value.unwrap().value, b"xxx");
+    }
+}
+
+#[test]
+fn closing_finishes_a_move_of_slots() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let client = connect(&shards[0]);
+    assert_eq!(in_time(zip(client.shards().move_slots(&(0..1).into(), 2), client.close())).0, Ok(()));
 }

@@ -23,6 +23,9 @@ const SHORT: Duration = Duration::from_millis(1500);
 /// For locks that a test sees renewed, and that a busy machine must not lose.
 const RENEWED: Duration = Duration::from_secs(4);
 
+/// The deadline of calls that a test lets fail.
+const BRIEF: Duration = Duration::from_millis(200);
+
 fn one_node() -> TestCluster {
     TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap()
 }
@@ -222,6 +225,35 @@ fn closing_a_client_waits_for_the_release_of_what_a_dropped_future_has_taken() {
     proxy.set(Network::Whole);
     in_time(closing);
     assert_eq!(revision(&direct), None);
+}
+
+#[test]
+fn a_guard_that_is_dropped_while_its_client_closes_is_released() {
+    let cluster = one_node();
+    let (client, driver) = SteppedDriver::of(builder(&cluster.addresses()));
+    let (guard, mut closing) = (driver.run(lock(&client, LONG)).unwrap(), pin!(client.close()));
+    driver.run(client.ping()).unwrap();
+    assert!(block_on(poll_once(&mut closing)).is_none());
+    drop(guard);
+    driver.run(closing);
+    assert_eq!(revision(&connect(&cluster.addresses())), None);
+}
+
+#[test]
+fn a_guard_that_is_dropped_in_an_outage_is_released_after_it_but_does_not_hold_up_closing() {
+    let cluster = one_node();
+    let (direct, proxy) = (connect(&cluster.addresses()), Proxy::to(&cluster));
+    let client = connect(proxy.addresses()).with_deadline(BRIEF);
+    let drop_in_outage = || {
+        let _guard = wait_for("the lock is taken", || in_time(lock(&client, LONG)).ok());
+        proxy.set(Network::Cut);
+    };
+    drop_in_outage();
+    in_time(client.get("other").deadline(3 * BRIEF)).unwrap_err();
+    proxy.set(Network::Whole);
+    wait_for("the lock is released", || revision(&direct).is_none().then_some(()));
+    drop_in_outage();
+    in_time(client.close());
 }
 
 #[test]

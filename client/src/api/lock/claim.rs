@@ -3,6 +3,8 @@
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
+use async_io::Timer;
+
 use super::{Holder, Terms};
 use crate::{Error, ErrorKind};
 
@@ -44,8 +46,9 @@ impl Claim {
 
     /// Deletes the key if it is still that of this claim, and returns whether it was.
     pub(super) async fn release(mut self) -> Result<bool, Error> {
-        let released = delete(&self.terms).await;
-        self.needs_release = false;
+        let client = &self.terms.client;
+        let released = client.handle.shared.calls.finish(client.deadline, delete(&self.terms)).await;
+        self.needs_release = may_succeed_later(&released);
         released
     }
 }
@@ -54,13 +57,28 @@ impl Drop for Claim {
     fn drop(&mut self) {
         if self.needs_release {
             let terms = self.terms.clone();
-            let mut release = Box::pin(async move { _ = delete(&terms).await });
+            let mut release = Box::pin(async move {
+                let client = &terms.client;
+                client.handle.shared.calls.finish(client.deadline, keep_deleting(&terms)).await;
+            });
             // It begins at once, so that a `Client::close` after this waits for it.
             if release.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
                 self.terms.client.handle.shared.spawn(release);
             }
         }
     }
+}
+
+/// Tries until the key has expired by itself. A client that is being closed does not wait that long.
+async fn keep_deleting(terms: &Terms) {
+    let (calls, began, mut backoff) = (&terms.client.handle.shared.calls, Instant::now(), terms.backoff());
+    while may_succeed_later(&delete(terms).await) && began.elapsed() < terms.ttl && !calls.is_closed() {
+        Timer::after(backoff.next_pause()).await;
+    }
+}
+
+fn may_succeed_later(deleted: &Result<bool, Error>) -> bool {
+    deleted.as_ref().is_err_and(|error| error.kind() != ErrorKind::Refused)
 }
 
 async fn delete(Terms { client, key, value, .. }: &Terms) -> Result<bool, Error> {

@@ -86,7 +86,7 @@ impl LockGuard {
     }
 
     /// Releases the lock. Returns false if it had expired or was removed, so that another may have held it. After
-    /// an error the lock expires by itself.
+    /// an error the client keeps trying in the background, until the lock expires or the client is closed.
     pub async fn release(self) -> Result<bool, Error> {
         drop(self.tenure);
         self.claim.release().await

@@ -125,6 +125,10 @@ impl Regions {
     /// Asks each region for its state, and waits at most the client's deadline. There are none if this cluster is
     /// no region.
     pub async fn reports(&self) -> Result<Vec<RegionReport>, Error> {
+        self.operation(self.ask_all()).await
+    }
+
+    async fn ask_all(&self) -> Result<Vec<RegionReport>, Error> {
         let Some(roster) = self.roster().await? else { return Ok(Vec::new()) };
         let ask = async |(occupant, region): (Occupant, &Region)| {
             let (mut report, mut asked_at) = (Err(Error::Deadline), SystemTime::now());
@@ -150,11 +154,14 @@ impl Regions {
 
     /// The latest conflicts that this region has found, the oldest first.
     pub async fn conflicts(&self) -> Result<Vec<Conflict>, Error> {
-        let (mut conflicts, mut entries) = (Vec::new(), self.home.scan(prefix(CONFLICTS)).entries());
-        while let Some(entry) = entries.next().await {
-            conflicts.push(parse(&entry?.value).map_err(|_| Error::BadAnswer)?);
-        }
-        Ok(conflicts)
+        self.operation(async {
+            let (mut conflicts, mut entries) = (Vec::new(), self.home.scan(prefix(CONFLICTS)).entries());
+            while let Some(entry) = entries.next().await {
+                conflicts.push(parse(&entry?.value).map_err(|_| Error::BadAnswer)?);
+            }
+            Ok(conflicts)
+        })
+        .await
     }
 
     /// Makes clusters regions, each given by a name and addresses, and returns once they take writes. For a present
@@ -163,14 +170,14 @@ impl Regions {
     /// The first regions need the `prefix` of the shared keys. Only one of them may have such keys already. This
     /// client's cluster must be a region, or become one. A cluster without the memory for the keys is refused.
     pub async fn add(&self, clusters: Vec<Named>, prefix: Option<&[u8]>) -> Result<(), Error> {
-        Change::to_add(self, clusters, prefix).await?.make().await
+        self.operation(async { Change::to_add(self, clusters, prefix).await?.make().await }).await
     }
 
     /// Takes a region out, after the others have got its last writes. It keeps its keys, as an ordinary cluster.
     /// With `force`, a region that does not answer, or whose data is an earlier copy, is removed, too. Its last
     /// writes may then be lost.
     pub async fn remove(&self, name: &str, force: bool) -> Result<(), Error> {
-        Change::to_remove(self, name, force).await?.make().await
+        self.operation(async { Change::to_remove(self, name, force).await?.make().await }).await
     }
 
     /// Sends the changes of this region to all others, also to those that are added later. It tries again after
@@ -229,6 +236,10 @@ impl Regions {
 
     fn tell(&self, from: &str, to: &str, merged: Result<Position, &Error>) {
         (self.observe)(&Exchanged { from, to, merged });
+    }
+
+    async fn operation<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        self.home.with_deadline(self.home.deadline.max(regions::PATIENCE)).operation(work).await
     }
 
     async fn own(&self) -> Result<Report, Error> {

@@ -86,41 +86,48 @@ impl Shards {
     /// Asks each shard for its state, and waits at most the client's deadline. A cluster without shards counts as
     /// shard 1.
     pub async fn reports(&self) -> Result<Vec<(ShardId, Result<Report, Error>)>, Error> {
-        let (router, deadline) = (self.router(), self.client.deadline);
-        if self.map().await?.is_none() {
-            let report = router.report(HOME, Request::Report, deadline).await.map_err(of_older_server)?;
-            return Ok(vec![(report.shard, Ok(report))]);
-        }
-        loop {
-            let shards = self.known();
-            let reports =
-                join_all(shards.iter().map(|its| router.report(*its, Request::Report, deadline)).collect());
-            let reports = reports.await;
-            // A report may have named further shards.
-            if self.known() == shards {
-                return Ok(shards.into_iter().zip(reports).collect());
+        self.operation(async {
+            let (router, deadline) = (self.router(), self.client.deadline);
+            if self.map().await?.is_none() {
+                let report = router.report(HOME, Request::Report, deadline).await.map_err(of_older_server)?;
+                return Ok(vec![(report.shard, Ok(report))]);
             }
-        }
+            loop {
+                let shards = self.known();
+                let reports = join_all(
+                    shards.iter().map(|its| router.report(*its, Request::Report, deadline)).collect(),
+                );
+                let reports = reports.await;
+                // A report may have named further shards.
+                if self.known() == shards {
+                    return Ok(shards.into_iter().zip(reports).collect());
+                }
+            }
+        })
+        .await
     }
 
     /// Returns a client whose calls about the cluster, such as [`members`](Client::members), go to one shard. It
     /// works only as long as this client does.
     pub async fn client_of(&self, shard: ShardId) -> Result<Client, Error> {
-        let survey = match survey(&self.client, Depth::Places).await {
-            Err(Error::Refused(Refusal::Unsupported(_))) => Survey::new(Vec::new(), Vec::new()),
-            survey => survey?,
-        };
-        survey.check(|flaw| {
-            flaw.kind <= FlawKind::Apart || (flaw.kind, flaw.shard) == (FlawKind::Copy, Some(shard))
-        })?;
-        match (survey.standing_for(shard), survey.map.as_ref().and_then(|map| map.location(shard))) {
-            (Some(seen), _) => Ok(client_at(&self.client, seen)),
-            (None, Some(location)) if survey.seen.iter().any(|its| its.running().is_some()) => {
-                Ok(self.client.beside(location.addresses.clone(), Some(location.cluster)))
+        self.operation(async {
+            let survey = match survey(&self.client, Depth::Places).await {
+                Err(Error::Refused(Refusal::Unsupported(_))) => Survey::new(Vec::new(), Vec::new()),
+                survey => survey?,
+            };
+            survey.check(|flaw| {
+                flaw.kind <= FlawKind::Apart || (flaw.kind, flaw.shard) == (FlawKind::Copy, Some(shard))
+            })?;
+            match (survey.standing_for(shard), survey.map.as_ref().and_then(|map| map.location(shard))) {
+                (Some(seen), _) => Ok(client_at(&self.client, seen)),
+                (None, Some(location)) if survey.seen.iter().any(|its| its.running().is_some()) => {
+                    Ok(self.client.beside(location.addresses.clone(), Some(location.cluster)))
+                }
+                _ if survey.map.is_none() && shard == 1 => Ok(self.client.clone()),
+                _ => survey.check(|flaw| flaw.shard == Some(shard)).and(Err(unknown(shard))),
             }
-            _ if survey.map.is_none() && shard == 1 => Ok(self.client.clone()),
-            _ => survey.check(|flaw| flaw.shard == Some(shard)).and(Err(unknown(shard))),
-        }
+        })
+        .await
     }
 
     /// Adds the empty cluster at these addresses as a shard, without slots, and returns its number. Its nodes must
@@ -128,42 +135,54 @@ impl Shards {
     ///
     /// With the address of a shard that is being removed, this calls the removal off.
     pub async fn add(&self, servers: impl IntoIterator<Item = impl Into<String>>) -> Result<ShardId, Error> {
-        let servers = all_checked(servers)?;
-        self.begin(&Task::Add, &servers).await?.add().await
+        self.operation(async {
+            let servers = all_checked(servers)?;
+            self.begin(&Task::Add, &servers).await?.add().await
+        })
+        .await
     }
 
     /// Returns the moves that [`rebalance`](Self::rebalance) would make.
     pub async fn plan(&self) -> Result<Vec<PlannedMove>, Error> {
-        let survey = self.look().await?.complete().await;
-        survey.check(|flaw| flaw.kind < FlawKind::NotAdded)?;
-        Ok(plan::balance(survey.sharded()?, None))
+        self.operation(async {
+            let survey = self.look().await?.complete().await;
+            survey.check(|flaw| flaw.kind < FlawKind::NotAdded)?;
+            Ok(plan::balance(survey.sharded()?, None))
+        })
+        .await
     }
 
     /// Moves slots until all shards have the same number.
     pub async fn rebalance(&self) -> Result<(), Error> {
-        self.begin(&Task::Rebalance, &[]).await?.rebalance().await
+        self.operation(async { self.begin(&Task::Rebalance, &[]).await?.rebalance().await }).await
     }
 
     /// Moves slots to a shard, from wherever they are.
     pub async fn move_slots(&self, slots: &Slots, to: ShardId) -> Result<(), Error> {
-        self.begin(&Task::Move(slots.clone(), to), &[]).await?.move_slots(slots, to).await
+        self.operation(async {
+            self.begin(&Task::Move(slots.clone(), to), &[]).await?.move_slots(slots, to).await
+        })
+        .await
     }
 
     /// Moves all slots of a shard to the others, and removes it. Its nodes can then be stopped.
     pub async fn remove(&self, shard: ShardId) -> Result<(), Error> {
-        self.begin(&Task::Remove(shard), &[]).await?.remove(shard).await
+        self.operation(async { self.begin(&Task::Remove(shard), &[]).await?.remove(shard).await }).await
     }
 
     /// Tells all shards the present addresses of all others, and which slots they have. Call this after the members
     /// of a shard have changed. It does nothing in a cluster without shards. If a shard is not reached, the others
     /// are told before the call fails.
     pub async fn spread(&self) -> Result<(), Error> {
-        if self.map().await?.is_none() {
-            return Ok(());
-        }
-        let mut look = self.look().await?;
-        let survey = look.complete().await;
-        self.publish(&look, &survey).await
+        self.operation(async {
+            if self.map().await?.is_none() {
+                return Ok(());
+            }
+            let mut look = self.look().await?;
+            let survey = look.complete().await;
+            self.publish(&look, &survey).await
+        })
+        .await
     }
 
     async fn publish(&self, look: &Look, survey: &Survey) -> Result<(), Error> {
@@ -200,6 +219,10 @@ impl Shards {
         let plan = decide(&survey, task, self.is_forced)?;
         let change = Change::new(self, look, survey, plan)?;
         change.check_rights().map(|()| change)
+    }
+
+    async fn operation<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        self.client.with_deadline(self.client.deadline.max(PATIENCE)).operation(work).await
     }
 
     async fn look(&self) -> Result<Look, Error> {

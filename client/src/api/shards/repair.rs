@@ -36,7 +36,7 @@ impl Shards {
     /// of their own, and leave the original as it is.
     pub async fn repair(&self, restored: &[String], accept_empty: bool) -> Result<Repaired, Error> {
         let task = Task::Repair { accept_empty };
-        self.begin(&task, restored).await?.repair(&task).await
+        self.operation(async { self.begin(&task, restored).await?.repair(&task).await }).await
     }
 }
 

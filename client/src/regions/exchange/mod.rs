@@ -23,7 +23,7 @@ use crate::model::error::Error;
 use crate::shards::Boxed;
 
 /// How long a region may take for one request. This outlasts a failover.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The pause after a page that has reached the sender's last change. Changes gather meanwhile, so the receiver
 /// syncs its log once for all of them.
@@ -39,7 +39,7 @@ const PAGES_MAX: usize = 64;
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 const WINDOW_STEP_BYTES: usize = 128 << 10;
 
-/// A page gets this time for each byte that is on its way. Its first try has half, which is enough for 1 Mbit/s.
+/// A page gets this time for each byte that is on its way. That is enough for 0.5 Mbit/s.
 const TIME_PER_BYTE: Duration = Duration::from_micros(18);
 
 /// About the size of a version besides its key and value.
