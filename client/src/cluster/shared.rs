@@ -38,6 +38,7 @@ pub(crate) struct Shared {
     pub(crate) sessions: Sessions,
     pub(crate) calls: InFlight,
     pub(crate) leader_position: LeaderPosition,
+    pub(crate) outage: trace::Outage,
     /// Passes new tasks to the [`Driver`], which runs all background tasks of the client. The
     /// reference is weak, so that it shows when the driver was dropped.
     tasks: Weak<Tasks>,
@@ -104,6 +105,7 @@ impl Shared {
             sessions: Sessions::default(),
             calls: InFlight::new(),
             leader_position: LeaderPosition::default(),
+            outage: trace::Outage::default(),
             tasks: Arc::downgrade(&tasks),
         });
         let driver = Driver::new(tasks, EndingTask(shared.clone()).run());
