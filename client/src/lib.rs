@@ -274,6 +274,9 @@
 //! | `sent again`, in that span | debug | `server`, and `after`: why the last try has failed |
 //! | `connected`, `disconnected` | debug | `server`, and `node` or `reason` |
 //! | `leader is now` | info | `server` |
+//! | `the cluster is unavailable`, when the first read, write or watch fails for that; at most every 5 s | warn | `servers`, `error` |
+//! | `the cluster is available again`, when the next one succeeds | info | `servers`, `after` |
+//! | `a lock may be lost` | warn | `name`, `why` |
 
 #![warn(missing_debug_implementations)]
 
@@ -310,7 +313,7 @@ pub use api::expiry::Ttl;
 pub use api::increment::{Increment, IncrementError};
 #[doc(hidden)]
 pub use api::internal;
-pub use api::lock::{Held, Holder, Holders, Lock, LockGuard};
+pub use api::lock::{Held, Holder, Holders, Lock, LockGuard, LockTrouble};
 pub use api::range::{KeyRange, exactly, prefix, starting_with};
 pub use api::read::GetCall;
 pub use api::regions::{Exchanged, RegionReport, Regions};

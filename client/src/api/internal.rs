@@ -7,7 +7,6 @@ use quorate_protocol::extension::{Expiry, Record, WriteResult};
 use quorate_protocol::shard::{Report, Request, ShardId, slot_of};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
-pub use super::lock::LockTrouble;
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
 pub use super::shards::{Depth, client_at, dry_run, spread_users, survey};
 use super::steps::Steps;
@@ -21,8 +20,8 @@ use crate::model::reply::{Records, Reply};
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
-    Client, Condition, Conditional, Entry, Error, KeyRange, LockGuard, NodeStatus, Receipt, SessionToken,
-    WriteCall, Written,
+    Client, Condition, Conditional, Entry, Error, KeyRange, NodeStatus, Receipt, SessionToken, WriteCall,
+    Written,
 };
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
@@ -61,10 +60,6 @@ pub fn if_all<'a>(write: WriteCall<'a>, condition: Condition<'a>) -> Conditional
 pub async fn own_report(client: &Client) -> Result<Report, Error> {
     let _open_call = client.handle.shared.calls.enter(client.deadline)?;
     router(client).report(HOME, Request::Report, client.deadline).await
-}
-
-pub fn lock_trouble(guard: &LockGuard) -> Option<LockTrouble> {
-    guard.trouble()
 }
 
 pub fn router(client: &Client) -> &Router {

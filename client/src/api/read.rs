@@ -17,6 +17,7 @@ use crate::cluster::deadline::Deadline;
 use crate::cluster::in_flight::OpenCall;
 use crate::cluster::link::Outgoing;
 use crate::cluster::shared::Shared;
+use crate::cluster::trace;
 use crate::model::reply::{Answer, Records, Reply};
 use crate::{Client, Consistency, Entry, Error, Lookup, Lookups};
 
@@ -95,7 +96,9 @@ pub(super) async fn read_at<O: Outgoing>(
 ) -> Result<Reply, Error> {
     let (consistency, to) = consistency.of(shared);
     let mut call = Call::new(shared, deadline, Policy::Harmless(to));
-    let reply = call.run(&operation(consistency)).await.map_err(of_older_server)?;
+    let reply = call.run(&operation(consistency)).await;
+    trace::call_ended(shared, to, reply.as_ref().err());
+    let reply = reply.map_err(of_older_server)?;
     reply.token().into_iter().for_each(|token| shared.sessions.saw(token.0));
     Ok(reply)
 }
@@ -224,7 +227,9 @@ impl GetParameters<'_> {
     ) -> Result<Lookup, Error> {
         let (consistency, to) = consistency.of(shared);
         let mut call = begun.map_or_else(|| Call::new(shared, deadline, Policy::Harmless(to)), |call| *call);
-        match call.run(&Operation::Get { consistency, key: &self.key.0 }).await? {
+        let reply = call.run(&Operation::Get { consistency, key: &self.key.0 }).await;
+        trace::call_ended(shared, to, reply.as_ref().err());
+        match reply? {
             Reply::Lookup(lookup) => {
                 shared.sessions.saw(lookup.token.0);
                 Ok(lookup)

@@ -10,9 +10,10 @@ use quorate_protocol::request::Token;
 use super::client::Core;
 use super::{CallFuture, Stage};
 use crate::Error;
-use crate::cluster::call::{Call, FirstTry};
+use crate::cluster::call::{Call, FirstTry, Target};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::in_flight::OpenCall;
+use crate::cluster::trace;
 use crate::model::reply::Answer;
 
 /// The call that the short path has begun in the client's own cluster, if any. The general path must finish it,
@@ -83,6 +84,7 @@ impl<'a, P: Parameters<'a, T>, T> UsualCall<'a, P, T> {
         match P::result(ready!(first.poll(cx))) {
             Ok((result, seen)) => {
                 first.saw(&core.shared, seen);
+                trace::call_ended(&core.shared, Target::Leader, None);
                 core.routing.after_plain_call(Ok(seen.term));
                 self.end(Ok(result))
             }

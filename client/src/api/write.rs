@@ -16,11 +16,12 @@ use super::client::{Core, of_older_server};
 use super::steps::{Action, Step, Steps, WriteTry};
 use super::usual::{Begun, Parameters, UsualCall};
 use super::{CallFuture, Data, expiry};
-use crate::cluster::call::{Call, FirstTry, Policy, ProgressCall};
+use crate::cluster::call::{Call, FirstTry, Policy, ProgressCall, Target};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::in_flight::OpenCall;
 use crate::cluster::session::AckLevel;
 use crate::cluster::shared::Shared;
+use crate::cluster::trace;
 use crate::model::error::Appended;
 use crate::model::reply::{Answer, Reply};
 use crate::shards::HOME;
@@ -276,12 +277,16 @@ impl WriteParameters<'_> {
             None => {
                 let policy = match Policy::of_write_now(shared, &deadline, self.ack_level()) {
                     Some(policy) => policy,
-                    None => Box::pin(Policy::of_write(shared, &mut deadline, self.ack_level())).await?,
+                    None => Box::pin(Policy::of_write(shared, &mut deadline, self.ack_level()))
+                        .await
+                        .inspect_err(|error| trace::call_ended(shared, Target::Leader, Some(error)))?,
                 };
                 Call::new(shared, deadline, policy)
             }
         };
-        call.write(&|session| self.operation(false, session)).await.map_err(explained)
+        let reply = call.write(&|session| self.operation(false, session)).await;
+        trace::call_ended(shared, Target::Leader, reply.as_ref().err());
+        reply.map_err(explained)
     }
 
     fn ack_level(&self) -> AckLevel {

@@ -4,10 +4,22 @@
 
 #![cfg_attr(not(feature = "tracing"), allow(unused_variables))]
 
+use std::fmt::Display;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
 use quorate_protocol::NodeId;
 
+use crate::cluster::call::Target;
 use crate::cluster::link::Outgoing;
 use crate::cluster::retry::TryFailure;
+use crate::cluster::shared::Shared;
+use crate::model::error::{Error, ErrorKind};
+use crate::model::lock;
+
+/// The least time between the warnings of two outages. In an overload, failures and successes alternate.
+const WARNING_PAUSE: Duration = Duration::from_secs(5);
 
 /// The span of one call, from its first try until it is dropped. Its parent is the span of the caller.
 #[derive(Default)]
@@ -51,4 +63,78 @@ pub(crate) fn disconnected(server: &str, reason: &str) {
 pub(crate) fn leader_is_now(server: &str) {
     #[cfg(feature = "tracing")]
     tracing::info!(target: "quorate_client", server, "leader is now");
+}
+
+pub(crate) fn lock_lost(name: &[u8], why: &impl Display) {
+    #[cfg(feature = "tracing")]
+    tracing::warn!(target: "quorate_client", name = %name.escape_ascii(), %why, "a lock may be lost");
+}
+
+/// The last outage of a cluster that was reported.
+#[derive(Default)]
+pub(crate) struct Outage {
+    /// It changes only while `began` is locked. Calls that succeed read it without the lock.
+    is_going_on: AtomicBool,
+    /// When the first call has failed, and which servers could have answered it.
+    began: Mutex<Option<(Instant, Target)>>,
+}
+
+impl Outage {
+    /// Returns whether this failure begins an outage.
+    fn begin(&self, target: Target, now: Instant) -> bool {
+        let mut began = lock(&self.began);
+        let is_due = began.is_none_or(|(at, _)| now >= at + WARNING_PAUSE);
+        let begins = is_due && !self.is_going_on.swap(true, Ordering::Relaxed);
+        if begins {
+            *began = Some((now, target));
+        }
+        begins
+    }
+
+    /// Returns the length of the outage that this success ends. A follower's answer says nothing about the leader.
+    fn end(&self, target: Target, now: Instant) -> Option<Duration> {
+        let began = lock(&self.began);
+        let (at, _) = began.filter(|(_, failed)| target == Target::Leader || *failed == Target::Any)?;
+        self.is_going_on.swap(false, Ordering::Relaxed).then(|| now - at)
+    }
+}
+
+/// Notes how a read, a write or the beginning of a watch has ended, to report an outage once, and its end.
+#[inline]
+pub(crate) fn call_ended(shared: &Shared, target: Target, error: Option<&Error>) {
+    if cfg!(feature = "tracing") && error.is_some() != shared.outage.is_going_on.load(Ordering::Relaxed) {
+        report_outage(shared, target, error);
+    }
+}
+
+#[cold]
+fn report_outage(shared: &Shared, target: Target, error: Option<&Error>) {
+    let (outage, servers, now) = (&shared.outage, &shared.settings.servers, Instant::now());
+    if let Some(error) = error {
+        if error.kind() != ErrorKind::Refused && *error != Error::TooManyWatches && outage.begin(target, now)
+        {
+            #[cfg(feature = "tracing")]
+            tracing::warn!(target: "quorate_client", ?servers, %error, "the cluster is unavailable");
+        }
+    } else if let Some(after) = outage.end(target, now) {
+        #[cfg(feature = "tracing")]
+        tracing::info!(target: "quorate_client", ?servers, ?after, "the cluster is available again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_answers_of_followers_nor_an_overload_repeat_the_warning() {
+        let (outage, now) = (Outage::default(), Instant::now());
+        assert!(outage.begin(Target::Leader, now));
+        assert_eq!(outage.end(Target::Any, now), None);
+        assert_eq!(outage.end(Target::Leader, now), Some(Duration::ZERO));
+        assert!(!outage.begin(Target::Leader, now));
+        assert!(outage.begin(Target::Any, now + WARNING_PAUSE));
+        assert!(!outage.begin(Target::Any, now + 9 * WARNING_PAUSE));
+        assert_eq!(outage.end(Target::Any, now + 9 * WARNING_PAUSE), Some(8 * WARNING_PAUSE));
+    }
 }

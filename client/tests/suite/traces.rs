@@ -3,8 +3,12 @@
 use std::fs;
 
 use crate::alone::alone;
-use crate::fake::calls::patient;
+use crate::fake::calls::{brief, patient};
 use crate::fake::{Fake, not_leader, store};
+use crate::programs::wait_for;
+use crate::proxy::{Network, Proxy};
+use crate::shards::builder;
+use quorate_client::LockTrouble;
 use quorate_client::blocking::Wait;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
@@ -40,4 +44,32 @@ fn a_trace_tells_calls_connections_leaders_and_retries_and_no_secrets() {
         assert_eq!(trace.matches(&line).count(), 1, "{line} in {trace}");
     }
     assert!(["hidden", "104, 105", &secret].iter().all(|secret| !trace.contains(secret)), "{trace}");
+}
+
+#[test]
+fn an_outage_its_end_and_a_lost_lock_are_reported_once() {
+    let Some(()) = alone() else { return };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap()).init();
+    let reported = || {
+        let trace = fs::read_to_string(file.path()).unwrap();
+        ["is unavailable", "is available again", "a lock may be lost"].map(|line| trace.matches(line).count())
+    };
+    let cluster = builder(1).start().unwrap();
+    let proxy = Proxy::to(&cluster);
+    let client = patient(proxy.addresses()).connect().unwrap();
+    client.lock("released").wait().unwrap().release().wait().unwrap();
+    assert_eq!(reported(), [0, 0, 0]);
+
+    proxy.set(Network::Cut);
+    brief(&client).set("key", "").wait().unwrap_err();
+    brief(&client).get("key").wait().unwrap_err();
+    assert_eq!(reported(), [1, 0, 0]);
+
+    proxy.set(Network::Whole);
+    let guard = client.lock("deleted").wait().unwrap();
+    assert_eq!((reported(), guard.trouble()), ([1, 1, 0], None));
+    client.delete("deleted").wait().unwrap();
+    wait_for("the loss is reported", || (reported() == [1, 1, 1]).then_some(()));
+    assert_eq!(guard.trouble(), Some(LockTrouble::Deleted));
 }

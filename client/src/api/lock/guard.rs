@@ -11,6 +11,7 @@ use super::claim::{Claim, Lease};
 use super::{Holder, Holders, Terms};
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::within;
+use crate::cluster::trace;
 use crate::model::lock;
 use crate::{Condition, Error};
 
@@ -39,6 +40,7 @@ pub struct LockGuard {
 impl LockGuard {
     pub(super) fn new(claim: Claim) -> Self {
         let state = Arc::new(State {
+            name: claim.terms.key.clone(),
             lease: Mutex::new(Some(claim.lease)),
             trouble: Mutex::default(),
             ended: Changes::default(),
@@ -81,8 +83,11 @@ impl LockGuard {
         self.tenure.ended().await;
     }
 
-    pub(crate) fn trouble(&self) -> Option<LockTrouble> {
-        lock(&self.tenure.0.trouble).clone()
+    /// Why the lock may be lost. While it is held, this is why the last renewal has failed, if it has.
+    pub fn trouble(&self) -> Option<LockTrouble> {
+        // Only a driver that ends leaves no reason.
+        let closed = (!self.is_held()).then_some(LockTrouble::NotRenewed(Error::Closed));
+        lock(&self.tenure.0.trouble).clone().or(closed)
     }
 
     /// Releases the lock. Returns false if it had expired or was removed, so that another may have held it. After
@@ -100,14 +105,21 @@ impl fmt::Debug for LockGuard {
 }
 
 /// What has gone wrong with a lock since its last renewal.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum LockTrouble {
     /// Its key is gone.
+    #[error("its key was deleted, or the leader's clock let it expire early")]
     Deleted,
     /// Its key has another value.
+    #[error("another client has taken its key")]
     Taken,
     /// A renewal has failed.
+    #[error("no renewal succeeded in time: {0}")]
     NotRenewed(Error),
+    /// The lease has ended before a renewal had an answer. The cluster is slow, or this process was paused.
+    #[error("no renewal succeeded in time: the cluster did not answer")]
+    Unanswered,
 }
 
 impl LockTrouble {
@@ -121,6 +133,7 @@ impl LockTrouble {
 struct Tenure(Arc<State>);
 
 struct State {
+    name: Vec<u8>,
     /// The lease of the last write that has succeeded; none once the tenure has ended.
     lease: Mutex<Option<Lease>>,
     trouble: Mutex<Option<LockTrouble>>,
@@ -136,11 +149,22 @@ impl Drop for Tenure {
 
 impl Tenure {
     fn left(&self) -> Duration {
-        let mut lease = lock(&self.0.lease);
+        let left = lock(&self.0.lease).map_or(Duration::ZERO, |lease| lease.left());
         // The end is recorded, because the wall clock may be set back.
-        let left = lease.map_or(Duration::ZERO, |lease| lease.left());
-        lease.take_if(|_| left.is_zero());
+        if left.is_zero() {
+            self.lose();
+        }
         left
+    }
+
+    /// Ends the tenure against the holder's will, and reports that once.
+    fn lose(&self) {
+        let mut lease = lock(&self.0.lease);
+        if lease.take().is_some() {
+            let why = lock(&self.0.trouble).get_or_insert(LockTrouble::Unanswered).clone();
+            drop(lease);
+            trace::lock_lost(&self.0.name, &why);
+        }
     }
 
     async fn ended(&self) {
@@ -159,6 +183,7 @@ impl Tenure {
         let gone = async {
             let trouble = future::or(self.renew(&terms, lease), displaced(&terms)).await;
             *lock(&self.0.trouble) = Some(trouble);
+            self.lose();
         };
         future::or(self.ended(), gone).await;
     }

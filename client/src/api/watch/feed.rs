@@ -15,6 +15,7 @@ use crate::cluster::deadline::within;
 use crate::cluster::link::{Part, Parts};
 use crate::cluster::position;
 use crate::cluster::shared::Shared;
+use crate::cluster::trace;
 use crate::model::error::passes;
 use crate::model::event::Report;
 use crate::model::lock;
@@ -245,6 +246,7 @@ impl WatchState {
         let begun =
             call.watch(range.borrowed(), self.position.get(), self.owned.as_ref(), self.detail, stuck).await;
         drop(open_call);
+        trace::call_ended(shared, self.target, begun.as_ref().err());
         let (parts, first) = begun?;
         let Reply::Changes { through, changes } = first else { return Err(Error::BadAnswer) };
         self.parts = Some(parts);

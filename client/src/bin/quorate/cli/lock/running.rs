@@ -5,8 +5,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
 use async_io::Timer;
-use quorate_client::LockGuard;
-use quorate_client::internal::{self, LockTrouble, within};
+use quorate_client::internal::within;
+use quorate_client::{LockGuard, LockTrouble};
 use quorate_command_line::duration;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -135,17 +135,10 @@ impl<'a> Lease<'a> {
             let pause = duration::text(Duration::from_millis(self.pause.as_millis() as u64));
             return format!("quorate was stopped or suspended for {pause}, and could not renew the lock");
         }
-        if internal::lock_trouble(self.guard).is_none() {
+        if self.guard.trouble().is_none() {
             // The renewal that is under way has its error by the end of the lease.
             within(Timer::after(self.end.saturating_sub(uptime())), self.guard.lost()).await;
         }
-        match internal::lock_trouble(self.guard) {
-            Some(LockTrouble::Deleted) => {
-                "its key was deleted, or the leader's clock let it expire early".into()
-            }
-            Some(LockTrouble::Taken) => "another client has taken its key".into(),
-            Some(LockTrouble::NotRenewed(error)) => format!("no renewal succeeded in time: {error}"),
-            None => "no renewal succeeded in time: the cluster did not answer".into(),
-        }
+        self.guard.trouble().unwrap_or(LockTrouble::Unanswered).to_string()
     }
 }
