@@ -19,7 +19,7 @@ use crate::cluster::shared::{Handle, Shared};
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
 use crate::shards::join_all;
-use crate::{Consistency, Error, KeyRange, NodeStatus, SessionToken, Written};
+use crate::{Consistency, Error, KeyRange, NodeStatus, SessionToken, Value, Written};
 
 /// The longest time for ending the session when a client is closed. A session that cannot be ended expires
 /// later.
@@ -52,7 +52,8 @@ pub(crate) struct Core {
     /// The cluster whose addresses the application has named.
     pub(crate) shared: Arc<Shared>,
     pub(crate) routing: Arc<Routing>,
-    pub(super) updates: Turns,
+    pub(super) updates: Turns<Option<Value>>,
+    pub(super) lock_waiters: Turns<()>,
     /// Dropping it closes the client.
     _handle: Handle,
 }
@@ -63,6 +64,7 @@ impl Core {
             shared: handle.shared.clone(),
             routing: Routing::new(handle.shared.clone()),
             updates: Turns::default(),
+            lock_waiters: Turns::default(),
             _handle: handle,
         })
     }

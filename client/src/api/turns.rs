@@ -2,6 +2,8 @@
 //!
 //! In a race, all but one would lose each round, and some would lose until their deadline. Turns only save work:
 //! the condition of its write keeps an update right, also if it runs out of turn.
+//!
+//! The waiters for a lock take turns in the same way. `T` is what one tells the next about the key.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -11,26 +13,25 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 
-use crate::Value;
 use crate::cluster::deadline::within;
 use crate::model::lock;
 
 /// A queue for each key that is being updated.
 #[derive(Default)]
-pub(super) struct Turns(Mutex<BTreeMap<Vec<u8>, Queue>>);
+pub(super) struct Turns<T>(Mutex<BTreeMap<Vec<u8>, Queue<T>>>);
 
 #[derive(Default)]
-struct Queue {
+struct Queue<T> {
     /// The updates that have not ended, by their tickets.
     open: BTreeMap<u64, Option<Waker>>,
     last_ticket: u64,
     /// The updates up to this ticket may run.
     called: u64,
     /// When the last successful read or write was sent, and what the key held after it.
-    known: Option<(Instant, Option<Value>)>,
+    known: Option<(Instant, T)>,
 }
 
-impl Queue {
+impl<T> Queue<T> {
     fn call_next(&mut self) -> Option<Waker> {
         self.called = self.open.range(self.called + 1..).next().map_or(self.last_ticket + 1, |next| *next.0);
         self.open.get_mut(&self.called)?.take()
@@ -38,14 +39,14 @@ impl Queue {
 }
 
 /// An update's place in its queue. Dropping it calls the next update.
-pub(super) struct Ticket<'a> {
-    turns: &'a Turns,
+pub(super) struct Ticket<'a, T> {
+    turns: &'a Turns<T>,
     key: &'a [u8],
     number: u64,
 }
 
-impl Turns {
-    pub(super) fn join<'a>(&'a self, key: &'a [u8]) -> Ticket<'a> {
+impl<T: Default> Turns<T> {
+    pub(super) fn join<'a>(&'a self, key: &'a [u8]) -> Ticket<'a, T> {
         let mut queues = lock(&self.0);
         let queue = queues.entry(key.to_vec()).or_insert_with(|| Queue { called: 1, ..Queue::default() });
         queue.last_ticket += 1;
@@ -54,8 +55,8 @@ impl Turns {
     }
 }
 
-impl Ticket<'_> {
-    fn queue<T>(&self, work: impl FnOnce(&mut Queue) -> T) -> T {
+impl<T: Clone> Ticket<'_, T> {
+    fn queue<R>(&self, work: impl FnOnce(&mut Queue<T>) -> R) -> R {
         work(lock(&self.turns.0).get_mut(self.key).expect("a queue lasts as long as its tickets"))
     }
 
@@ -85,18 +86,18 @@ impl Ticket<'_> {
 
     /// What the key has held at some moment after `began`, if an earlier update knows that. So it is as good as a
     /// linearizable read.
-    pub(super) fn known_since(&self, began: Instant) -> Option<Option<Value>> {
+    pub(super) fn known_since(&self, began: Instant) -> Option<T> {
         self.queue(|queue| queue.known.clone()).filter(|(sent, _)| *sent > began).map(|(_, value)| value)
     }
 
     /// Tells later updates what this one has read or written. Those that change nothing, or have no time left, then
     /// end without a round trip, and do not hold up the rest.
-    pub(super) fn hand_on(&self, sent: Instant, value: Option<Value>) {
+    pub(super) fn hand_on(&self, sent: Instant, value: T) {
         self.queue(|queue| queue.known = Some((sent, value)));
     }
 }
 
-impl Drop for Ticket<'_> {
+impl<T> Drop for Ticket<'_, T> {
     fn drop(&mut self) {
         let mut queues = lock(&self.turns.0);
         let Some(queue) = queues.get_mut(self.key) else { return };

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use futures_lite::future::{block_on, poll_once};
+use quorate_client::internal::join_all;
 use quorate_client::{Builder, Client, Error, ErrorKind, Lock, LockGuard};
 use quorate_server::testing::TestCluster;
 
@@ -86,6 +87,51 @@ fn a_guard_renews_itself_while_its_thread_blocks_and_waiters_send_nothing_meanwh
     assert!(guard.is_held() && guard.token() == token && writes(&client, &guard));
     drop(guard);
     assert!(in_time(waiting).unwrap().token() > token);
+}
+
+#[test]
+fn a_renewal_may_take_longer_than_a_call_and_is_sent_once() {
+    let cluster = one_node();
+    let (direct, proxy) = (connect(&cluster.addresses()), Proxy::to(&cluster));
+    let client = connect(proxy.addresses()).with_deadline(BRIEF);
+    let guard = wait_for("the lock is taken", || in_time(lock(&client, 2 * RENEWED).value("mine")).ok());
+    wait_for("a renewal is nearly due", || (guard.time_left() < RENEWED + 4 * BRIEF).then_some(()));
+    proxy.set(Network::AnswersPaused);
+    wait_for("the renewal arrives", || (revision(&direct) > Some(guard.token())).then_some(()));
+    let sent = proxy.requests_with("mine");
+    in_time(client.get("other").deadline(2 * BRIEF)).unwrap_err();
+    assert_eq!((proxy.requests_with("mine"), guard.trouble()), (sent, None));
+    proxy.set(Network::Whole);
+    wait_for("the answer counts", || (guard.time_left() > RENEWED + SHORT).then_some(()));
+}
+
+#[test]
+fn tasks_of_one_client_do_not_race_for_a_lock() {
+    const TASKS: u64 = 50;
+    let cluster = one_node();
+    let (client, driver) = SteppedDriver::of(builder(&cluster.addresses()));
+    let hold = async |_| {
+        let guard = lock(&client, LONG).await.unwrap();
+        client.get("other").await.unwrap();
+        assert_eq!(guard.release().await, Ok(true));
+    };
+    driver.run(join_all((0..TASKS).map(hold).collect()));
+    let entries = driver.run(client.set("last", "")).unwrap().revision();
+    assert!(entries < 6 * TASKS, "{entries} entries");
+}
+
+#[test]
+fn a_wait_that_ends_in_an_outage_does_not_say_that_the_lock_is_held() {
+    let cluster = one_node();
+    let (client, proxy) = (connect(&cluster.addresses()), Proxy::to(&cluster));
+    let _guard = in_time(lock(&client, LONG)).unwrap();
+    let mut waiting = pin!(lock(&connect(proxy.addresses()).with_deadline(SHORT), LONG).try_for(SHORT));
+    wait_for("the waiter watches the lock", || {
+        assert!(block_on(poll_once(&mut waiting)).is_none());
+        (proxy.requests_with("lock") > 1).then_some(())
+    });
+    proxy.set(Network::Cut);
+    assert_eq!(in_time(waiting).unwrap_err().kind(), ErrorKind::Retryable);
 }
 
 #[test]

@@ -194,8 +194,13 @@ impl Tenure {
         let (mut pause, mut backoff) = (first.until_renewal(), terms.backoff());
         loop {
             Timer::after(pause).await;
-            let (next, deadline) = (Lease::begin(*ttl), client.deadline.min(self.left()));
-            pause = match client.expire(key, *ttl).deadline(deadline).if_value(value).await {
+            // A renewal may take the rest of the lease, which is too long for `close` to wait.
+            let (next, renewal) = (Lease::begin(*ttl), client.expire(key, *ttl).deadline(self.left()));
+            let closed = async {
+                client.handle.shared.calls.closed().await;
+                Err(Error::Closed)
+            };
+            pause = match future::or(renewal.if_value(value), closed).await {
                 Ok(Ok(_)) => {
                     lock(&self.0.lease).iter_mut().for_each(|lease| *lease = next);
                     *lock(&self.0.trouble) = None;

@@ -28,13 +28,16 @@ pub use self::holders::{Holder, Holders};
 use super::{CallFuture, Data};
 use crate::cluster::backoff::Backoff;
 use crate::cluster::deadline::within;
-use crate::{Client, Error, ErrorKind};
+use crate::{Client, Consistency, Error, ErrorKind};
 
 /// The default time to live. It is long enough for a guard to outlast several elections in the cluster.
 const TTL: Duration = Duration::from_secs(10);
 
 /// With a shorter time to live, the first renewal is often due before the lock is known to be taken.
 const TTL_MIN: Duration = Duration::from_millis(100);
+
+/// How long a waiter gives way to another one of its client. The application may have stopped polling that one.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Returns the lock that is kept in the key `name`. Await it to wait until you hold it.
@@ -70,8 +73,8 @@ impl Client {
 ///   release has all of it as its condition, so keep yours short. Any other value in the key keeps waiters out, too.
 /// - A user needs the permissions to read and to write the key.
 /// - At the memory limit, locks are renewed and released, but no new one is taken.
-/// - A waiter watches the key at one replica. If that is cut off from the leader, the waiter notices a free lock up
-///   to about half a minute late. Each release costs a write for each waiter.
+/// - A waiter watches the key at one replica. If that is cut off from the leader, the waiter moves on as a
+///   [watch](crate::Watch) does. Each release costs about one write for each client that waits.
 /// - With `--watch-history-mib 0`, waiting is refused. [`try_once`](Self::try_once) works, and a guard learns of a
 ///   deleted key at its next renewal.
 ///
@@ -120,14 +123,17 @@ impl Lock {
         Ok(self.terms.take().await?.ok_or(Held))
     }
 
-    /// Waits for the lock, for at most `timeout`. The first try may take the client's deadline, even if that is
-    /// longer.
+    /// Waits for the lock, for at most `timeout`. It then reads the key, so that an outage is an error, and not
+    /// [`Held`]. That read and the first try may each take the client's deadline.
     pub async fn try_for(self, timeout: Duration) -> Result<Result<LockGuard, Held>, Error> {
         let timer = Timer::after(timeout);
         let guard = match self.terms.take().await? {
             None => within(timer, self.terms.wait()).await.transpose()?,
             guard => guard,
         };
+        if guard.is_none() {
+            self.terms.client.get(&self.terms.key).consistency(Consistency::Linearizable).await?;
+        }
         Ok(guard.ok_or(Held))
     }
 
@@ -199,9 +205,16 @@ impl Terms {
     }
 
     async fn take_when_free(&self) -> Result<Option<LockGuard>, Error> {
-        let mut holders = Holders::fresh(self);
+        let (began, mut holders) = (Instant::now(), Holders::fresh(self));
         while holders.next().await.ok_or(Error::Closed)??.is_some() {}
-        self.take().await
+        // All waiters of this client wake together. One tries, and the others look at the lock again.
+        let ticket = self.client.handle.lock_waiters.join(&self.key);
+        ticket.wait(TURN_WAIT_MAX).await;
+        if ticket.known_since(began).is_some() {
+            return Ok(None);
+        }
+        let sent = Instant::now();
+        self.take().await.inspect(|_| ticket.hand_on(sent, ()))
     }
 
     fn backoff(&self) -> Backoff {
