@@ -48,6 +48,13 @@ pub enum Reason {
     LeaderOutOfReach,
     /// The message says what has to change.
     Other,
+    /// The client was closed.
+    Closed,
+    /// A key or a value cannot be converted to or from the type that the program gives it.
+    WrongType,
+    /// The nodes belong to another cluster than the one that the client knows, as after a restore. Create a new
+    /// client.
+    ClusterReplaced,
 }
 
 /// How the messages of refusals begin, as patterns for [`after`].

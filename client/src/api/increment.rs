@@ -11,7 +11,7 @@ use super::steps::Action;
 use super::write::WriteParameters;
 use super::{CallFuture, Data, Stage, expiry};
 use crate::model::reply::Reply;
-use crate::{Acks, Client, Error};
+use crate::{Acks, Client, Error, ErrorKind, Reason};
 
 impl Client {
     /// Adds to the number that a key holds as decimal text, and returns the sum. An absent key counts as 0, and
@@ -48,6 +48,18 @@ pub enum IncrementError {
     /// The call has failed, as any write can.
     #[error(transparent)]
     Call(#[from] Error),
+}
+
+impl IncrementError {
+    /// See [`Error::kind`](crate::Error::kind).
+    pub fn kind(&self) -> ErrorKind {
+        Error::from(self.clone()).kind()
+    }
+
+    /// See [`Error::reason`](crate::Error::reason).
+    pub fn reason(&self) -> Reason {
+        Error::from(self.clone()).reason()
+    }
 }
 
 impl From<IncrementError> for Error {

@@ -23,6 +23,13 @@ const OUT_OF_REACH: &str = "advertises an address that cannot be reached from he
 /// The beginning of every error message about TLS.
 pub(crate) const NOT_ENCRYPTED: &str = "no encrypted connection: ";
 
+/// How [`Error::Typed`] begins.
+const WRONG_TYPE: &str =
+    "a key or value cannot be converted to or from the type that this program gives it: ";
+
+/// How [`Error::HelloRefused`] begins if the client has met another cluster.
+const OTHER_CLUSTER: &str = "the node belongs to another cluster";
+
 pub(super) const NO_TOKEN: &str = "the access token does not have the form NAME.SECRET: give it as 'quorate users add' or 'new-token' has printed it";
 
 /// Why a call has no result. Decide by its [`kind`](Self::kind) and its [`reason`](Self::reason), and show its
@@ -49,7 +56,7 @@ pub enum Error {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// Every server refused the connection.
-    #[error("{server} refused the connection: {refusal}")]
+    #[error("{}", hello_refused(.server, .refusal))]
     HelloRefused {
         /// The last server that refused.
         server: Arc<str>,
@@ -82,7 +89,7 @@ pub enum Error {
     #[error("the outcome is unknown, so the change may have been made: {0}")]
     OutcomeUnknown(Unknown),
     /// A typed key or value could not be encoded or decoded. Holds the reason.
-    #[error("a key or value cannot be converted to or from the type that this program gives it: {0}")]
+    #[error("{WRONG_TYPE}{0}")]
     Typed(Arc<str>),
     /// The server's answer does not match the request. Writes never end with this error: such a write may
     /// have happened, so it ends as [`OutcomeUnknown`](Self::OutcomeUnknown).
@@ -149,6 +156,16 @@ pub struct Appended {
     pub index: Index,
     /// The number of replicas known to hold the write durably.
     pub copies: u8,
+}
+
+fn hello_refused(server: &str, refusal: &HelloRefusal) -> String {
+    match refusal {
+        HelloRefusal::OtherFormation(id) => format!(
+            "{OTHER_CLUSTER}, whose id is {id}: if the cluster was restored or replaced, create a new client, and \
+             otherwise check the address {server}"
+        ),
+        _ => format!("{server} refused the connection: {refusal}"),
+    }
 }
 
 fn replicas(copies: u8) -> &'static str {
@@ -257,7 +274,10 @@ impl Error {
             Self::HelloRefused { refusal: HelloRefusal::TooManyConnections, .. } => {
                 Reason::TooManyConnections
             }
+            Self::HelloRefused { refusal: HelloRefusal::OtherFormation(_), .. } => Reason::ClusterReplaced,
             Self::TooManyWatches => Reason::TooManyWatches,
+            Self::Typed(_) => Reason::WrongType,
+            Self::Closed => Reason::Closed,
             _ => match self.kind() {
                 ErrorKind::Retryable => Reason::Unavailable,
                 ErrorKind::Refused => Reason::Other,
@@ -309,6 +329,9 @@ fn why_refused(text: &str) -> Reason {
         None if after("shard * has no memory ", text).is_some() => Reason::MemoryFull,
         None if text.starts_with("it has no memory ") => Reason::MemoryFull,
         None if text == NO_TOKEN => Reason::Unauthenticated,
+        None if text == Error::Closed.to_string() => Reason::Closed,
+        None if text.starts_with(WRONG_TYPE) => Reason::WrongType,
+        None if text.starts_with(OTHER_CLUSTER) => Reason::ClusterReplaced,
         None => reason::of_message(text).unwrap_or(Reason::Other),
     }
 }
@@ -378,6 +401,7 @@ mod tests {
     fn a_reason_survives_the_names_of_shards_and_regions() {
         let (node, refusal) = (NodeId::try_from(1).unwrap(), HelloRefusal::TooManyConnections);
         let crowded = failure_at("[::1]:7401", &refusal);
+        let replaced = HelloRefusal::OtherFormation(quorate_protocol::ClusterId([2; 16]));
         for (error, expected) in [
             (Error::Deadline, Reason::Unavailable),
             (Error::Unreachable(failure_at("moved:1", "it broke")), Reason::Unavailable),
@@ -402,7 +426,10 @@ mod tests {
             (Error::Unreachable(failure_at("a:1", NOT_ENCRYPTED)), Reason::Tls),
             (Error::out_of_reach(node, node, "a:1: it broke"), Reason::LeaderOutOfReach),
             (Error::target_full(2), Reason::MemoryFull),
-            (Error::Closed, Reason::Other),
+            (Error::Closed, Reason::Closed),
+            (Error::Typed("it is no number".into()), Reason::WrongType),
+            (Error::HelloRefused { server: "a:1".into(), refusal: replaced }, Reason::ClusterReplaced),
+            (Error::BadAnswer, Reason::Other),
         ] {
             assert_eq!(error.reason(), expected, "{error}");
             let named = error.clone().of_shard(2).of_region("eu to us");
@@ -414,7 +441,7 @@ mod tests {
     fn a_name_cannot_fake_a_reason() {
         for name in ["moved: ", "eu: the token of user ", "shard 2: moved: ", "a: b: no encrypted connection"]
         {
-            assert_eq!(Error::Closed.of_region(name).reason(), Reason::Other);
+            assert_eq!(Error::BadAnswer.of_region(name).reason(), Reason::Other);
             assert_eq!(Error::Deadline.of_region(name).reason(), Reason::Unavailable);
             assert_eq!(Error::InvalidServer(name.into()).of_shard(2).reason(), Reason::Other);
             assert_eq!(Error::bad_request(format!("{name} is named twice")).reason(), Reason::Other);

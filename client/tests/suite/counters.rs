@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use crate::programs::{cluster_and_client, text_of, wait_for};
 use quorate_client::blocking::Wait;
-use quorate_client::{Acks, Client, Error, ErrorKind, IncrementError, Ttl, ValueKind, limits};
+use quorate_client::{Acks, Client, Error, ErrorKind, IncrementError, Reason, Ttl, ValueKind, limits};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -223,4 +223,11 @@ fn calls_can_move_to_other_threads() {
         ]
     };
     assert_eq!(thread::spawn(|| calls.wait()).join().unwrap(), [const { Err(Error::Closed) }; 7]);
+}
+
+#[test]
+fn the_error_of_an_increment_has_a_kind_and_a_reason() {
+    let class = |error: IncrementError| (error.kind(), error.reason());
+    assert_eq!(class(IncrementError::Overflow), (ErrorKind::Refused, Reason::Other));
+    assert_eq!(class(Error::Deadline.into()), (ErrorKind::Retryable, Reason::Unavailable));
 }
