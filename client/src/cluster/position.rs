@@ -3,19 +3,28 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use async_io::Timer;
 use quorate_protocol::Index;
 use quorate_protocol::request::{Consistency, Operation, Token};
 
 use crate::cluster::call::{Call, Policy};
-use crate::cluster::deadline::Deadline;
+use crate::cluster::changes::Changes;
+use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::shared::{PROBE, PROBE_KEY, Shared};
 use crate::model::lock;
 use crate::model::reply::Reply;
 
+/// The least time between two questions for the watches at stale replicas.
+const QUESTION_PAUSE: Duration = Duration::from_millis(250);
+
 /// How far the log was committed when the client last asked the leader. A replica that has applied less is
 /// behind. All watches of the client share this value, so the leader is asked only once for all of them.
 #[derive(Default)]
-pub(crate) struct LeaderPosition(Mutex<State>);
+pub(crate) struct LeaderPosition {
+    state: Mutex<State>,
+    /// Is told when a question has ended.
+    answered: Changes,
+}
 
 #[derive(Default)]
 struct State {
@@ -23,22 +32,24 @@ struct State {
     /// answer.
     committed: Token,
     asked: Option<Instant>,
+    is_asking: bool,
 }
 
 impl LeaderPosition {
     /// Returns the last entry that the leader had committed; index 0 if it is not known.
     pub(crate) fn committed(&self) -> Token {
-        lock(&self.0).committed
+        lock(&self.state).committed
     }
 
     /// Whether the caller has to ask the leader for its commit index again, because the last request was at
     /// least `pause` ago.
     fn is_due(&self, pause: Duration) -> bool {
         let now = Instant::now();
-        let mut state = lock(&self.0);
-        let is_due = state.asked.is_none_or(|asked| now.saturating_duration_since(asked) >= pause);
+        let mut state = lock(&self.state);
+        let is_due =
+            !state.is_asking && state.asked.is_none_or(|asked| now.saturating_duration_since(asked) >= pause);
         if is_due {
-            state.asked = Some(now);
+            (state.asked, state.is_asking) = (Some(now), true);
         }
         is_due
     }
@@ -47,7 +58,23 @@ impl LeaderPosition {
 /// Returns the commit index that the leader has last reported; 0 if it is not known. If the leader was last
 /// asked long ago, also starts a background task that asks again.
 pub(crate) fn committed(shared: &Arc<Shared>) -> Index {
-    if shared.leader_position.is_due(shared.settings.nodes_pause) {
+    maybe_ask(shared, shared.settings.nodes_pause);
+    shared.leader_position.committed().index
+}
+
+/// Waits until the next question to the leader has ended, and returns whether a leader has answered it.
+pub(crate) async fn has_leader(shared: &Arc<Shared>) -> bool {
+    let mut answered = shared.leader_position.answered.listen();
+    loop {
+        maybe_ask(shared, QUESTION_PAUSE);
+        if within(Timer::after(QUESTION_PAUSE), &mut answered).await.is_some() {
+            return shared.leader_position.committed().index > 0;
+        }
+    }
+}
+
+fn maybe_ask(shared: &Arc<Shared>, pause: Duration) {
+    if shared.leader_position.is_due(pause) {
         let asking = shared.clone();
         // The call may first have to look up the leader's address and connect. Each of these steps may take
         // `connect_timeout`, and a call spends only half of its time on connecting: hence the factor 4. The
@@ -63,8 +90,10 @@ pub(crate) fn committed(shared: &Arc<Shared>) -> Index {
                 // counts as stuck.
                 _ => Token::default(),
             };
-            lock(&asking.leader_position.0).committed = committed;
+            let mut state = lock(&asking.leader_position.state);
+            (state.committed, state.is_asking) = (committed, false);
+            drop(state);
+            asking.leader_position.answered.tell_all();
         });
     }
-    shared.leader_position.committed().index
 }
