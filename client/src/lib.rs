@@ -247,8 +247,8 @@
 //!   parent. A program that forks, such as a daemon, must create its clients after the fork and none before.
 //!   Otherwise no call in the child ever ends, not even on clients that the child created.
 //! - A watch reports what its replica has applied. If that replica stops applying entries, for example
-//!   because it is cut off from the leader, the watch reports nothing new for up to about half a minute. Then
-//!   it continues at another replica.
+//!   because it is cut off from the leader, the watch reports nothing new for about a second, or up to half a minute
+//!   at a node before release 0.1.4. Then it continues at another replica.
 //! - Without [`Builder::tls`] nothing is encrypted. Use Quorate like that only in networks that you trust. A
 //!   client then sends its [token](Builder::token) only to servers on the same machine.
 //!

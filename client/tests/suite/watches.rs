@@ -209,6 +209,50 @@ fn a_watch_ends_if_the_changes_that_its_stuck_replica_lacks_are_forgotten_elsewh
     assert_eq!(in_time(watch.next()).unwrap(), Err(Error::Refused(forgotten())));
 }
 
+/// Returns a client that never guesses whether a replica is stuck.
+fn trusting(servers: &[&String]) -> Client {
+    patient(servers.iter().copied()).nodes_pause(Duration::from_secs(3600)).connect().unwrap()
+}
+
+/// Lets a server act as a replica that warns its watch at index 10, and knows no leader. After some `questions` for
+/// the leader it catches up, with a change at index 11.
+fn serve_stale(stale: Fake, questions: usize) -> thread::JoinHandle<Peer> {
+    stale.script(move |mut peer| {
+        let (watch, _) = peer.watch();
+        (0..2).for_each(|_| peer.answer(watch, changes(10, &[])));
+        for _ in 0..questions {
+            let Some(body) = peer.frame() else { return peer };
+            peer.answer(parse::<Request<'_>>(&body).unwrap().id, not_leader(None));
+        }
+        peer.answer(watch, changes(11, &[(11, "a")]));
+        peer
+    })
+}
+
+#[test]
+fn a_watch_leaves_a_replica_that_says_that_it_is_stale() {
+    let (stale, leader) = (Fake::start(), Fake::start());
+    let client = trusting(&[&stale.address, &leader.address]);
+    let _stale = serve_stale(stale, usize::MAX);
+    serve(leader, |operation| match operation {
+        Operation::Watch { after, .. } if *after == Some(token(10)) => changes(12, &[(12, "a")]),
+        _ => value(12, b"v"),
+    });
+    assert_eq!(in_time(client.watch(..).next()).unwrap().unwrap().index, 12);
+}
+
+#[test]
+fn a_watch_stays_at_a_stale_replica_while_no_node_leads() {
+    let (stale, other) = (Fake::start(), Fake::start());
+    let client = trusting(&[&stale.address, &other.address]);
+    let _stale = serve_stale(stale, 3);
+    serve(other, |operation| match operation {
+        Operation::Watch { .. } => changes(12, &[(12, "a")]),
+        _ => not_leader(None),
+    });
+    assert_eq!(in_time(client.watch(..).next()).unwrap().unwrap().index, 11);
+}
+
 /// Runs `work` while a watch of the client waits for a change, which must not come.
 fn while_silent<T>(client: &Client, work: impl Future<Output = T>) -> T {
     let mut watch = client.watch(prefix(b""));

@@ -1,4 +1,8 @@
 //! [`Feed`]: gets the changes of a range in one cluster, from one replica after the other.
+//!
+//! A replica that knows that it is stale says so with a page that repeats the watch's position. The watch then moves
+//! as soon as a leader answers. Without a leader no replica has more, so it stays. Replicas before release 0.1.4
+//! say nothing, and the watch has to [guess](WatchState::is_stuck).
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -6,10 +10,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use async_io::Timer;
+use futures_lite::future;
 use quorate_protocol::Index;
 use quorate_protocol::request::{InvalidRequest, OwnedRange, Token};
 use quorate_protocol::shard::Slots;
 
+use crate::cluster::backoff::Backoff;
 use crate::cluster::call::{Call, Detail, Policy, Target};
 use crate::cluster::deadline::within;
 use crate::cluster::link::{Part, Parts};
@@ -79,6 +85,10 @@ struct WatchState {
     /// replica that is behind this index is stuck. It is 0 if the index is unknown, or if the silence had
     /// only just begun. None if the replica has sent something since that check.
     committed_in_silence: Option<Index>,
+    /// Whether the replica's last page has said that it is stale.
+    is_stale: bool,
+    /// The pauses before the watch looks for a leader. They grow while it finds only stale replicas.
+    pauses: Backoff,
 }
 
 /// The last log entry whose changes were all returned to the application; none before the watch has begun.
@@ -109,6 +119,8 @@ impl Feed {
             None => (subject.client.handle.shared.clone(), None, Target::Any),
         };
         let state = WatchState {
+            is_stale: false,
+            pauses: Backoff::new(shared.settings.nodes_pause / CHECKS),
             subject,
             shared,
             owned,
@@ -186,17 +198,45 @@ impl WatchState {
     /// Waits for the next page of changes, which may be empty.
     async fn more(&mut self) -> Result<(), Error> {
         let Some(parts) = &mut self.parts else { return self.begin(None).await };
-        let part = within(&mut self.next_check, parts.next()).await;
-        match part {
-            Some(Part::Reply(Reply::Changes { through, changes })) => {
-                self.take(through, changes);
-                Ok(())
+        let leader_found = async {
+            if !self.is_stale {
+                return future::pending().await;
             }
-            Some(Part::Reply(_)) => Err(Error::BadAnswer),
-            Some(Part::Last(answer)) => self.ended(answer),
+            loop {
+                Timer::after(self.pauses.next_pause()).await;
+                if position::has_leader(&self.shared).await {
+                    return None;
+                }
+            }
+        };
+        let next = future::or(async { Some(parts.next().await) }, leader_found);
+        match within(&mut self.next_check, next).await {
+            Some(Some(part)) => self.receive(part),
+            Some(None) => match self.leave().await {
+                // This replica has the history, and may catch up in a moment. If not, it will count as stuck.
+                Err(Error::Refused(Refusal::HistoryLost { .. })) => Ok(()),
+                left => left,
+            },
             None if self.is_stuck() => self.leave().await,
             None => Ok(()),
         }
+    }
+
+    fn receive(&mut self, part: Part) -> Result<(), Error> {
+        match part {
+            Part::Reply(Reply::Changes { through, changes })
+                if through == self.through && changes.is_empty() =>
+            {
+                self.is_stale = true;
+            }
+            Part::Reply(Reply::Changes { through, changes }) => {
+                self.pauses.reset();
+                self.take(through, changes);
+            }
+            Part::Reply(_) => return Err(Error::BadAnswer),
+            Part::Last(answer) => return self.ended(answer),
+        }
+        Ok(())
     }
 
     /// Whether the replica has stopped applying entries, for example because its disk is full or it is cut
@@ -216,13 +256,10 @@ impl WatchState {
     /// Moves the watch to another replica, because the current one has stopped applying entries. If no other
     /// replica accepts the watch now, the watch stays where it is.
     async fn leave(&mut self) -> Result<(), Error> {
-        let Some(parts) = self.parts.take() else { return Ok(()) };
-        self.shared.mark_behind(parts.link());
-        match self.begin(Some(parts.link().at)).await {
-            Err(error) if error.kind() == ErrorKind::Retryable => {
-                self.parts = Some(parts);
-                Ok(())
-            }
+        let Some(link) = self.parts.as_ref().map(Parts::link) else { return Ok(()) };
+        self.shared.mark_behind(link);
+        match self.begin(Some(link.at)).await {
+            Err(error) if error.kind() == ErrorKind::Retryable => Ok(()),
             begun => begun,
         }
     }
@@ -233,7 +270,7 @@ impl WatchState {
         }
         self.through = through;
         self.changes = changes.into();
-        self.committed_in_silence = None;
+        (self.committed_in_silence, self.is_stale) = (None, false);
     }
 
     /// Begins the watch, or continues it. If the watch is moving away from a replica that has stopped

@@ -1,5 +1,5 @@
-//! Measures how far this node is behind its leader, for health checks, and notices whether it has caught up
-//! since it started.
+//! Measures how far this node is behind its leader, for health checks and watches, and notices whether it has
+//! caught up since it started.
 //!
 //! Each append, heartbeats included, tells a follower what the leader has committed. A follower's data is as
 //! old as the last append whose committed entries it has applied.
@@ -46,6 +46,9 @@ const REMEMBERED_MAX: usize = 64;
 /// How long a node that has not caught up since it started waits for a message of a leader, in election
 /// timeouts. Within this time, the other nodes usually connect to it, and elect a leader if there is none.
 pub(crate) const SILENCE_TIMEOUTS: u32 = 6;
+
+/// How far a node may be behind before it is stale, in election timeouts. Most elections take less.
+const STALE_TIMEOUTS: u32 = 2;
 
 /// What a follower remembers of its leader's messages.
 #[derive(Debug, Default)]
@@ -147,6 +150,13 @@ impl Freshness {
         }
         let fresh = self.fresh_at(replica.applied())?;
         Some(now.saturating_sub(fresh + heartbeat))
+    }
+
+    /// Whether other nodes may have had changes for a while that this one lacks.
+    pub(super) fn is_stale(&self, turn: &Turn<'_>) -> bool {
+        let settings = &turn.base.settings;
+        let behind = self.behind(turn.now, turn.replica, settings.heartbeat);
+        behind.is_none_or(|behind| behind > STALE_TIMEOUTS * settings.election_timeout)
     }
 
     /// Refuses to answer from this node's own data while that data may be incomplete. The node may lack

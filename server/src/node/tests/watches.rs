@@ -587,3 +587,36 @@ fn a_watch_that_is_furthest_behind_is_served_first_while_every_turn_has_a_write(
     let served: BTreeSet<_> = answers.iter().filter(|answer| answer.client == 7).map(Answer::id).collect();
     assert_eq!(served.len() as u64, COUNT);
 }
+
+/// The pages that a node sends within this number of heartbeats. Ten are an election timeout.
+fn pages_within(world: &mut World, node: u8, heartbeats: usize) -> Vec<(Token, Vec<String>)> {
+    for _ in 0..heartbeats {
+        world.advance(HEARTBEAT);
+        world.settle();
+    }
+    world.answers(node).iter().map(page).collect()
+}
+
+#[test]
+fn a_node_that_is_cut_off_warns_each_watch_once_and_goes_on_when_it_is_back() {
+    for leads in [true, false] {
+        let (mut world, leader) = World::elected(3, 2);
+        let node = if leads { leader } else { leader % 3 + 1 };
+        pages_within(&mut world, node, 2);
+        world.request(node, 7, 70, watch(None));
+        let position = pages_within(&mut world, node, 50);
+        assert_eq!(position.len(), 1, "an idle cluster is not stale");
+        world.isolate(node);
+        assert_eq!(pages_within(&mut world, node, 20), [], "an election may take this long");
+        assert_eq!(pages_within(&mut world, node, 25), position);
+        assert_eq!(pages_within(&mut world, node, 100), [], "older clients need the silence");
+        world.request(node, 7, 71, watch(None));
+        assert_eq!(pages_within(&mut world, node, 0), [position.clone(), position].concat());
+
+        let leader = world.wait_for_leader();
+        let change = format!("{} a=1", world.ask(leader, set("a", "1")).receipt().index);
+        world.meet_all();
+        let changes = pages_within(&mut world, node, 5).into_iter().flat_map(|(_, changes)| changes);
+        assert_eq!(Vec::from_iter(changes), [change.clone(), change]);
+    }
+}

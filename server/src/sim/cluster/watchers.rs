@@ -178,7 +178,9 @@ impl Cluster {
                 self.counts.add(Happened::WatchesResumedElsewhere);
             }
         } else {
-            assert!(through.index > before.index, "watcher {number} is told nothing after {before:?}");
+            // A stale node repeats the position.
+            let is_in_order = through.index > before.index || through == before;
+            assert!(is_in_order, "watcher {number} goes back from {before:?} to {through:?}");
         }
         let is_of_term = |change: &Change<'_>| self.oracle.term(change.index) == through.term;
         assert!(changes.iter().all(is_of_term), "watcher {number} is told of another term than {through:?}");

@@ -8,6 +8,10 @@
 //! position about once a second. The client can continue from this position at any replica. The position is a
 //! log index, and only committed entries are applied, so the later changes are the same everywhere.
 //!
+//! A [stale](Freshness::is_stale) node *warns* its watches with an empty page that repeats their position. It does not
+//! end them, as no other node may have more. It warns again only after another page: clients before release 0.1.4
+//! see no meaning in a warning, and leave a node only when it is silent.
+//!
 //! # How watches share the work
 //!
 //! Watches do not read the history by themselves. At the end of each turn of the event loop, a [`Reader`] reads the
@@ -78,6 +82,8 @@ pub(crate) struct Watches {
     live: Reader,
     /// Reads for the watches that are [catching up](Stage::CatchingUp). It never passes `live`.
     catching_up: Reader,
+    /// Whether this node was stale in the last round.
+    is_stale: bool,
 }
 
 impl Watches {
@@ -179,6 +185,13 @@ impl Watches {
         Ok(())
     }
 
+    /// Makes all alarms ring if this node has become stale, or has caught up.
+    fn set_stale(&mut self, is_stale: bool, now: Time) {
+        if std::mem::replace(&mut self.is_stale, is_stale) != is_stale {
+            self.table.ids(..).into_iter().for_each(|id| self.table.set_alarm(id, now));
+        }
+    }
+
     /// Sends every watch the changes that it has not received.
     pub(super) fn tell(&mut self, turn: &Turn<'_>, freshness: &Freshness, effects: &mut impl Effects) {
         let Turn { now, replica, base } = turn;
@@ -192,6 +205,7 @@ impl Watches {
         };
         match may_serve {
             Ok(()) => {
+                self.set_stale(freshness.is_stale(turn), *now);
                 Round { watches: self, now: *now, replica, store: &base.storage.store, effects }.run();
             }
             // The clients must continue at another node.

@@ -118,7 +118,7 @@ impl<E: Effects> Round<'_, E> {
         } else {
             let stage = if index < self.watches.live.through() { Stage::Parked } else { Stage::Live };
             table.put(id, (stage, index));
-            table.set_alarm(id, self.now + SILENCE);
+            table.set_alarm(id, if self.watches.is_stale { self.now } else { self.now + SILENCE });
             return self.send(id, index, Vec::new());
         };
         table.end(id, refusal, self.effects);
@@ -182,26 +182,35 @@ impl<E: Effects> Round<'_, E> {
         bytes
     }
 
-    /// Handles the alarm of a watch: tells the client the position, if it has not been told one for a while.
+    /// Handles the alarm of a watch: tells the client the position, if it has not been told one for a while, and
+    /// warns it if this node is stale.
     fn ring(&mut self, id: WatchId) {
         let watch = self.watches.table.get(id);
         let ((stage, _), (told, told_at)) = (watch.place(), watch.told);
         if stage == Stage::Waiting {
             return self.maybe_begin(id);
         }
-        if self.now < told_at + SILENCE {
+        let is_stale = self.watches.is_stale;
+        if self.now < told_at + SILENCE && watch.is_warned == is_stale {
             return self.watches.table.set_alarm(id, told_at + SILENCE);
         }
         self.watches.table.set_alarm(id, self.now + SILENCE);
+        if !self.effects.has_room(id.0) {
+            return;
+        }
         let position = self.position(id);
-        if position > told && self.effects.has_room(id.0) {
+        if position > told {
             self.send(id, position, Vec::new());
         }
+        if is_stale && !self.watches.table.get(id).is_warned {
+            self.send(id, position, Vec::new());
+        }
+        self.watches.table.get(id).is_warned = is_stale;
     }
 
     fn send(&mut self, id: WatchId, through: Index, mut changes: Vec<Change<'_>>) {
         let watch = self.watches.table.get(id);
-        watch.told = (through, self.now);
+        (watch.told, watch.is_warned) = ((through, self.now), false);
         let through = self.store.public(token(self.replica, through));
         changes.iter_mut().for_each(|change| change.index = self.store.revision(change.index));
         watch.requester.tell_result(Outcome::Changes { through, changes }, self.effects);

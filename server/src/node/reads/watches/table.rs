@@ -32,6 +32,8 @@ pub(super) struct Watch {
     pub(super) owned: Option<Slots>,
     /// The last position that the client was told, and when.
     pub(super) told: (Index, Time),
+    /// Whether the last page has warned that this node is stale, and the node still is.
+    pub(super) is_warned: bool,
     place: Place,
     /// When the watch is visited next, even if nothing changes in its range.
     alarm: Time,
@@ -76,6 +78,7 @@ impl Watch {
             after,
             owned,
             told: (0, Time::ZERO),
+            is_warned: false,
             place: (Stage::Waiting, 0),
             alarm: Time::MAX,
         }
