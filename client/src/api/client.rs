@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::future::zip;
 use quorate_protocol::health::Health;
 use quorate_protocol::request::{Operation, Token};
 use quorate_protocol::response::{Refusal, Role};
@@ -170,7 +171,13 @@ impl Client {
         // Find the leader first. The leader answers "not ready" if the transfer has failed, and that answer
         // ends the call. A node without data also answers "not ready", so the request must not go to such a
         // node.
-        let deadline = self.find_leader(open_call.deadline).await;
+        if self.handle.shared.settings.discovers {
+            self.leader_status(open_call.deadline, false).await?;
+        }
+        let deadline = open_call.deadline.refreshed();
+        if deadline.is_over() {
+            return Err(Error::Deadline);
+        }
         match self.call(deadline, Policy::AtMostOnceIfReady, Operation::HandOver { to }).await? {
             Reply::HandedOver(term) => Ok(term),
             _ => Err(Error::bad_answer_to_write(None)),
@@ -325,46 +332,47 @@ impl Client {
         self.call(deadline, Policy::Harmless(target), operation).await
     }
 
-    /// Like [`ask`](Self::ask), but finds the leader first: a node that was removed or cut off would answer, too,
-    /// and may know only old facts.
-    async fn ask_leader(&self, operation: impl Outgoing) -> Result<Reply, Error> {
+    /// Like [`ask`](Self::ask), but prefers the leader's answer: a node that was removed or cut off would answer,
+    /// too, and may know only old facts.
+    async fn ask_leader(&self, operation: impl Outgoing + Clone) -> Result<Reply, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
-        let deadline = self.find_leader(open_call.deadline).await;
-        self.ask(deadline, operation).await.map_err(of_older_server)
+        let ask = |deadline| self.ask(deadline, operation.clone());
+        let reply = match self.handle.shared.settings.discovers {
+            true => self.until_leader(open_call.deadline, false, ask).await?.1,
+            false => ask(open_call.deadline).await,
+        };
+        reply.map_err(of_older_server)
     }
 
-    /// Asks one server after the other for its status, until the leader answers. If no server knows a leader,
-    /// returns the last answer.
-    async fn leader_status(&self, mut deadline: Deadline, histograms: bool) -> Result<NodeStatus, Error> {
+    async fn leader_status(&self, deadline: Deadline, histograms: bool) -> Result<NodeStatus, Error> {
+        Ok(self.until_leader(deadline, histograms, |_| async {}).await?.0)
+    }
+
+    /// Asks one server after the other for its status, until the leader answers. If none does, returns the last
+    /// answer. The request of `beside` goes with each question, so that both take one round trip.
+    async fn until_leader<F: Future>(
+        &self,
+        mut deadline: Deadline,
+        histograms: bool,
+        beside: impl Fn(Deadline) -> F,
+    ) -> Result<(NodeStatus, F::Output), Error> {
         let shared = &self.handle.shared;
         let (mut asked, mut other) = (0, None);
         loop {
-            let status = match self.ask(deadline, Operation::Status { histograms }).await {
-                Ok(Reply::Status(status)) => status,
-                Ok(_) => return Err(Error::BadAnswer),
-                Err(error) => return other.ok_or(error),
-            };
+            let answers =
+                match zip(self.ask(deadline, Operation::Status { histograms }), beside(deadline)).await {
+                    (Ok(Reply::Status(status)), more) => (status, more),
+                    (Ok(_), _) => return Err(Error::BadAnswer),
+                    (Err(error), _) => return other.ok_or(error),
+                };
             asked += 1;
             let is_last = !shared.settings.discovers || asked > shared.servers_known();
-            if is_last || status.view().role == Role::Leader {
-                return Ok(status);
+            if is_last || answers.0.view().role == Role::Leader {
+                return Ok(answers);
             }
-            other = Some(status);
-            // This node does not lead, but its answer will do if the leader does not answer. So wait for the
-            // leader for only a part of the time that is left.
-            deadline.refresh();
-            deadline = deadline.of_try(Duration::MAX);
-        }
-    }
-
-    /// Finds the leader, so that the next call goes there. If no server knows a leader, that call goes to any
-    /// of them. Returns the deadline for that call.
-    async fn find_leader(&self, mut deadline: Deadline) -> Deadline {
-        if self.handle.shared.settings.discovers {
-            let _ = self.leader_status(deadline.of_try(Duration::MAX), false).await;
+            other = Some(answers);
             deadline.refresh();
         }
-        deadline
     }
 }
 

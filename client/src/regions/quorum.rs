@@ -24,8 +24,10 @@ use super::{Calls, Network, Place};
 use crate::cluster::deadline::DEADLINE_MAX;
 use crate::model::error::{Error, ErrorKind, Unknown, Why};
 
-/// How long a read waits before it tries again, if members have refused what it has found.
+/// How long a read waits before it tries again, if members have refused what it has found. Each try sends
+/// the value, so the pause doubles.
 const REPAIR_PAUSE: Duration = Duration::from_millis(20);
+const REPAIR_PAUSE_MAX: Duration = Duration::from_millis(160);
 
 /// How a leaderless client orders the writes to a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -132,7 +134,7 @@ impl Quorum {
 
     /// Reads a key.
     pub async fn get(&self, network: &dyn Network, key: &[u8], within: Duration) -> Result<Found, Error> {
-        let call = &mut Call::new(network, within);
+        let (call, mut pause) = (&mut Call::new(network, within), REPAIR_PAUSE);
         loop {
             let mut versions = self.read(call, key).await?;
             versions.sort_by_key(Held::rank);
@@ -152,8 +154,9 @@ impl Quorum {
                 match self.write(call, latest.clone()).await {
                     Ok(stored) if !(may_be_deleted && stored.is_superseded) => {}
                     // The exchange brings a value to the members that cannot take it from a client.
-                    _ if network.now() + REPAIR_PAUSE < call.deadline => {
-                        network.pause(REPAIR_PAUSE).await;
+                    _ if network.now() + pause < call.deadline => {
+                        network.pause(pause).await;
+                        pause = REPAIR_PAUSE_MAX.min(2 * pause);
                         continue;
                     }
                     Ok(_) | Err(Error::OutcomeUnknown(_)) => return Err(Error::Deadline),

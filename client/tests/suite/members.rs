@@ -5,7 +5,7 @@ use std::thread;
 
 use crate::fake::calls::{client, given_time, in_time};
 use crate::fake::cluster::{address, cluster};
-use crate::fake::{Fake, Peer, always, node, not_leader, store};
+use crate::fake::{Fake, Peer, always, node, not_leader, status, store};
 use quorate_client::blocking::Wait;
 use quorate_client::{ConfigurationChange, Error, ErrorKind, MemberRole, Refusal, Role, Unknown, Why};
 use quorate_protocol::request::Operation;
@@ -121,4 +121,18 @@ fn a_server_of_an_older_release_is_said_to_need_a_newer_one() {
         assert!(error.to_string().contains("runs an older release"), "{error}");
         assert_eq!(error.kind(), ErrorKind::Refused);
     }
+}
+
+#[test]
+fn a_question_for_the_leader_takes_one_round_trip() {
+    let server = Fake::start();
+    let client = client([&server.address]);
+    let _script = server.script(|mut peer| {
+        let requests = [(); 2].map(|()| peer.request(|operation| *operation == Operation::Warnings));
+        for (id, is_question) in requests {
+            peer.answer(id, if is_question { Outcome::Warnings("late") } else { status() });
+        }
+        peer
+    });
+    assert_eq!(in_time(client.warnings()).unwrap(), ["late"]);
 }
