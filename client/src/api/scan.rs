@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::vec;
 
 use futures_lite::{Stream, StreamExt};
-use quorate_protocol::request::Operation;
+use quorate_protocol::request::{Operation, Range, RangeEnd};
 use quorate_protocol::shard::Slots;
 use quorate_protocol::{extension, limits};
 
@@ -216,7 +216,14 @@ impl Parameters {
         };
         let (consistency, deadline) = (self.client.consistency, open_call.deadline);
         let pages = handle.routing.read(slots, consistency, deadline, attempt, |page| page.token).await?;
-        Ok(merge(pages, self.reverse, items_max))
+        let page = merge(pages, self.reverse, items_max);
+        // Otherwise the scan would go backwards, and might never end.
+        let goes_on = page.last.as_ref().is_none_or(|last| match (self.reverse, range.borrowed()) {
+            (false, Range { start, .. }) => start <= &last[..],
+            (true, Range { end: RangeEnd::Before(end), .. }) => &last[..] < end,
+            (true, _) => true,
+        });
+        if goes_on { Ok(page) } else { Err(Error::BadAnswer) }
     }
 
     /// Reads a page in one cluster. A shard is told which `slots` it is about.

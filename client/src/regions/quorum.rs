@@ -179,7 +179,7 @@ impl Quorum {
         let mut time = network.wall_clock();
         if self.mode == Mode::TwoRounds {
             for Held { version, floor, .. } in self.read(call, key).await? {
-                time = time.max(version.map_or(0, |its| its.stamp.time).max(floor) + 1);
+                time = time.max(version.map_or(0, |its| its.stamp.time).max(floor).saturating_add(1));
             }
         } else {
             // A clock that is set back a little keeps the order. After a larger step, members would refuse the time.

@@ -14,7 +14,7 @@ use futures_lite::future::{block_on, or, poll_once};
 use quorate_client::{Change, Client, Consistency, Error, ErrorKind, Event, Refusal, Watch, limits, prefix};
 use quorate_protocol::handshake::HelloRefusal;
 use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::response::Outcome;
+use quorate_protocol::response::{Item, Outcome, Versioned};
 use quorate_protocol::{extension, parse};
 
 fn client<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Client {
@@ -436,4 +436,22 @@ fn the_keys_are_read_again_although_a_replica_does_not_say_whether_it_has_the_hi
             assert_eq!(in_time(events.next()), Some(Ok(Event::Current)));
         }
     }
+}
+
+#[test]
+fn a_page_that_goes_backwards_is_a_bad_answer() {
+    let server = Fake::start();
+    let mut events = client([&server.address]).watch(..).with_current();
+    let _script = server.script(|mut peer| {
+        peer.refuse_extension();
+        peer.answer_watch(changes(10, &[]));
+        for key in [b"b", b"a"] {
+            peer.refuse_extension();
+            let items = vec![Item { key, versioned: Versioned { revision: 1, value: b"" } }];
+            peer.answer_next(Outcome::Page { token: token(10), items, more: true });
+        }
+        peer
+    });
+    assert!(matches!(in_time(events.next()), Some(Ok(Event::Set(_)))));
+    assert_eq!(in_time(events.next()), Some(Err(Error::BadAnswer)));
 }

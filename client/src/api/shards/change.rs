@@ -165,7 +165,7 @@ impl<'a> Change<'a> {
     /// outbid the end of the first.
     fn with_standing(&self, shard: ShardId, standing: Standing) -> Result<Step, Error> {
         let (known, mut map) = (self.location(shard)?, Map::clone(&self.map()));
-        let version = known.version + u64::from(known.standing != standing);
+        let version = known.version.saturating_add(u64::from(known.standing != standing));
         map.locate(shard, &Location { version, standing, ..known });
         Ok(Step::Learn(map))
     }

@@ -78,7 +78,7 @@ impl Change<'_> {
         for (shard, its) in
             self.plan.map.shards().filter(|(shard, _)| self.plan.settlement.slots.contains_key(shard))
         {
-            map.locate(shard, &Location { version: its.version + 1, ..its.clone() });
+            map.locate(shard, &Location { version: its.version.saturating_add(1), ..its.clone() });
         }
         self.survey.map = Some(map);
         tell(&self.look, &self.survey).await

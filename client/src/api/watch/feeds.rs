@@ -148,6 +148,9 @@ impl Sharded {
                 && entry.key == Departure::KEY
             {
                 let departure: Departure = parse(&entry.value).or(Err(Error::BadAnswer))?;
+                if departure.to == shard {
+                    return Poll::Ready(Err(Error::BadAnswer));
+                }
                 if routing.router.learn_departure(&departure) {
                     routing.follow_soon(shard);
                 }

@@ -188,7 +188,7 @@ fn add(survey: &Survey) -> Result<Plan, Error> {
             return Err(taken(shard));
         }
         // This also outbids the last step of a removal that is under way.
-        Some(known) if known.standing != Standing::Member => known.version + 2,
+        Some(known) if known.standing != Standing::Member => known.version.saturating_add(2),
         known => known.map_or(0, |its| its.version),
     };
     if !map.locate(shard, &Location { version, ..location(new) }) {

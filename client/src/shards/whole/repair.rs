@@ -126,7 +126,10 @@ fn with_heirs(known: &Map, heirs: &Heirs<'_>) -> Result<Map, Error> {
             _ => known.clone(),
         };
         if (Location { version: highest.version, ..location.clone() }) != *highest {
-            map.locate(shard, &Location { version: highest.version + VERSION_JUMP, ..location });
+            map.locate(
+                shard,
+                &Location { version: highest.version.saturating_add(VERSION_JUMP), ..location },
+            );
         }
     }
     Ok(map)

@@ -140,7 +140,10 @@ impl Survey {
                 && known.addresses != its.report.addresses
             {
                 let addresses = its.report.addresses.clone();
-                map.locate(its.shard(), &Location { version: known.version + 1, addresses, ..known });
+                map.locate(
+                    its.shard(),
+                    &Location { version: known.version.saturating_add(1), addresses, ..known },
+                );
             }
         }
         Self { seen, silent, map }
