@@ -7,9 +7,7 @@
 //! quorate set config/shop '{"workers": 8}'
 //! ```
 
-use std::time::Duration;
-
-use quorate_client::{Client, Error, Event, blocking, exactly};
+use quorate_client::{Client, Error, ErrorKind, Event, blocking, exactly};
 use serde::Deserialize;
 
 #[derive(Default, Deserialize)]
@@ -24,17 +22,19 @@ fn apply(config: &Config) {
 }
 
 fn main() -> Result<(), Error> {
-    let client = Client::from_env()?.with_deadline(Duration::from_secs(10));
+    let client = Client::from_env()?;
     apply(&Config::default());
     // The first event is the present value, and no change after it is missed.
     for event in blocking::iter(client.watch(exactly("config/shop")).with_current()) {
-        match event? {
-            Event::Set(entry) => match serde_json::from_slice(&entry.value) {
+        match event {
+            Ok(Event::Set(entry)) => match serde_json::from_slice(&entry.value) {
                 Ok(config) => apply(&config),
                 Err(error) => println!("revision {} is ignored: {error}", entry.revision),
             },
-            Event::Deleted { .. } | Event::Expired { .. } => apply(&Config::default()),
-            _ => {}
+            Ok(Event::Deleted { .. } | Event::Expired { .. }) => apply(&Config::default()),
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::Retryable => eprintln!("still trying: {error}"),
+            Err(error) => return Err(error),
         }
     }
     Ok(())

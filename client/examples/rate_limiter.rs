@@ -11,7 +11,7 @@
 use std::{error::Error, io, time::Duration};
 
 use quorate_client::blocking::Wait;
-use quorate_client::{Client, IncrementError};
+use quorate_client::{Client, ErrorKind, IncrementError};
 
 const REQUESTS_MAX: i64 = 100;
 const WINDOW: Duration = Duration::from_secs(60);
@@ -24,7 +24,11 @@ async fn allows(client: &Client, user: &str) -> Result<bool, IncrementError> {
 fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::from_env()?.with_deadline(Duration::from_secs(10));
     for user in io::stdin().lines() {
-        println!("{}", if allows(&client, &user?).wait()? { "allowed" } else { "denied" });
+        match allows(&client, &user?).wait() {
+            Ok(is_allowed) => println!("{}", if is_allowed { "allowed" } else { "denied" }),
+            Err(error) if error.kind() == ErrorKind::Refused => return Err(error.into()),
+            Err(error) => println!("denied for now: {error}"),
+        }
     }
     client.close().wait();
     Ok(())

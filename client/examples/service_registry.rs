@@ -11,22 +11,41 @@
 use std::{collections::BTreeMap, env, time::Duration};
 
 use quorate_client::blocking::Wait;
-use quorate_client::{Client, Error, Event, starting_with};
+use quorate_client::{Client, Error, ErrorKind, Event, starting_with};
 
 const SERVICE: &str = "services/web/";
+
+/// Only a refusal is final. Any other error ends with the outage that has caused it.
+async fn outlast(error: Error) -> Result<(), Error> {
+    if error.kind() == ErrorKind::Refused {
+        return Err(error);
+    }
+    eprintln!("still trying: {error}");
+    smol::Timer::after(Duration::from_secs(1)).await;
+    Ok(())
+}
 
 /// A lock is a key that stays for as long as its holder lives. If it is lost, the instance joins again.
 async fn join(client: &Client, address: &str) -> Result<(), Error> {
     loop {
-        let guard = client.lock(format!("{SERVICE}{address}")).ttl(Duration::from_secs(5)).await?;
-        guard.lost().await;
+        match client.lock(format!("{SERVICE}{address}")).ttl(Duration::from_secs(5)).await {
+            Ok(guard) => guard.lost().await,
+            Err(error) => outlast(error).await?,
+        }
     }
 }
 
 async fn follow(client: &Client) -> Result<(), Error> {
     let mut events = client.watch(starting_with(SERVICE)).with_current();
     let (mut instances, mut shown) = (BTreeMap::new(), None);
-    while let Some(event) = events.next().await.transpose()? {
+    while let Some(event) = events.next().await {
+        let event = match event {
+            Ok(event) => event,
+            Err(error) => {
+                outlast(error).await?;
+                continue;
+            }
+        };
         let is_whole = shown.is_some() || matches!(event, Event::Current);
         event.apply_to(&mut instances);
         let addresses = instances.keys().map(|key| String::from_utf8_lossy(&key[SERVICE.len()..]));
@@ -40,7 +59,7 @@ async fn follow(client: &Client) -> Result<(), Error> {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::from_env()?.with_deadline(Duration::from_secs(10));
+    let client = Client::from_env()?;
     match &env::args().skip(1).collect::<Vec<_>>()[..] {
         [command, address] if command == "join" => Ok(join(&client, address).wait()?),
         [command] if command == "follow" => Ok(follow(&client).wait()?),

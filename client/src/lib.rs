@@ -134,7 +134,7 @@
 //! ```
 //! use std::time::Duration;
 //! use quorate_client::table::{Event, Row};
-//! use quorate_client::{Client, Condition, Table};
+//! use quorate_client::{Client, Condition, Error, ErrorKind, Table};
 //!
 //! # async fn tour(client: Client) -> Result<(), Box<dyn std::error::Error>> {
 //! // A table has sorted keys, and values of any serde type. Its handle can be kept in a struct.
@@ -147,30 +147,42 @@
 //! let id = client.increment("last-job", 1).await?;
 //! queue.set(&(id, JOB), &"wash".into()).await?;
 //!
-//! // This gives the rows that are there, then `Event::Current`, and then each change. If the history was lost
-//! // meanwhile, it gives what differs, and a claim that has expired is `Deleted`.
-//! let mut events = queue.watch().with_current();
-//! while let Some(event) = events.next().await {
-//!     let id = match event? {
-//!         Event::Set(Row { key: (id, JOB), .. }) => id,
-//!         Event::Expired { key: (id, CLAIM), .. } | Event::Deleted { key: (id, CLAIM), .. } => id,
-//!         _ => continue,
-//!     };
-//!     let (job, claim) = ((id, JOB), (id, CLAIM));
-//!     let Some(Row { value: task, .. }) = queue.get(&job).await? else { continue };
+//! async fn work(client: &Client, queue: &Table<(i64, u8), String>) -> Result<(), Error> {
+//!     // This gives the rows that are there, then `Event::Current`, and then each change. If the history was lost
+//!     // meanwhile, it gives what differs, and a claim that has expired is `Deleted`.
+//!     let mut events = queue.watch().with_current();
+//!     while let Some(event) = events.next().await {
+//!         let id = match event? {
+//!             Event::Set(Row { key: (id, JOB), .. }) => id,
+//!             Event::Expired { key: (id, CLAIM), .. } | Event::Deleted { key: (id, CLAIM), .. } => id,
+//!             _ => continue,
+//!         };
+//!         let (job, claim) = ((id, JOB), (id, CLAIM));
+//!         let Some(Row { value: task, .. }) = queue.get(&job).await? else { continue };
 //!
-//!     // Only one worker gets the claim. If that worker dies, the claim expires.
-//!     let claiming = queue.set(&claim, &"ada".into()).ttl(Duration::from_secs(60)).if_absent();
-//!     let Ok(claimed) = claiming.only_if(queue.key(&job), Condition::Present).await? else { continue };
-//!     println!("doing {task}");
+//!         // Only one worker gets the claim. If that worker dies, the claim expires.
+//!         let claiming = queue.set(&claim, &"ada".into()).ttl(Duration::from_secs(60)).if_absent();
+//!         let Ok(claimed) = claiming.only_if(queue.key(&job), Condition::Present).await? else { continue };
+//!         println!("doing {task}");
 //!
-//!     // A batch happens completely or not at all. This one happens only if the claim is still this worker's.
-//!     let result = client.set(format!("results/{id}"), "clean");
-//!     let finish = client.batch_of([result, queue.delete(&job), queue.delete(&claim)]);
-//!     if let Err(unmet) = finish.only_if(queue.key(&claim), Condition::Revision(claimed.revision())).await? {
-//!         println!("too late: {unmet}");
-//!     }
+//!         // A batch happens completely or not at all. This one happens only if the claim is still this worker's.
+//!         let result = client.set(format!("results/{id}"), "clean");
+//!         let finish = client.batch_of([result, queue.delete(&job), queue.delete(&claim)]);
+//!         if let Err(unmet) = finish.only_if(queue.key(&claim), Condition::Revision(claimed.revision())).await? {
+//!             println!("too late: {unmet}");
+//!         }
 //! #   break;
+//!     }
+//!     Ok(())
+//! }
+//!
+//! // After an outage the worker begins again, with the jobs that are there then.
+//! while let Err(error) = work(&client, &queue).await {
+//!     if error.kind() == ErrorKind::Refused {
+//!         return Err(error.into());
+//!     }
+//!     eprintln!("still trying: {error}");
+//!     smol::Timer::after(Duration::from_secs(1)).await;
 //! }
 //!
 //! // A lock is a claim that renews itself, for work of any length. `try_once()` does not wait for it.

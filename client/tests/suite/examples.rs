@@ -1,6 +1,6 @@
 //! Runs the examples as users do, with a cluster whose nodes are killed.
 
-use std::io::{BufRead, BufReader, Lines, Write};
+use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::process::{Child, ChildStdout, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
@@ -37,20 +37,26 @@ fn hello_has_twenty_lines_and_survives_a_leader_kill() {
     assert!(hello.wait().unwrap().success());
 }
 
+fn follow(output: impl Read + Send + 'static) -> Receiver<String> {
+    let (lines, (sender, received)) = (BufReader::new(output).lines(), mpsc::channel());
+    thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
+    received
+}
+
 /// An example that finds its cluster in the environment. It is killed when it is dropped.
 struct Running {
     child: Child,
     printed: Receiver<String>,
+    logged: Receiver<String>,
 }
 
 impl Running {
     fn start(cluster: &TestCluster, name: &str, arguments: &[&str]) -> Self {
         let mut command = example(name, arguments);
         command.env("QUORATE_SERVERS", servers(cluster)).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        let (lines, (sender, printed)) = (lines(&mut child), mpsc::channel());
-        thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Self { child, printed }
+        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+        let (printed, logged) = (follow(child.stdout.take().unwrap()), follow(child.stderr.take().unwrap()));
+        Self { child, printed, logged }
     }
 
     fn line(&self) -> String {
@@ -59,7 +65,7 @@ impl Running {
 
     /// Ends the input, waits until the example has succeeded, and returns its further lines.
     fn rest(mut self) -> Vec<String> {
-        assert!(self.child.wait().unwrap().success());
+        assert!(self.child.wait().unwrap().success(), "{:?}", Vec::from_iter(&self.logged));
         self.printed.iter().collect()
     }
 }
@@ -149,6 +155,33 @@ fn a_configuration_is_loaded_again_after_each_change_when_the_leader_is_killed()
     block_on(client.delete("config/shop")).unwrap();
     assert!(shop.line().starts_with(&format!("revision {wrong} is ignored")));
     assert_eq!([shop.line(), shop.line()], ["8 workers, read only", "0 workers, writable"]);
+}
+
+#[test]
+fn endless_examples_outlive_an_outage_that_is_longer_than_their_timeout() {
+    let mut cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
+    let shop = Running::start(&cluster, "configuration", &[]);
+    let worker = Running::start(&cluster, "job_queue", &["work"]);
+    let follower = Running::start(&cluster, "service_registry", &["follow"]);
+    let instance = Running::start(&cluster, "service_registry", &["join", "a:1"]);
+    let limiter = Running::start(&cluster, "rate_limiter", &[]);
+    let request = || {
+        writeln!(limiter.child.stdin.as_ref().unwrap(), "guest").unwrap();
+        limiter.line()
+    };
+    while follower.line() != "alive: a:1" {}
+    let node = cluster.kill_leader().unwrap();
+    assert!(request().starts_with("denied for now: "));
+    for example in [&shop, &worker, &follower, &instance] {
+        assert!(example.logged.recv_timeout(PATIENCE).unwrap().starts_with("still trying: "));
+    }
+    cluster.restart(node).unwrap();
+    block_on(connect(&cluster).set("config/shop", r#"{"workers": 2}"#)).unwrap();
+    assert_eq!([shop.line(), shop.line()], ["0 workers, writable", "2 workers, writable"]);
+    Running::start(&cluster, "job_queue", &["add", "1"]).rest();
+    assert_eq!([worker.line(), request()], ["began 1", "allowed"]);
+    let _second = Running::start(&cluster, "service_registry", &["join", "b:2"]);
+    while follower.line() != "alive: a:1 b:2" {}
 }
 
 #[test]

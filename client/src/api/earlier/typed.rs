@@ -302,10 +302,15 @@ pub struct TypedChange<K, V> {
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// use quorate_client::ErrorKind;
+///
 /// let mut watch = client.typed::<u64, String>("job/").watch();
 /// while let Some(change) = watch.next().await {
-///     let change = change?;
-///     println!("job {}: {:?}", change.key, change.value);
+///     match change {
+///         Ok(change) => println!("job {}: {:?}", change.key, change.value),
+///         Err(error) if error.kind() == ErrorKind::Retryable => eprintln!("still trying: {error}"),
+///         Err(error) => return Err(error),
+///     }
 /// }
 /// # Ok(())
 /// # }

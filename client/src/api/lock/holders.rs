@@ -45,9 +45,15 @@ impl Holder {
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// use quorate_client::ErrorKind;
+///
 /// let mut leaders = client.lock("scheduler/leader").holders();
 /// while let Some(leader) = leaders.next().await {
-///     println!("{:?}", leader?.map(|leader| String::from_utf8(leader.value)));
+///     match leader {
+///         Ok(leader) => println!("{:?}", leader.map(|leader| String::from_utf8(leader.value))),
+///         Err(error) if error.kind() == ErrorKind::Retryable => eprintln!("still trying: {error}"),
+///         Err(error) => return Err(error),
+///     }
 /// }
 /// # Ok(())
 /// # }

@@ -43,12 +43,16 @@ pub enum Event<K, V> {
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// use quorate_client::ErrorKind;
 /// use quorate_client::table::Event;
 ///
 /// let mut events = client.table::<u64, String>("jobs").watch().with_current();
 /// while let Some(event) = events.next().await {
-///     if let Event::Set(job) = event? {
-///         println!("job {}: {}", job.key, job.value);
+///     match event {
+///         Ok(Event::Set(job)) => println!("job {}: {}", job.key, job.value),
+///         Ok(_) => {}
+///         Err(error) if error.kind() == ErrorKind::Retryable => eprintln!("still trying: {error}"),
+///         Err(error) => return Err(error),
 ///     }
 /// }
 /// # Ok(())

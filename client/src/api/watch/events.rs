@@ -23,14 +23,16 @@ use crate::{Error, Event, SessionToken, WatchPosition};
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
-/// use quorate_client::{Event, starting_with};
+/// use quorate_client::{ErrorKind, Event, starting_with};
 ///
 /// let mut events = client.watch(starting_with("service/")).with_current();
 /// while let Some(event) = events.next().await {
-///     match event? {
-///         Event::Set(entry) => println!("{} is up", entry.key.escape_ascii()),
-///         Event::Deleted { key, .. } | Event::Expired { key, .. } => println!("{} is gone", key.escape_ascii()),
-///         _ => {}
+///     match event {
+///         Ok(Event::Set(entry)) => println!("{} is up", entry.key.escape_ascii()),
+///         Ok(Event::Deleted { key, .. } | Event::Expired { key, .. }) => println!("{} is gone", key.escape_ascii()),
+///         Ok(_) => {}
+///         Err(error) if error.kind() == ErrorKind::Retryable => eprintln!("still trying: {error}"),
+///         Err(error) => return Err(error),
 ///     }
 /// }
 /// # Ok(())

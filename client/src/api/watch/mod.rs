@@ -58,10 +58,15 @@ use feeds::Feeds;
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// use quorate_client::ErrorKind;
+///
 /// let mut watch = client.watch(quorate_client::starting_with("job/"));
 /// while let Some(change) = watch.next().await {
-///     let change = change?;
-///     println!("{} {}", String::from_utf8_lossy(&change.key), if change.value.is_some() { "set" } else { "gone" });
+///     match change {
+///         Ok(change) => println!("{}: {:?}", change.key.escape_ascii(), change.value),
+///         Err(error) if error.kind() == ErrorKind::Retryable => eprintln!("still trying: {error}"),
+///         Err(error) => return Err(error),
+///     }
 /// }
 /// # Ok(())
 /// # }
@@ -118,10 +123,16 @@ impl Watch {
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// use quorate_client::ErrorKind;
+    ///
     /// let mut settings = std::collections::BTreeMap::new();
     /// let mut events = client.watch(quorate_client::starting_with("settings/")).with_current();
     /// while let Some(event) = events.next().await {
-    ///     event?.apply_to(&mut settings);
+    ///     match event {
+    ///         Ok(event) => event.apply_to(&mut settings),
+    ///         Err(error) if error.kind() == ErrorKind::Retryable => eprintln!("still trying: {error}"),
+    ///         Err(error) => return Err(error),
+    ///     }
     /// }
     /// # Ok(())
     /// # }
