@@ -67,9 +67,25 @@ pub fn decode(buffer: &[u8], limit: usize) -> Result<Option<Frame<'_>>, FrameErr
 ///
 /// Panics if the message cannot be serialised. This never happens with messages of this crate.
 pub fn encode<T: Serialize>(message: &T, out: &mut Vec<u8>) {
+    encode_with(out, |out| append(message, out));
+}
+
+/// Appends the frame of a request to `out`, with another deadline.
+#[doc(hidden)]
+pub fn copy_request(frame: &[u8], deadline_ms: u32, out: &mut Vec<u8>) {
+    let ((id, _), operation) =
+        postcard::take_from_bytes::<(u64, u32)>(&frame[HEADER_BYTES..]).expect("every request begins so");
+    encode_with(out, |out| {
+        append(&(id, deadline_ms), out);
+        out.extend_from_slice(operation);
+    });
+}
+
+#[inline(always)]
+fn encode_with(out: &mut Vec<u8>, append_body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
-    append(message, out);
+    append_body(out);
     let (header, body) = out[start..].split_at_mut(HEADER_BYTES);
     let length = u32::try_from(body.len()).expect("messages are far below 4 GiB");
     header[..4].copy_from_slice(&length.to_le_bytes());

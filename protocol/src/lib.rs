@@ -49,6 +49,8 @@ mod settings;
 pub mod shard;
 mod status;
 pub mod user;
+#[doc(hidden)]
+pub mod window;
 
 pub use configuration::{
     Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, MemberRole, Members,

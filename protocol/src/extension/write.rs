@@ -195,6 +195,12 @@ impl<'a> Write<'a> {
 }
 
 impl Step<'_> {
+    /// Whether the step renews a lock: it only sets the expiry of a key that still has the holder's value.
+    #[doc(hidden)]
+    pub fn renews_lock(&self) -> bool {
+        matches!((self.condition, self.action), (Some(Condition::Value(_)), Action::Retime(_)))
+    }
+
     /// The sizes of the value in the condition and of that in the action.
     #[inline]
     fn values(&self) -> [usize; 2] {

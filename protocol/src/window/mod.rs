@@ -1,0 +1,268 @@
+//! Congestion control for work that cannot be taken back: requests on a connection, and entries in a leader's log.
+//!
+//! A [`Window`] lets in enough work to keep such a path busy. The rest waits in its owner's queue, where it can still
+//! be refused. The window measures only how long work takes, so it need not know whether a link, a disk or a CPU is
+//! the limit. It has no clock.
+//!
+//! - The *latency* is the delay of work that was alone on the path. Distance and slow syncs are latency, and no
+//!   reason to wait.
+//! - The *target* for the delay is twice the latency, as group commit needs, plus [`QUEUE`]. A short timeout lowers it.
+//!   A path that works in large batches, as a disk does, gets up to a third of the timeout, so that few syncs are needed.
+//! - The path takes what it has been seen to finish within the target, as in BBR. Until work has waited behind late
+//!   work, it also takes a burst of any speed.
+//! - Nothing is added behind work that is overdue, as in CoDel. That bounds the harm of a sudden slowdown.
+//! - Waiting work is hopeless once it has less time left than the work before it has needed.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The time for which work may queue on the path, so that a late thread does not leave it idle.
+const QUEUE: Seconds = 0.1;
+
+/// A congestion is forgotten when no work has waited for this long.
+const MEMORY: Seconds = 2.0;
+
+/// Shorter delays count as this one. A simulated path may take no time at all.
+const DELAY_MIN: Seconds = 1e-5;
+
+/// The target of a path that works in batches, in latencies. Work waits for two batches, and each pays the latency once.
+const BATCH_LATENCIES: f64 = 20.0;
+
+type Seconds = f64;
+
+/// The amounts that a window allows without a measurement, in the unit of [`Work::size`].
+#[derive(Clone, Copy, Debug)]
+pub struct Allowance {
+    /// This much is always allowed.
+    pub floor: usize,
+    /// This much is allowed while there is no sign of congestion.
+    pub burst: usize,
+    /// Whether other senders may use the path, too. Their queue must not be taken for latency.
+    pub is_shared: bool,
+}
+
+/// What enters the path at once: a request, or a batch of entries.
+#[derive(Clone, Copy, Debug)]
+pub struct Work {
+    /// Its size in any unit, such as bytes.
+    pub size: usize,
+    /// The whole time that its caller allows.
+    pub timeout: Duration,
+    /// Whether it could not have been smaller.
+    pub is_single: bool,
+    /// Whether it has waited for room.
+    pub has_waited: bool,
+}
+
+#[derive(Debug)]
+struct Flight {
+    id: u64,
+    work: Work,
+    entered: Duration,
+    /// The size of this work, and of all that was before it when it entered.
+    load: usize,
+    /// Whether it has entered while bursts were allowed.
+    is_burst: bool,
+}
+
+#[derive(Debug, Default)]
+struct Congestion {
+    last_wait: Duration,
+    /// Whether work was late while other work waited.
+    is_proven: bool,
+    /// The recent delay of work that had waited. A single stall does not raise it, and so makes nothing hopeless.
+    delay: Seconds,
+    /// When work was last done, and the size of all that was done at that moment.
+    done: (Duration, usize),
+    /// Until when the path counts as one that works in large batches, as a disk does.
+    batches_until: Duration,
+    is_batching: bool,
+}
+
+/// The work on one path, and what the path has been seen to carry. Times count from any fixed moment.
+#[derive(Debug)]
+pub struct Window {
+    allowance: Allowance,
+    flights: VecDeque<Flight>,
+    load: usize,
+    latency: Seconds,
+    /// The size that the path finishes in a second, at least.
+    rate: f64,
+    /// The size and the delay of the last work that was alone on the path.
+    lone: Option<(usize, Seconds)>,
+    congestion: Option<Congestion>,
+}
+
+impl Window {
+    /// Creates the window of an empty path, with a first guess of its latency.
+    pub fn new(allowance: Allowance, latency: Duration) -> Self {
+        Self {
+            allowance,
+            flights: VecDeque::new(),
+            load: 0,
+            latency: latency.as_secs_f64(),
+            rate: 0.0,
+            lone: None,
+            congestion: None,
+        }
+    }
+
+    /// The size of the work on the path.
+    #[inline]
+    pub fn load(&self) -> usize {
+        self.load
+    }
+
+    /// How many pieces of work on the path have entered by this time.
+    pub fn count_until(&self, time: Duration) -> usize {
+        self.flights.iter().take_while(|flight| flight.entered <= time).count()
+    }
+
+    /// The ids of the work on the path, oldest first.
+    #[inline]
+    pub fn ids(&self) -> impl Iterator<Item = u64> {
+        self.flights.iter().map(|flight| flight.id)
+    }
+
+    /// Whether work may enter now. An empty path takes any size.
+    #[inline]
+    pub fn has_room(&self, now: Duration, size: usize, timeout: Duration) -> bool {
+        self.load == 0 || self.load + size <= self.limit(now, timeout)
+    }
+
+    /// The load up to which work with this timeout may enter now.
+    pub fn limit(&self, now: Duration, timeout: Duration) -> usize {
+        if self.is_overdue(now) || self.latency > timeout.as_secs_f64() {
+            return self.allowance.floor;
+        }
+        let least = if self.is_congested(now) { self.allowance.floor } else { self.allowance.burst };
+        least.max((self.rate * self.target(timeout)) as usize)
+    }
+
+    #[inline]
+    fn is_congested(&self, now: Duration) -> bool {
+        self.congestion.as_ref().is_some_and(|its| its.is_proven && !its.is_over(now))
+    }
+
+    /// Whether the oldest work has clearly missed its target.
+    pub fn is_overdue(&self, now: Duration) -> bool {
+        self.flights.front().is_some_and(|oldest| {
+            let age = oldest.age(now);
+            age > QUEUE / 2.0 && age > self.target(oldest.work.timeout) + QUEUE / 2.0
+        })
+    }
+
+    fn target(&self, timeout: Duration) -> Seconds {
+        let (timeout, latency) = (timeout.as_secs_f64(), self.latency);
+        let queue = QUEUE.min(timeout / 4.0);
+        match self.congestion.as_ref().is_some_and(|its| its.is_batching) {
+            true => queue + (BATCH_LATENCIES * latency).min(timeout / 3.0).max(2.0 * latency),
+            false => queue + latency + latency.min(0.7 * timeout - latency).max(0.0),
+        }
+    }
+
+    /// Notes that work waits for room.
+    pub fn note_waiting(&mut self, now: Duration) {
+        self.congestion.take_if(|its| its.is_over(now));
+        self.congestion.get_or_insert_default().last_wait = now;
+    }
+
+    /// Whether waiting work should be refused, as it has only this time `left`. `waiting` is the size of all that waits.
+    pub fn is_hopeless(&self, left: Duration, timeout: Duration, waiting: usize) -> bool {
+        let (delay, timeout) = (self.congestion.as_ref().map_or(0.0, |its| its.delay), timeout.as_secs_f64());
+        let mut needed = 1.25 * delay + timeout / 32.0;
+        // If some work must be refused in any case, the path need not take risks with the oldest.
+        if waiting as f64 > self.rate * timeout {
+            needed = needed.max((8.0 * delay).min(timeout.midpoint(delay)));
+        }
+        left.as_secs_f64() < needed
+    }
+
+    /// Adds work to the path, whether there is room or not.
+    #[inline]
+    pub fn enter(&mut self, now: Duration, id: u64, work: Work) {
+        self.load += work.size;
+        self.flights.push_back(Flight {
+            id,
+            work,
+            entered: now,
+            load: self.load,
+            is_burst: !self.is_congested(now),
+        });
+    }
+
+    /// Notes that the oldest work is done, and learns from its delay.
+    pub fn finish(&mut self, now: Duration) {
+        let Some(flight) = self.flights.pop_front() else { return };
+        let (Flight { work, load, .. }, delay) = (&flight, flight.age(now).max(DELAY_MIN));
+        let was_late = delay > self.target(work.timeout);
+        if let Some(congestion) = &mut self.congestion {
+            congestion.is_proven |= was_late;
+            congestion.measured(now, &flight, delay);
+        }
+        if *load == work.size && (work.is_single || *load <= self.allowance.floor) {
+            // A queue of other senders grows or drains, while latency stays the same.
+            let is_steady = self.lone.is_none_or(|(_, before)| (delay - before).abs() < delay / 8.0);
+            if is_steady || !self.allowance.is_shared {
+                self.latency = delay;
+            }
+            self.lone = Some((*load, delay));
+        }
+        self.latency = self.latency.min(delay);
+        let rate = *load as f64 / delay;
+        self.rate = match was_late {
+            true if delay > self.target(work.timeout) => rate,
+            // The latency has risen. That says little of the rate, but the path has carried no more than its load.
+            true => self.rate.min(self.load as f64 / delay).max(rate),
+            false if self.has_spare_capacity(*load, delay) => self.rate.max(2.0 * rate),
+            false => self.rate.max(rate),
+        };
+        self.load -= work.size;
+    }
+
+    /// Whether a load was so light, or has added so little delay, that twice as much may be tried: TCP's slow start.
+    fn has_spare_capacity(&self, load: usize, delay: Seconds) -> bool {
+        let Some(congestion) = &self.congestion else { return false };
+        let rounds = if congestion.is_batching { 2.0 } else { 1.0 };
+        let is_telling =
+            load <= 4 * self.allowance.floor || self.lone.is_some_and(|(size, _)| load >= 4 * size);
+        is_telling && delay < 1.1 * rounds * self.latency
+    }
+
+    /// Forgets the `count` oldest pieces of work, because they wait for something else than the path.
+    pub fn pass(&mut self, count: usize) {
+        let size: usize = self.flights.drain(..count).map(|flight| flight.work.size).sum();
+        self.load -= size;
+        // Without a measurement, the window could never grow again.
+        self.rate = self.rate.max(2.0 * size as f64 / self.target(Duration::MAX));
+    }
+}
+
+impl Flight {
+    fn age(&self, now: Duration) -> Seconds {
+        now.saturating_sub(self.entered).as_secs_f64()
+    }
+}
+
+impl Congestion {
+    fn is_over(&self, now: Duration) -> bool {
+        now.saturating_sub(self.last_wait).as_secs_f64() > MEMORY + self.delay
+    }
+
+    fn measured(&mut self, now: Duration, flight: &Flight, delay: Seconds) {
+        let Work { size, has_waited, .. } = flight.work;
+        let with_others = if self.done.0 == now { self.done.1 } else { 0 };
+        self.done = (now, with_others + size);
+        if with_others > 0 && 3 * self.done.1 > flight.load {
+            self.batches_until = now + Duration::from_secs_f64(3.0 * delay);
+        }
+        self.is_batching = now < self.batches_until;
+        // The window will not be as full again as it was in the burst that has proven the congestion.
+        if has_waited && !(flight.is_burst && self.is_proven) || delay < self.delay {
+            self.delay = delay.max(delay.midpoint(self.delay));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
