@@ -138,6 +138,9 @@ async fn requests(
 ) -> StreamError {
     let client = permit.id();
     let mut bytes = 0;
+    // A client that was welcomed without the cluster's id may have sessions of another cluster. It must connect again.
+    let is_formed = || event_loop.node.borrow().replica().is_some();
+    let (knows_cluster, mut is_outdated) = (is_formed(), false);
     loop {
         let in_flight_max = match permit.is_stranger() {
             true => STRANGER_IN_FLIGHT_MAX.min(event_loop.in_flight_max()),
@@ -150,6 +153,16 @@ async fn requests(
         let mut error = None;
         let mut taken = 0;
         let take = |now, body: &[u8]| {
+            if !knows_cluster && is_formed() {
+                is_outdated = true;
+                refuse_unparsed(
+                    now,
+                    link,
+                    body,
+                    Refusal::NotReady("its cluster has just formed: connect again".into()),
+                );
+                return true;
+            }
             taken += 1;
             bytes += body.len();
             error = request(event_loop, now, client, link, body).err();
@@ -169,6 +182,10 @@ async fn requests(
             // Earlier requests are answered before the connection ends.
             future::or(link.in_flight.wait_until_below(1), event_loop.reactor.sleep(LAST_ANSWERS)).await;
             bad_frame(event_loop, link, reason);
+            return StreamError::Closed;
+        }
+        if is_outdated {
+            link.stream.close();
             return StreamError::Closed;
         }
         if let Err(error) = received {
@@ -195,15 +212,16 @@ fn request(
             link.in_flight.received(&request);
             event_loop.handle(now, Event::Request { client, request });
         }
-        Err(MessageError::Unknown) => {
-            let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
-            let outcome = Outcome::Refused(reason::unknown_operation());
-            link.stream.push(|out| frame::encode(&Response { id, outcome }, out));
-            link.stream.flush(now);
-        }
+        Err(MessageError::Unknown) => refuse_unparsed(now, link, body, reason::unknown_operation()),
         Err(error) => return Err(error.to_string()),
     }
     Ok(())
+}
+
+fn refuse_unparsed(now: Time, link: &ClientLink, body: &[u8], refusal: Refusal) {
+    let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
+    link.stream.push(|out| frame::encode(&Response { id, outcome: Outcome::Refused(refusal) }, out));
+    link.stream.flush(now);
 }
 
 fn bad_frame(event_loop: &EventLoop, link: &ClientLink, reason: String) {

@@ -10,8 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use crate::command_line::{self, assert_refused, run};
-use crate::support::{Addresses, Cluster, PROGRAM, Server, client, command, wait_for};
-use quorate_client::{Client, Consistency};
+use crate::support::{AT_ONCE, Addresses, Cluster, PROGRAM, Raw, Server, client, command, request, wait_for};
+use quorate_client::{Client, Consistency, Reason};
+use quorate_protocol::parse;
+use quorate_protocol::request::Operation;
+use quorate_protocol::response::{Outcome, Refusal, Response};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -511,7 +514,11 @@ impl Restored {
 
     fn start(&mut self) {
         self.cluster.servers.clear();
-        for node in 1..=3 {
+        self.start_nodes(1..=3);
+    }
+
+    fn start_nodes(&mut self, nodes: impl IntoIterator<Item = u8>) {
+        for node in nodes {
             let mut command = command(PROGRAM);
             command.args(self.arguments(node));
             let log = self.cluster.directory.path().join(format!("node-{node}.log"));
@@ -599,6 +606,35 @@ fn three_nodes_restored_from_a_running_nodes_backup_have_every_write_acknowledge
         let last = format!("key-{:06}", before - 1);
         assert!(value(&leader, &last).is_some(), "round {round}");
     }
+}
+
+#[test]
+fn a_running_client_does_not_enter_a_restored_cluster_through_a_node_that_waits_for_the_others() {
+    let (mut nodes, backup) = (Restored::new(), tempfile::tempdir().unwrap());
+    nodes.start();
+    nodes.cluster.wait_ready();
+    let running = nodes.cluster.client();
+    smol::block_on(running.set("key", "old")).unwrap();
+    nodes.stop();
+    assert_prints(&run(&format!("backup {} copy", nodes.data(1).display()), backup.path()), 0, &[]);
+    for node in 1..=3 {
+        fs::remove_dir_all(nodes.data(node)).unwrap();
+        assert_prints(&nodes.restore(node, &backup.path().join("copy")), 0, &[]);
+    }
+    nodes.start_nodes([1]);
+    smol::block_on(running.set("key", "early").deadline(AT_ONCE / 8)).unwrap_err();
+    // A client of an earlier release keeps such a connection.
+    let mut released = Raw::client(nodes.cluster.addresses.client(1));
+    nodes.start_nodes([2, 3]);
+    nodes.cluster.wait_ready();
+    released.send(&request(1, Operation::OpenSession));
+    let answer = released.body().unwrap();
+    assert!(matches!(
+        parse::<Response<'_>>(&answer).unwrap().outcome,
+        Outcome::Refused(Refusal::NotReady(_))
+    ));
+    released.assert_closed();
+    assert_eq!(smol::block_on(running.set("key", "late")).unwrap_err().reason(), Reason::ClusterReplaced);
 }
 
 #[test]
