@@ -17,6 +17,7 @@ pub(super) struct Requester {
     pub(super) client: ClientId,
     pub(super) request: u64,
     pub(super) deadline: Option<Time>,
+    timeout_ms: u32,
     /// Whether the client can safely send the request again, to any leader. This is true for a write in a
     /// session, for a request that opens a session, and for the steps of a shard or a region.
     pub(super) is_repeatable: bool,
@@ -33,6 +34,7 @@ impl Requester {
             client,
             request: *id,
             deadline: (*deadline_ms > 0).then(|| now + Duration::from_millis((*deadline_ms).into())),
+            timeout_ms: *deadline_ms,
             is_repeatable: match operation {
                 Operation::Write { options, .. } => options.session.is_some(),
                 operation => {
@@ -118,6 +120,11 @@ impl Requester {
     /// later (R20). `copies` is the number of replicas that are known to hold the write.
     pub(super) fn tell_unknown(&self, index: Index, copies: u8, effects: &mut impl Effects) {
         self.tell(Outcome::Unknown { index, copies }, effects);
+    }
+
+    /// The whole time that the client allows.
+    pub(super) fn timeout(&self) -> Time {
+        self.deadline.map_or(Time::MAX, |_| Time::from_millis(self.timeout_ms.into()))
     }
 
     pub(super) fn is_overdue(&self, now: Time) -> bool {

@@ -341,7 +341,7 @@ impl Replica {
         if have < need {
             return Err(ProposeError::NoQuorum { have, need });
         }
-        if self.pending_bytes + self.batch.len() >= self.settings.uncommitted_bytes_max {
+        if self.pending_bytes() >= self.settings.uncommitted_bytes_max {
             return Err(ProposeError::Overloaded);
         }
         Ok(())

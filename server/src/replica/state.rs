@@ -152,6 +152,21 @@ impl Replica {
         self.tail.bytes_above(index)
     }
 
+    /// The size in bytes of the entries that were added in this turn of the event loop.
+    pub(crate) fn batch_bytes(&self) -> usize {
+        self.batch.len()
+    }
+
+    /// The number of these entries.
+    pub(crate) fn batch_entries(&self) -> u64 {
+        self.last + 1 - self.batch_first
+    }
+
+    /// The size in bytes of the entries that are not applied, or not durable on this node.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.pending_bytes + self.batch.len()
+    }
+
     /// The entries that are not applied yet, batch by batch. Entries of the current turn of the event loop
     /// are left out.
     pub fn unapplied(&self) -> impl Iterator<Item = Bytes> {

@@ -23,6 +23,7 @@ use quorate_protocol::{Index, Term};
 use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
+use crate::node::writes::HeldWrite;
 use crate::replica::Time;
 use crate::store::Store;
 
@@ -86,21 +87,6 @@ struct Backlog {
     needs_holds: bool,
 }
 
-/// A write that waits for the end of the hold.
-#[derive(Debug)]
-pub(crate) struct HeldWrite {
-    pub(crate) requester: Requester,
-    pub(crate) options: WriteOptions,
-    /// The encoded [`Write`].
-    pub(crate) bytes: Vec<u8>,
-}
-
-impl HeldWrite {
-    fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.bytes.len()
-    }
-}
-
 impl Hold {
     /// Keeps a write until the hold ends.
     pub(crate) fn keep(
@@ -114,8 +100,7 @@ impl Hold {
                 "too many writes wait for a slot that is moving: try again".into(),
             ));
         }
-        let bytes = postcard::to_stdvec(write).expect("writes serialise");
-        let write = HeldWrite { requester, options, bytes };
+        let write = HeldWrite::new(requester, options, write);
         self.writes_bytes += write.memory_bytes();
         self.writes.push_back(write);
         Ok(())

@@ -19,7 +19,7 @@ use super::reads::Reads;
 use super::redirects::Redirects;
 use super::regions::Regions;
 use super::storage::{Samples, Storage};
-use super::writes::Writes;
+use super::writes::{Verdict, Writes};
 use crate::log::Durable;
 use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
 
@@ -179,6 +179,10 @@ impl Running {
         now: Time,
         effects: &mut impl Effects,
     ) -> Result<(), NodeError> {
+        if !self.writes.queue.is_empty() {
+            self.resume_queued(base, now, effects);
+        }
+        self.writes.queue.note_batch(now, &self.replica);
         let mut outputs = std::mem::take(&mut self.outputs);
         self.replica.take_outputs(now, base.storage.can_apply(), &mut outputs);
         if let Some(calls) = effects.calls() {
@@ -191,6 +195,7 @@ impl Running {
         self.outputs = outputs;
         let stopped_at = std::mem::take(&mut self.work).stopped_at;
         self.replica.applied_through(stopped_at.unwrap_or(self.replica.applied()));
+        self.writes.queue.note_applied(now, &self.replica);
         base.storage.discard_needless(effects)?;
         base.storage.bound_snapshot(effects);
         self.count_durable(base, now);
@@ -201,7 +206,7 @@ impl Running {
             self.connect_to_members(base, effects);
         }
         if was_deposed {
-            self.writes.acknowledgements.answer_repeatable(&self.replica, effects);
+            self.writes.deposed(&self.replica, effects);
         }
         self.answer_due(base, now, effects);
         self.replica.set_obstacle(base.storage.obstacle(self.replica.is_leader()));
@@ -224,9 +229,10 @@ impl Running {
         self.writes.extension.version(&base.storage.store)
     }
 
-    /// Whether committed entries can be applied, or reads that are ready are not answered yet.
+    /// Whether committed entries can be applied, or reads or writes that are ready are not served yet.
     pub(super) fn has_more_to_do(&self, base: &Base) -> bool {
         self.reads.waiting.go_on()
+            || self.writes.queue.has_more_to_do()
             || self.replica.applied() < self.replica.commit() && base.storage.can_apply()
     }
 
@@ -335,6 +341,9 @@ impl Running {
         if !is_sweep {
             return;
         }
+        for held in self.writes.queue.take_hopeless(now) {
+            self.resume(base, now, &held, Verdict::TooLate, effects);
+        }
         let has_caught_up = match self.replica.is_leader() {
             true => self.replica.has_applied_earlier_terms(),
             false => self.reads.freshness.behind(now, &self.replica, base.settings.heartbeat).is_some(),
@@ -377,7 +386,6 @@ impl Running {
         if leads.is_some() && leads != led {
             base.storage.memory.count_unapplied(&self.replica, &base.storage.store);
             self.writes.begin_to_lead(&self.replica);
-            self.writes.acknowledgements.begin_to_lead();
             base.access.begin_to_lead();
         }
         led.is_some() && leads != led

@@ -1,7 +1,7 @@
 //! Hands each request of a client to the part that carries it out.
 
+use quorate_protocol::extension;
 use quorate_protocol::response::{Outcome, Refusal, Status};
-use quorate_protocol::{extension, parse};
 
 use super::Running;
 use crate::node::access::is_about_this_node;
@@ -9,6 +9,7 @@ use crate::node::base::{Base, Turn};
 use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::{Operation, Request};
 use crate::node::requester::Requester;
+use crate::node::writes::{HeldWrite, Verdict, overloaded};
 use crate::node::{administration, health, status, storage};
 use crate::replica::Time;
 
@@ -25,24 +26,41 @@ impl Running {
         if !self.moves.hold.is_empty() {
             self.resume_held(base, now, effects);
         }
-        self.serve(base, now, requester, &request.operation, effects);
+        self.serve(base, now, requester, &request.operation, None, effects);
     }
 
     /// Takes up the writes that have waited for the end of a hold.
     #[cold]
     pub(super) fn resume_held(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         while let Some(held) = self.moves.hold.next_to_resume(&base.storage.store) {
-            let write = parse(&held.bytes).expect("the hold has encoded it");
-            self.serve(
-                base,
-                now,
-                held.requester,
-                &Operation::Write { options: held.options, write },
-                effects,
-            );
+            self.resume(base, now, &held, Verdict::Proceed, effects);
         }
     }
 
+    /// Takes up the writes that have waited for room in the log, as far as it has some.
+    #[cold]
+    pub(super) fn resume_queued(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
+        self.resume_held(base, now, effects); // These have arrived earlier.
+        while let Some((held, verdict)) =
+            self.writes.queue.next(&Turn { now, replica: &mut self.replica, base })
+        {
+            self.resume(base, now, &held, verdict, effects);
+        }
+    }
+
+    pub(super) fn resume(
+        &mut self,
+        base: &mut Base,
+        now: Time,
+        held: &HeldWrite,
+        verdict: Verdict,
+        effects: &mut impl Effects,
+    ) {
+        let operation = Operation::Write { options: held.options, write: held.write() };
+        self.serve(base, now, held.requester, &operation, Some(verdict), effects);
+    }
+
+    /// Only a write that has waited has a `verdict`.
     #[inline(always)]
     fn serve(
         &mut self,
@@ -50,9 +68,10 @@ impl Running {
         now: Time,
         requester: Requester,
         operation: &Operation<'_>,
+        verdict: Option<Verdict>,
         effects: &mut impl Effects,
     ) {
-        match self.begin(base, now, requester, operation, effects) {
+        match self.begin(base, now, requester, operation, verdict, effects) {
             Ok(()) => {}
             Err(Refusal::NotLeader { leader: None }) if self.replica.expects_successor(now) => {
                 self.redirects.hold(now, requester);
@@ -97,12 +116,24 @@ impl Running {
         now: Time,
         requester: Requester,
         operation: &Operation<'_>,
+        verdict: Option<Verdict>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
         self.accept(base, now, requester.client, operation)?;
         self.moves.check(base, &self.replica, operation, requester.may_span_slots)?;
         let turn = &mut Turn { now, replica: &mut self.replica, base };
         match operation {
+            Operation::Write { options, write }
+                if verdict.is_none() && self.writes.must_wait(turn, &requester, options, write) =>
+            {
+                self.writes.queue.keep(turn, HeldWrite::new(requester, *options, write))?
+            }
+            // Another try of the write may have got into the log meanwhile.
+            Operation::Write { options, write }
+                if verdict == Some(Verdict::TooLate) && self.writes.needs_room(turn, options, write) =>
+            {
+                return Err(overloaded());
+            }
             Operation::Write { options, write } if turn.base.storage.store.holds_back(write) => {
                 self.moves.hold.keep(requester, *options, write)?
             }

@@ -4,6 +4,7 @@
 //! | kind | waits for |
 //! |---|---|
 //! | write, opening or end of a session | its entry to be applied, or to have the copies that its client named |
+//! | write in an overload; retry | room in the log; the entry of the earlier try to be applied |
 //! | admission | its entry to be applied, first here and then by the admitted replica |
 //! | change of the members or n | the member's answer at a new address; the change to settle |
 //! | read | the confirmation of the leader, an entry, the removal of due keys, or room in the client's buffer |
@@ -74,6 +75,7 @@ impl Running {
     /// Answers the requests that are due at the end of a turn.
     pub(super) fn answer_due(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         let turn = &mut Turn { now, replica: &mut self.replica, base };
+        self.writes.answer_retries(turn, effects);
         self.writes.acknowledgements.answer_tracked(turn.replica, turn.goes_on_leading(), effects);
         self.administration.admissions.answer_due(turn, effects);
         self.administration.changes.answer_due(turn, effects);
@@ -91,7 +93,7 @@ impl Running {
     pub(super) fn answer_overdue(&mut self, now: Time, is_sweep: bool, effects: &mut impl Effects) {
         self.writes.acknowledgements.answer_overdue_tracked(now, &self.replica, effects);
         if is_sweep {
-            self.writes.acknowledgements.answer_overdue(now, &self.replica, effects);
+            self.writes.sweep(now, &self.replica, effects);
             self.reads.waiting.refuse_overdue(now, effects);
         }
     }
@@ -100,11 +102,17 @@ impl Running {
     pub(super) fn cancel(&mut self, client: ClientId, request: u64, effects: &mut impl Effects) {
         self.reads.watches.cancel(client, request);
         self.writes.acknowledgements.cancel_tracked(&self.replica, client, request, effects);
+        self.writes.queue.end_retries(
+            &self.replica,
+            |its| (its.client, its.request) == (client, request),
+            effects,
+        );
     }
 
     /// Drops the requests of a client that has disconnected.
     pub(super) fn forget(&mut self, client: ClientId) {
         self.writes.acknowledgements.forget(client);
+        self.writes.queue.forget(client);
         self.administration.admissions.forget(client);
         self.administration.changes.forget(client);
         self.reads.waiting.forget(client);
@@ -120,6 +128,7 @@ impl Running {
     /// [`is_handing_over`](Self::is_handing_over).
     pub(crate) fn owes_answers(&self, is_stopping: bool) -> bool {
         !self.writes.acknowledgements.is_empty()
+            || !self.writes.queue.is_empty()
             || !self.administration.admissions.is_empty()
             || !self.administration.changes.is_empty()
             || !self.reads.waiting.is_empty()

@@ -18,6 +18,7 @@ mod freshness;
 mod half_formed;
 mod health;
 mod holds;
+mod overload;
 mod pressure;
 mod regions;
 mod removal;

@@ -9,8 +9,7 @@
 //!   hold the write. The receipt says that a failover may lose the write. The quorum at the time of the
 //!   request counts, even if it changes before the answer. The leader still appends the write only if it can
 //!   reach a quorum. The write takes effect when it is applied, unless its session has ended before that. If
-//!   the client sends the write again before it is applied, the second request waits for the commit: only
-//!   then is it known which of the two entries executes the write.
+//!   the client sends the write again before it is applied, the second request waits for the commit.
 //! - If the client asked for more copies than the quorum, the answer comes once the write is committed and
 //!   has these copies. A write at exactly the quorum becomes such a write if the quorum is lowered before it
 //!   is committed.
@@ -32,14 +31,14 @@
 //!   can safely repeat such a write, the answer is "unknown" at once, and the client repeats it at the next
 //!   leader. Other writes wait until their entry is applied or truncated, or until their deadline.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::WriteResult;
-use quorate_protocol::request::{SessionSequence, Token};
+use quorate_protocol::request::Token;
 use quorate_protocol::response::{Outcome, Receipt, Refusal, SessionError};
-use quorate_protocol::{Durability, Index, NodeId, NodeSet, SequenceNumber, SessionId, Term, shard};
+use quorate_protocol::{Durability, Index, NodeId, NodeSet, Term, shard};
 
 use super::durable_positions::DurablePositions;
 use crate::node::effects::{ClientId, Effects};
@@ -123,10 +122,6 @@ pub(crate) struct Acknowledgements {
     /// The writes whose clients wait for copies, by the index of the write's entry. The log holds this entry
     /// at least until the write has a result.
     tracked: BTreeMap<Index, Tracked>,
-    /// The session and sequence number of each write that this leader has appended but not applied. Only
-    /// writes that name a number of copies or ask for progress are included. The leader uses this set to
-    /// recognise a repeated write, so a write stays here even after its client is answered or disconnects.
-    unapplied: BTreeSet<(SessionId, SequenceNumber)>,
     /// How far the replicas had stored their logs when this node last checked the writes in `tracked`.
     positions: DurablePositions,
     /// How clients are told the entries of writes, if the cluster is a shard.
@@ -135,8 +130,8 @@ pub(crate) struct Acknowledgements {
 
 impl Acknowledgements {
     pub(super) fn new(node: NodeId, durability: Durability) -> Self {
-        let (waiting, tracked, unapplied, positions) = Default::default();
-        Self { node, durability, waiting, tracked, unapplied, positions, eras: None }
+        let (waiting, tracked, positions) = Default::default();
+        Self { node, durability, waiting, tracked, positions, eras: None }
     }
 
     /// Takes the eras of the store's shard. This has to follow each change of them.
@@ -170,25 +165,6 @@ impl Acknowledgements {
                  the limit: try again"
             ))),
         }
-    }
-
-    /// Records that this leader has appended a write in a session, whose client named a number of copies or
-    /// asked for progress messages.
-    pub(super) fn appended(&mut self, at: &SessionSequence) {
-        self.unapplied.insert((at.session, at.sequence));
-    }
-
-    /// Whether this leader has appended a write with the same session and sequence number, and has not
-    /// applied it yet.
-    pub(super) fn is_repeated(&self, at: &SessionSequence) -> bool {
-        self.unapplied.contains(&(at.session, at.sequence))
-    }
-
-    /// Forgets the writes that this node appended when it last led. They served to recognise a repeated
-    /// write, which must not be answered before its commit. A new leader does not need them: until it has
-    /// applied all earlier entries, it refuses writes in a session that ask for such an early answer.
-    pub(crate) fn begin_to_lead(&mut self) {
-        self.unapplied.clear();
     }
 
     /// Stops waiting for copies of a client's writes, because the client has disconnected.
@@ -245,11 +221,6 @@ impl Acknowledgements {
         found: Option<&[u8]>,
         effects: &mut impl Effects,
     ) {
-        if !self.unapplied.is_empty()
-            && let Some((_, Some(at), _)) = entry.any_write()
-        {
-            self.unapplied.remove(&(at.session, at.sequence));
-        }
         if let Some(Waiting { index, requester, copies }) =
             self.waiting.pop_front_if(|waiting| waiting.index == entry.index)
         {

@@ -4,8 +4,11 @@ mod ack_level;
 mod acknowledge;
 mod durable_positions;
 mod extension;
+mod held;
 mod placement;
+mod queue;
 mod sessions;
+mod unapplied;
 
 use quorate_protocol::entry::{self, Entry};
 use quorate_protocol::extension::Write;
@@ -26,18 +29,24 @@ use ack_level::{AckLevel, ack_level};
 use acknowledge::Acknowledgements;
 use extension::ExtensionInLog;
 use placement::{Intake, Placement};
+use queue::WriteQueue;
 use sessions::{EndingSessions, IdleSessions};
+use unapplied::Unapplied;
 
 pub(super) use extension::version_of_step;
+pub(super) use held::HeldWrite;
 pub(super) use placement::{check_copied, is_across_slots, serving_region};
+pub(super) use queue::{Verdict, overloaded};
 
 /// The writes that are in the log and not answered, and what the leader knows about the ends of sessions.
 #[derive(Debug)]
 pub(super) struct Writes {
     pub(super) acknowledgements: Acknowledgements,
     pub(super) extension: ExtensionInLog,
+    pub(super) queue: WriteQueue,
+    unapplied: Unapplied,
     placement: Placement,
-    /// The last term in which this node has searched its log for `extension` and `placement`.
+    /// The last term in which this node has searched its log for `extension`, `unapplied` and `placement`.
     searched_in: Term,
     ending: EndingSessions,
     idle: IdleSessions,
@@ -49,6 +58,8 @@ impl Writes {
             acknowledgements: Acknowledgements::new(identity.node, identity.durability),
             extension: ExtensionInLog::default(),
             placement: Placement::default(),
+            queue: WriteQueue::new(),
+            unapplied: Unapplied::default(),
             searched_in: 0,
             ending: EndingSessions::default(),
             idle: IdleSessions::default(),
@@ -66,8 +77,12 @@ impl Writes {
     #[cold]
     fn search_log(&mut self, replica: &Replica) {
         (self.searched_in, self.placement) = (replica.term(), Placement::default());
+        self.unapplied = Unapplied::default();
         for entries in replica.unapplied() {
             for entry in entry::iterate(&entries).flatten() {
+                if let Some((_, Some(at), _)) = entry.any_write() {
+                    self.unapplied.insert(&at, entry.index, replica.applied());
+                }
                 // An entry that cannot be read stops the node when it is applied.
                 if let Some(Ok(payload)) = entry.extension() {
                     self.extension.note(entry.index, &payload);
@@ -77,7 +92,69 @@ impl Writes {
         }
     }
 
-    /// Answers a write at once if its session knows the result. Otherwise appends it, and lets its client wait.
+    /// Whether a new write has to wait in the [`queue`].
+    #[inline]
+    pub(super) fn must_wait(
+        &mut self,
+        turn: &Turn<'_>,
+        requester: &Requester,
+        options: &WriteOptions,
+        write: &Write<'_>,
+    ) -> bool {
+        !self.queue.has_room(turn, requester, write.data_bytes()) && self.needs_room(turn, options, write)
+    }
+
+    /// Whether a write would become a new entry, and has no priority. Renewals of locks and changes of users have: they
+    /// are small, and much depends on them.
+    #[cold]
+    pub(super) fn needs_room(&mut self, turn: &Turn<'_>, options: &WriteOptions, write: &Write<'_>) -> bool {
+        let has_priority = matches!(write, Write::Steps(steps) if steps.len() == 1 && steps[0].renews_lock())
+            || changes_users(write);
+        let is_retry = self.entry_of(turn.replica, options).is_some()
+            || options.session.is_some_and(|at| turn.base.storage.store.known(&at, write).is_some());
+        !has_priority && !is_retry && queue::takes_writes(turn) && check(options, write).is_ok()
+    }
+
+    /// The unapplied entry of an earlier try of a write, if this node leads.
+    #[inline]
+    fn entry_of(&mut self, replica: &Replica, options: &WriteOptions) -> Option<Index> {
+        let at = options.session.as_ref().filter(|_| replica.is_leader())?;
+        self.begin_to_lead(replica);
+        self.unapplied.find(at, replica.applied())
+    }
+
+    /// Answers the retries whose entries are applied.
+    pub(super) fn answer_retries(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+        while let Some((index, retries)) = self.queue.next_retries(turn.replica.applied()) {
+            for held in retries {
+                match self.write(turn, held.requester, &held.options, &held.write(), effects) {
+                    Ok(()) => {}
+                    // Only a session can say that the write has not happened.
+                    Err(refusal) if matches!(refusal, Refusal::Session(_)) || refusal.is_moved() => {
+                        held.requester.refuse(refusal, effects)
+                    }
+                    Err(_) => queue::tell_unknown(&held, index, turn.replica, effects),
+                }
+            }
+        }
+    }
+
+    /// Answers the writes in the log whose deadlines have passed.
+    pub(super) fn sweep(&mut self, now: Time, replica: &Replica, effects: &mut impl Effects) {
+        self.acknowledgements.answer_overdue(now, replica, effects);
+        self.queue.end_retries(replica, |requester| requester.is_overdue(now), effects);
+        self.unapplied.sweep(replica.applied());
+    }
+
+    /// Lets clients ask the next leader, because this node has stopped leading.
+    pub(super) fn deposed(&mut self, replica: &Replica, effects: &mut impl Effects) {
+        self.acknowledgements.answer_repeatable(replica, effects);
+        self.queue.end_retries(replica, |_| true, effects);
+        self.queue.reset_window();
+    }
+
+    /// Answers a write at once if its session knows the result. Otherwise its client waits for an entry: that of an
+    /// earlier try, or a new one.
     #[inline]
     pub(super) fn write(
         &mut self,
@@ -99,6 +176,10 @@ impl Writes {
                 found,
                 effects,
             );
+            return Ok(());
+        }
+        if let Some(index) = self.entry_of(turn.replica, options) {
+            self.queue.keep_retry(turn, index, HeldWrite::new(requester, *options, write), effects);
             return Ok(());
         }
         let changes_users = changes_users(write);
@@ -149,9 +230,6 @@ impl Writes {
             self.acknowledgements.check_room()?;
             if let Some(at) = &options.session {
                 self.check_certain(turn, at)?;
-                if copies < turn.replica.quorums().quorum() && self.acknowledgements.is_repeated(at) {
-                    ack_level = AckLevel::Commit { copies };
-                }
             }
             if intake == Intake::SilentUntilCommit {
                 ack_level = match copies < turn.replica.quorums().quorum() {
@@ -162,10 +240,8 @@ impl Writes {
         }
         let index = self.extension.propose(turn, options.session, write, effects)?;
         turn.base.storage.memory.appended(index, growth);
-        if let Some(at) = &options.session
-            && ack_level != AckLevel::COMMIT
-        {
-            self.acknowledgements.appended(at);
+        if let Some(at) = &options.session {
+            self.unapplied.insert(at, index, turn.replica.applied());
         }
         Ok((index, ack_level))
     }

@@ -3,7 +3,7 @@
 //!
 //! If the result of a repeated write is known, the client gets it at once. If the session no longer allows
 //! the write, the write is refused at once. Both answers follow from committed entries, so they cannot
-//! change. Any other repeated write becomes a new entry, and is answered when that entry is applied.
+//! change. A repeated write whose entry is in the log waits until that is applied. Any other becomes a new entry.
 //!
 //! # Idle sessions
 //!

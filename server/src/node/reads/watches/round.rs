@@ -126,7 +126,7 @@ impl<E: Effects> Round<'_, E> {
 
     /// Lets the second reader read. If it has no watches, it first takes the parked ones whose clients have room.
     fn catch_up(&mut self) {
-        let Watches { table, catching_up, live } = &mut *self.watches;
+        let Watches { table, catching_up, live, .. } = &mut *self.watches;
         if table.clients(Stage::CatchingUp).next().is_none() {
             let with_room = table.clients(Stage::Parked).filter(|client| self.effects.has_room(*client));
             let parked = table.in_stage(Stage::Parked, with_room, Index::MAX);

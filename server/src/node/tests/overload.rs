@@ -1,0 +1,153 @@
+//! Tests of a leader whose log is too slow for its writes.
+
+use quorate_protocol::extension::{Action, Condition, Expiry, Step};
+
+use super::sessions::{open_session, write_in};
+use super::steps::steps;
+use super::*;
+
+const FLOODER: ClientId = 7;
+
+/// More than an overdue log takes.
+fn large() -> String {
+    "v".repeat(8 << 10)
+}
+
+impl World {
+    fn last_entry(&mut self, node: u8) -> Index {
+        self.machine(node).node.replica().unwrap().last()
+    }
+
+    /// Lets heartbeats pass, during which messages arrive and no disk works.
+    fn stall(&mut self, heartbeats: u32) {
+        for _ in 0..heartbeats {
+            self.advance(HEARTBEAT);
+            self.ids().chain(self.ids()).for_each(|id| self.deliver(id));
+        }
+    }
+
+    /// Appends a write, and lets it become overdue. Returns its entry.
+    fn congest(&mut self, leader: u8, operation: Operation<'_>) -> Index {
+        self.request_within(leader, FLOODER, 100_000, operation);
+        self.stall(4);
+        self.last_entry(leader)
+    }
+
+    fn request_within(&mut self, node: u8, client: ClientId, deadline_ms: u32, operation: Operation<'_>) {
+        self.event(
+            node,
+            Event::Request { client, request: Request { id: 1, deadline_ms, operation }.into() },
+        );
+    }
+
+    /// Lets the disks work until the leader has no waiting writes.
+    fn drain(&mut self, leader: u8) -> Vec<Answer> {
+        for _ in 0..100 {
+            self.settle();
+            self.finish(leader);
+        }
+        self.answers(leader)
+    }
+}
+
+#[test]
+fn a_write_that_cannot_commit_in_time_is_refused_and_never_appended() {
+    let mut world = World::formed(3, 2);
+    let last = world.congest(1, set("a", &large()));
+    world.request_within(1, 8, 50, set("b", "1"));
+    world.stall(3);
+    assert!(matches!(world.answers(1)[0].refusal(), Refusal::Overloaded(_)));
+    assert_eq!((world.drain(1).len(), world.last_entry(1)), (1, last));
+}
+
+#[test]
+fn waiting_writes_keep_their_order_and_connections_take_turns() {
+    let mut world = World::formed(3, 2);
+    let last = world.congest(1, set("a", &large()));
+    for (client, id) in [(FLOODER, 2), (FLOODER, 3), (FLOODER, 4), (8, 5)] {
+        world.request(1, client, id, set("a", &large()));
+    }
+    assert_eq!(world.last_entry(1), last);
+    let done: Vec<_> = world.drain(1).iter().map(|its| (its.id(), its.receipt().index - last)).collect();
+    assert_eq!(done, [(1, 0), (2, 1), (5, 2), (3, 3), (4, 4)]);
+}
+
+#[test]
+fn the_waiting_writes_of_a_client_that_has_gone_are_dropped() {
+    let mut world = World::formed(3, 2);
+    let last = world.congest(1, set("a", &large()));
+    world.request(1, 8, 1, set("b", "1"));
+    world.event(1, Event::ClientClosed(8));
+    assert_eq!((world.drain(1).len(), world.last_entry(1)), (1, last));
+}
+
+#[test]
+fn renewals_of_locks_and_new_sessions_pass_waiting_writes() {
+    let mut world = World::formed(3, 2);
+    let (condition, action) = (Some(Condition::Value(b"mine")), Action::Retime(Expiry::After(10_000)));
+    let renewal = || steps([Step { key: b"lock", condition, action }]);
+    world.ask_extension(1, 1, renewal());
+    let last = world.congest(1, set("a", &large()));
+    world.request(1, FLOODER, 2, set("a", "waits"));
+    world.request_extension(1, FLOODER, renewal());
+    world.request(1, FLOODER, 3, Operation::OpenSession);
+    assert_eq!(world.last_entry(1), last + 2);
+}
+
+#[test]
+fn a_retry_waits_for_its_entry_and_is_never_refused() {
+    let mut world = World::formed(3, 2);
+    let session = open_session(&mut world, 1);
+    let entry = world.congest(1, write_in(session, 1, &large()));
+    world.request_within(1, 8, 50, write_in(session, 1, &large()));
+    world.request_within(1, 9, 100_000, write_in(session, 1, &large()));
+    world.stall(3);
+    assert!(matches!(world.answers(1)[0].outcome(), Outcome::Unknown { index, .. } if index == entry));
+    let entries: Vec<_> = world.drain(1).iter().map(|its| its.receipt().index).collect();
+    assert_eq!((entries, world.last_entry(1)), (vec![entry; 2], entry));
+}
+
+#[test]
+fn two_tries_that_wait_for_room_become_one_entry() {
+    let mut world = World::formed(3, 2);
+    let session = open_session(&mut world, 1);
+    let last = world.congest(1, set("a", &large()));
+    [8, 9].into_iter().for_each(|client| world.request(1, client, 1, write_in(session, 1, "one")));
+    let entries: Vec<_> = world.drain(1).iter().map(|its| its.receipt().index - last).collect();
+    assert_eq!((entries, world.last_entry(1)), (vec![0, 1, 1], last + 1));
+}
+
+#[test]
+fn a_new_leader_lets_a_retry_wait_for_the_entry_of_the_old_one() {
+    let (mut world, old) = World::elected(3, 2);
+    let session = open_session(&mut world, old);
+    world.request(old, 8, 1, write_in(session, 1, "one"));
+    let entry = world.last_entry(old);
+    let others: Vec<_> = world.ids().filter(|id| *id != old).collect();
+    others.iter().for_each(|id| world.deliver(*id));
+    world.isolate(old);
+    world.settle();
+    let new = (0..100).find_map(|_| {
+        world.stall(1);
+        others.iter().copied().find(|id| world.machine(*id).node.replica().unwrap().is_leader())
+    });
+    let new = new.unwrap();
+    world.request(new, 8, 1, write_in(session, 1, "one"));
+    assert!(world.answers(new).is_empty());
+    assert_eq!((world.drain(new)[0].receipt().index, world.last_entry(new)), (entry, entry + 1));
+}
+
+#[test]
+fn a_leader_that_is_cut_off_refuses_waiting_writes_but_no_retry() {
+    let (mut world, leader) = World::elected(3, 2);
+    let session = open_session(&mut world, leader);
+    let last = world.congest(leader, write_in(session, 1, &large()));
+    world.request_within(leader, 8, 100_000, write_in(session, 1, &large()));
+    world.request_within(leader, 9, 100_000, write_in(session, 2, "two"));
+    world.isolate(leader);
+    world.stall(20);
+    let answers = world.answers(leader);
+    let of = |client| answers.iter().find(|its| its.client == client).unwrap().outcome();
+    assert!(matches!((of(8), of(9)), (Outcome::Unknown { .. }, Outcome::Refused(_))));
+    assert_eq!(world.last_entry(leader), last);
+}

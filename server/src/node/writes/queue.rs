@@ -1,0 +1,255 @@
+//! Writes that wait before the log, while it is too slow to take them.
+//!
+//! An entry cannot be taken back, so the log takes only as much as its [`Window`] allows. Further writes wait here, and
+//! are refused once they can no longer commit in time. Connections take turns, so a flood from one delays the others
+//! little. The writes of one connection keep their order.
+//!
+//! A retry whose entry is in the log waits here, too. Once that entry is applied, its session has the answer.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_protocol::Index;
+use quorate_protocol::response::Refusal;
+use quorate_protocol::window::{Allowance, Window, Work};
+
+use super::HeldWrite;
+use crate::node::base::Turn;
+use crate::node::effects::{ClientId, Effects};
+use crate::node::requester::Requester;
+use crate::replica::{Replica, Time};
+
+const ALLOWANCE: Allowance = Allowance { floor: 4 << 10, burst: 1 << 20, is_shared: false };
+
+/// Writes that have waited fill the window in this many batches. One batch would leave the links idle while its
+/// acknowledgement travels.
+const BATCHES: usize = 4;
+
+/// Why a write leaves the queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    Proceed,
+    TooLate,
+}
+
+#[derive(Debug)]
+pub(crate) struct WriteQueue {
+    window: Window,
+    /// A connection without waiting writes has no queue.
+    waiting: BTreeMap<ClientId, VecDeque<HeldWrite>>,
+    /// The first connection whose turn it may be.
+    next: ClientId,
+    /// The retries, by the entry that they wait for.
+    retries: BTreeMap<Index, Vec<HeldWrite>>,
+    /// The number of all these writes, and their encoded size.
+    count: usize,
+    bytes: usize,
+    /// The timeout of the first write of this turn, and the window's limit for it.
+    limit: Option<(Time, usize)>,
+    /// Whether this turn has taken a write from the queue.
+    has_waited: bool,
+    /// Whether the last turn has taken one, or has made room.
+    has_moved: bool,
+}
+
+impl WriteQueue {
+    pub(super) fn new() -> Self {
+        let (waiting, next, retries, count, bytes, limit, has_waited, has_moved) = Default::default();
+        Self {
+            window: Window::new(ALLOWANCE, Time::ZERO),
+            waiting,
+            next,
+            retries,
+            count,
+            bytes,
+            limit,
+            has_waited,
+            has_moved,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Whether a new write of this size may be appended at once.
+    #[inline]
+    pub(super) fn has_room(&mut self, turn: &Turn<'_>, requester: &Requester, bytes: usize) -> bool {
+        self.waiting.is_empty() && self.fits(turn, requester, bytes)
+    }
+
+    #[inline]
+    fn fits(&mut self, turn: &Turn<'_>, requester: &Requester, bytes: usize) -> bool {
+        let measure = || (requester.timeout(), self.window.limit(turn.now, requester.timeout()));
+        let (_, limit) = *self.limit.get_or_insert_with(measure);
+        let load = self.window.load() + turn.replica.batch_bytes();
+        load == 0 || load + bytes <= limit
+    }
+
+    /// Lets a new write wait for room in the log.
+    pub(crate) fn keep(&mut self, turn: &Turn<'_>, write: HeldWrite) -> Result<(), Refusal> {
+        if !self.reserve(turn, &write) {
+            return Err(overloaded());
+        }
+        self.window.note_waiting(turn.now);
+        self.waiting.entry(write.requester.client).or_default().push_back(write);
+        Ok(())
+    }
+
+    /// Lets a retry wait for its entry. It is never refused, as that would say that the write does not happen.
+    pub(super) fn keep_retry(
+        &mut self,
+        turn: &Turn<'_>,
+        index: Index,
+        write: HeldWrite,
+        effects: &mut impl Effects,
+    ) {
+        match self.reserve(turn, &write) {
+            true => self.retries.entry(index).or_default().push(write),
+            false => tell_unknown(&write, index, turn.replica, effects),
+        }
+    }
+
+    /// Counts a write if there is memory for it. Waiting writes share the limit of uncommitted entries.
+    fn reserve(&mut self, turn: &Turn<'_>, write: &HeldWrite) -> bool {
+        let memory = self.count * size_of::<HeldWrite>() + self.bytes + turn.replica.pending_bytes();
+        let has_memory = memory < turn.base.settings.uncommitted_bytes_max;
+        if has_memory {
+            (self.count, self.bytes) = (self.count + 1, self.bytes + write.bytes.len());
+        }
+        has_memory
+    }
+
+    fn release(&mut self, write: &HeldWrite) {
+        (self.count, self.bytes) = (self.count - 1, self.bytes - write.bytes.len());
+    }
+
+    /// Takes the next write that need not wait any longer. It must be served before this is called again.
+    pub(crate) fn next(&mut self, turn: &Turn<'_>) -> Option<(HeldWrite, Verdict)> {
+        let (&client, writes) = self.waiting.range(self.next..).chain(&self.waiting).next()?;
+        let (requester, bytes) = (writes[0].requester, writes[0].bytes.len());
+        let (now, timeout, batch) = (turn.now, requester.timeout(), turn.replica.batch_bytes());
+        self.window.note_waiting(now);
+        let is_hopeless = |at: Time| self.window.is_hopeless(at.saturating_sub(now), timeout, self.bytes);
+        // An idle log gets a single write first, which shows the window its latency.
+        let is_batch_full =
+            batch > 0 && (self.window.load() == 0 || batch >= self.window.limit(now, timeout) / BATCHES);
+        let verdict = if !takes_writes(turn) {
+            Verdict::Proceed // It gets the refusal that names the cause.
+        } else if requester.deadline.is_some_and(is_hopeless) {
+            Verdict::TooLate
+        } else if !is_batch_full && self.fits(turn, &requester, bytes) {
+            (self.next, self.has_waited) = (client + 1, true);
+            Verdict::Proceed
+        } else {
+            return None;
+        };
+        let writes = self.waiting.get_mut(&client)?;
+        let write = writes.pop_front()?;
+        if writes.is_empty() {
+            self.waiting.remove(&client);
+        }
+        self.release(&write);
+        Some((write, verdict))
+    }
+
+    /// Whether another turn could take a write, even if no event comes.
+    pub(crate) fn has_more_to_do(&self) -> bool {
+        self.has_moved && !self.waiting.is_empty()
+    }
+
+    /// Takes the writes that are hopeless before it is their turn.
+    pub(crate) fn take_hopeless(&mut self, now: Time) -> Vec<HeldWrite> {
+        let mut hopeless = Vec::new();
+        self.waiting.retain(|_, writes| {
+            for write in std::mem::take(writes) {
+                let left = write.requester.deadline.map_or(Time::MAX, |at| at.saturating_sub(now));
+                match self.window.is_hopeless(left, write.requester.timeout(), 0) {
+                    true => hopeless.push(write),
+                    false => writes.push_back(write),
+                }
+            }
+            !writes.is_empty()
+        });
+        hopeless.iter().for_each(|write| self.release(write));
+        hopeless
+    }
+
+    /// Takes the retries of the next entry that is applied.
+    pub(super) fn next_retries(&mut self, applied: Index) -> Option<(Index, Vec<HeldWrite>)> {
+        let (index, retries) =
+            self.retries.first_entry().filter(|first| *first.key() <= applied)?.remove_entry();
+        retries.iter().for_each(|write| self.release(write));
+        Some((index, retries))
+    }
+
+    /// Answers the retries that cannot wait for their entries any longer.
+    pub(crate) fn end_retries(
+        &mut self,
+        replica: &Replica,
+        is_over: impl Fn(&Requester) -> bool,
+        effects: &mut impl Effects,
+    ) {
+        for (index, write) in self.take_retries(is_over) {
+            tell_unknown(&write, index, replica, effects);
+        }
+    }
+
+    fn take_retries(&mut self, is_wanted: impl Fn(&Requester) -> bool) -> Vec<(Index, HeldWrite)> {
+        let mut taken = Vec::new();
+        self.retries.retain(|index, retries| {
+            taken
+                .extend(retries.extract_if(.., |its| is_wanted(&its.requester)).map(|write| (*index, write)));
+            !retries.is_empty()
+        });
+        taken.iter().for_each(|(_, write)| self.release(write));
+        taken
+    }
+
+    /// Drops the writes of a client that has disconnected.
+    pub(crate) fn forget(&mut self, client: ClientId) {
+        self.waiting.remove(&client).iter().flatten().for_each(|write| self.release(write));
+        self.take_retries(|requester| requester.client == client);
+    }
+
+    /// Tells the window which entries are applied.
+    pub(crate) fn note_applied(&mut self, now: Time, replica: &Replica) {
+        while self.window.ids().next().is_some_and(|last| last <= replica.applied()) {
+            self.window.finish(now);
+            self.has_moved = true;
+        }
+    }
+
+    /// Tells the window of the entries of this turn, before the replica passes them on.
+    pub(crate) fn note_batch(&mut self, now: Time, replica: &Replica) {
+        let (size, timeout) =
+            (replica.batch_bytes(), self.limit.take().map_or(Time::MAX, |(timeout, _)| timeout));
+        let has_waited = std::mem::take(&mut self.has_waited);
+        self.has_moved = has_waited;
+        if size > 0 && replica.is_leader() {
+            let work = Work { size, timeout, is_single: replica.batch_entries() == 1, has_waited };
+            self.window.enter(now, replica.last(), work);
+        }
+    }
+
+    /// Forgets what was measured, because a leadership has ended.
+    pub(crate) fn reset_window(&mut self) {
+        self.window = Window::new(ALLOWANCE, Time::ZERO);
+    }
+}
+
+/// Whether this node would append a write if its log had room.
+pub(super) fn takes_writes(turn: &Turn<'_>) -> bool {
+    turn.goes_on_leading()
+        && turn.replica.leads_quorum(turn.now)
+        && !turn.replica.is_handing_over()
+        && turn.base.storage.disk.obstacle().is_none()
+}
+
+pub(crate) fn overloaded() -> Refusal {
+    let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, or try again later";
+    Refusal::Overloaded(why.into())
+}
+
+pub(super) fn tell_unknown(write: &HeldWrite, index: Index, replica: &Replica, effects: &mut impl Effects) {
+    write.requester.tell_unknown(index, replica.holders(index).len() as u8, effects);
+}
