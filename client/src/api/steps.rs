@@ -10,7 +10,7 @@ use quorate_protocol::limits;
 use quorate_protocol::request::{Acks, Expected, Mutation, Operation, Write, WriteOptions};
 
 use super::Data;
-use crate::cluster::link::{Outgoing, encode_extension};
+use crate::cluster::link::{Outgoing, Traffic, encode_extension};
 use crate::{Condition, Error};
 
 #[derive(Debug)]
@@ -230,6 +230,16 @@ impl Outgoing for WriteTry<'_> {
 
     fn name(&self) -> &'static str {
         "write"
+    }
+
+    #[inline]
+    fn traffic(&self) -> Traffic {
+        match self.steps.all() {
+            [Step { condition: Some(Condition::Value(_)), action: Action::Retime(_), .. }] => {
+                Traffic::Renewal
+            }
+            _ => Traffic::Write,
+        }
     }
 
     fn waits_for_copies(&self) -> bool {

@@ -30,6 +30,12 @@ impl Backoff {
     }
 }
 
+/// The pause after a refusal for overload: as long as the call has `taken` so far, and at random up to a half more.
+/// So the pauses double, and a request that has waited for long in vain is not sent again soon.
+pub(crate) fn after_overload(taken: Duration) -> Duration {
+    taken.clamp(Duration::from_millis(20), Duration::from_secs(1)).mul_f64(1.0 + fastrand::f64() / 2.0)
+}
+
 pub(crate) struct Pauses {
     backoff: Backoff,
     /// How many times the call may still go to another server without a pause.

@@ -1,4 +1,4 @@
-//! The deadline of a call, and of each of its tries.
+//! The deadline of a call, and what a server is told of it.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use futures_lite::future;
 
 /// The client tells the server an earlier deadline than its own. So if the server runs out of time, the
 /// server's answer still arrives, and the client learns more than from a timeout. The two deadlines differ by
-/// an eighth of the time that is left, but at most by this much.
+/// the round trip, and by a sixteenth of the time that is left, but at most this much.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The client tells the server an earlier deadline than its own. For a write that waits for a given number of
@@ -23,25 +23,29 @@ pub(crate) const DEADLINE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// be sent without waiting.
 const DEADLINE_MIN: Duration = Duration::from_nanos(1);
 
-/// The shortest time for one try. Usually a try gets half of the time that is left, so that another server
-/// can be tried after it.
-const TRY_MIN: Duration = Duration::from_millis(100);
+/// The shortest time for which a call waits for a connection, before it tries another server.
+const CONNECTING_MIN: Duration = Duration::from_millis(100);
 
-/// The time until which a call, or one try of it, waits.
+/// The longest time for which a replica is asked to wait for an entry, if another one may have it.
+const BRIEF_MAX: Duration = Duration::from_secs(10);
+
+/// The time until which a call waits.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
     pub(crate) at: Instant,
     /// The time that was left when the clock was last read.
     left: Duration,
-    /// Whether this is the deadline of the whole call, and not only of one try.
-    pub(crate) is_last: bool,
+    /// The whole time that the caller allows.
+    pub(crate) timeout: Duration,
+    /// Whether the server should refuse after half of the time, so that another one can be asked.
+    pub(crate) is_brief: bool,
 }
 
 impl Deadline {
     /// The deadline that is this far from now.
     pub fn after(left: Duration) -> Self {
         let left = left.clamp(DEADLINE_MIN, DEADLINE_MAX);
-        Self { at: Instant::now() + left, left, is_last: true }
+        Self { at: Instant::now() + left, left, timeout: left, is_brief: false }
     }
 
     /// Reads the clock again, and returns how much time is left.
@@ -66,22 +70,29 @@ impl Deadline {
         self.at - self.left
     }
 
-    /// Returns the deadline of one try. The try gets at most `max`, and leaves time for another one if
-    /// possible.
-    pub(crate) fn of_try(self, max: Duration) -> Self {
-        let left = (self.left / 2).min(max).max(TRY_MIN).min(self.left);
-        let spared = self.left - left;
-        Self { at: self.at - spared, left, is_last: spared.is_zero() }
+    /// Until when the call waits for a connection. The attempt to connect goes on afterwards, so nothing is lost.
+    pub(crate) fn of_connecting(&self) -> Instant {
+        self.looked_at() + (self.left.min(self.timeout) / 2).max(CONNECTING_MIN).min(self.left)
     }
 
-    /// Returns the deadline that the client tells the server, in milliseconds from now. It is a little
-    /// shorter than the time that is left, so that the server's answer comes in time.
-    pub(crate) fn told_ms(&self, waits_for_copies: bool) -> u32 {
-        let margin = match waits_for_copies {
-            true => (self.left / 4).min(COPIES_MARGIN_MAX),
-            false => (self.left / 8).min(MARGIN_MAX),
+    /// Whether only the time is left that the server was not told. A request would be sent in vain now.
+    pub(crate) fn is_in_margin(&self) -> bool {
+        self.left <= (self.timeout / 16).min(MARGIN_MAX) + Duration::from_millis(1)
+    }
+
+    /// Returns the deadline that the client tells the server, in milliseconds from now. It is a little shorter than the
+    /// time that is left, so that the server's answer comes in time. Only a write that waits for copies has a
+    /// `commit_time`: what a commit has taken before. Its larger margin must not cut the commit short.
+    pub(crate) fn told_ms(&self, round_trip: Duration, commit_time: Option<Duration>) -> u32 {
+        let us = |time: Duration| time.as_micros() as u64;
+        let left = us(self.left);
+        let usual = left - (left / 16).min(us(MARGIN_MAX)) - us(round_trip).min(left / 4);
+        let told = match commit_time {
+            Some(commit) => (left - (left / 4).min(us(COPIES_MARGIN_MAX))).max(2 * us(commit)).min(usual),
+            None if self.is_brief => (left / 2).min(us(BRIEF_MAX)),
+            None => usual,
         };
-        u32::try_from((self.left - margin).as_millis()).unwrap_or(u32::MAX).max(1)
+        u32::try_from(told / 1000).unwrap_or(u32::MAX).max(1)
     }
 }
 
@@ -99,22 +110,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tries_take_half_of_what_is_left_down_to_a_bound() {
-        let max = Duration::from_secs(5);
-        let left = |ms| Deadline::after(Duration::from_millis(ms)).of_try(max).left.as_millis();
-        assert_eq!([60_000, 2000, 300, 150, 100, 40].map(left), [5000, 1000, 150, 100, 100, 40]);
+    fn connecting_takes_half_of_what_is_left_down_to_a_bound() {
+        let deadlines = [2000, 300, 150, 100, 40].map(|ms| Deadline::after(Duration::from_millis(ms)));
+        assert_eq!(
+            deadlines.map(|its| (its.of_connecting() - its.looked_at()).as_millis()),
+            [1000, 150, 100, 100, 40]
+        );
     }
 
     #[test]
     fn the_server_is_told_less_than_the_caller_waits() {
-        let told = |ms, copies| Deadline::after(Duration::from_millis(ms)).told_ms(copies);
-        assert_eq!([2000, 80, 8, 0].map(|ms| told(ms, false)), [1900, 70, 7, 1]);
+        let told = |ms, copies: bool| {
+            Deadline::after(Duration::from_millis(ms))
+                .told_ms(Duration::ZERO, copies.then_some(Duration::ZERO))
+        };
+        assert_eq!([2000, 80, 8, 0].map(|ms| told(ms, false)), [1900, 75, 7, 1]);
         assert_eq!([60_000, 2000, 80, 8, 0].map(|ms| told(ms, true)), [59_500, 1500, 60, 6, 1]);
     }
 
     #[test]
     fn a_call_that_was_given_no_time_is_not_over_before_it_has_waited() {
         let deadline = Deadline::after(Duration::ZERO);
-        assert!(!deadline.is_over() && !deadline.of_try(DEADLINE_MAX).is_over());
+        assert!(!deadline.is_over());
     }
 }

@@ -16,4 +16,5 @@ pub mod retry;
 mod route;
 pub(crate) mod session;
 pub(crate) mod shared;
-mod trace;
+mod silence;
+pub(crate) mod trace;

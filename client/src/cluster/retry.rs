@@ -105,7 +105,10 @@ impl Sequences {
             return false;
         }
         let was_full = self.open.len() as u64 >= limits::SESSION_WINDOW;
-        self.open[(write_id.sequence - self.lowest_open) as usize] = false;
+        // The number is missing only if a server has given the id of an earlier session out again.
+        let at = write_id.sequence.checked_sub(self.lowest_open);
+        let Some(is_open) = at.and_then(|at| self.open.get_mut(at as usize)) else { return false };
+        *is_open = false;
         while self.open.front() == Some(&false) {
             self.open.pop_front();
             self.lowest_open += 1;
@@ -376,6 +379,15 @@ mod tests {
         sequences.end(write_ids[0]);
         assert_eq!(sequences.stamp(write_ids[2]).lowest_open, 3);
         assert_eq!(sequences.begin().unwrap().sequence, 4);
+    }
+
+    #[test]
+    fn a_session_id_that_is_given_out_twice_causes_no_panic() {
+        let mut sequences = Sequences::default();
+        sequences.opened(5);
+        let old = sequences.begin().unwrap();
+        sequences.opened(5);
+        assert!(!sequences.end(old));
     }
 
     #[test]

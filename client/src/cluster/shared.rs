@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future;
-use quorate_protocol::handshake::{HelloRefusal, Welcome};
+use quorate_protocol::handshake::Welcome;
 use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::{Refusal, Role};
 use quorate_protocol::user;
@@ -14,11 +14,11 @@ use quorate_protocol::{ClusterId, NodeId};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::driver::{Driver, Tasks};
 use crate::cluster::in_flight::InFlight;
-use crate::cluster::link::{self, Link, Outgoing};
+use crate::cluster::link::{self, ConnectError, Link, Outgoing};
 use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
-use crate::cluster::trace;
+use crate::cluster::{silence, trace};
 use crate::model::error::{Error, failure_at};
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
@@ -133,7 +133,11 @@ impl Shared {
 
     /// Updates what is known about a link's server. Does nothing if the server has moved to another address,
     /// because the link is then out of date.
-    fn note<T>(self: &Arc<Self>, link: &Arc<Link>, look: impl FnOnce(&mut Route, usize) -> T) -> Option<T> {
+    pub(super) fn note<T>(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        look: impl FnOnce(&mut Route, usize) -> T,
+    ) -> Option<T> {
         let is_current = |links: &[Arc<Link>]| Arc::ptr_eq(&links[link.at], link);
         self.route_if(is_current, |route| look(route, link.at))
     }
@@ -150,6 +154,7 @@ impl Shared {
         if !may(&servers.links) {
             return None;
         }
+        let was_bound = servers.route.is_bound();
         let result = look(&mut servers.route);
         let Servers { route, links, is_abandoned, traced_leader } = &mut *servers;
         for (at, address) in route.addresses().enumerate() {
@@ -163,11 +168,16 @@ impl Shared {
                 None => links.push(link),
             }
         }
+        let unformed: Vec<_> = match route.is_bound() && !was_bound {
+            true => links.iter().filter(|link| route.is_unformed(link.at)).cloned().collect(),
+            false => Vec::new(),
+        };
         let is_abandoned = *is_abandoned;
         let is_new = |at: &usize| cfg!(feature = "tracing") && traced_leader.replace(*at) != Some(*at);
         let new_leader = route.leader().filter(is_new).map(|at| links[at].address.clone());
         drop(servers);
         new_leader.inspect(|leader| trace::leader_is_now(leader));
+        unformed.iter().for_each(|link| link.disconnect());
         left.iter().for_each(|link| link.leave());
         new.into_iter().for_each(|link| if is_abandoned { link.abandon() } else { self.run(link) });
         Some(result)
@@ -191,6 +201,10 @@ impl Shared {
         if let Some(tasks) = self.tasks.upgrade() {
             tasks.spawn(task);
         }
+    }
+
+    pub(super) fn links(&self) -> Vec<Arc<Link>> {
+        lock(&self.servers).links.clone()
     }
 
     fn link_at(&self, at: usize) -> Arc<Link> {
@@ -374,7 +388,13 @@ impl Shared {
                 }
                 elsewhere.unwrap_or(true)
             }
-            Refusal::NotReady(_) => self.note(link, Route::not_ready).unwrap_or(true),
+            Refusal::NotReady(_) => {
+                // Only a new welcome tells which cluster the node has joined.
+                if self.note(link, |route, at| route.is_unformed(at)) == Some(true) {
+                    link.connect_again();
+                }
+                self.note(link, Route::not_ready).unwrap_or(true)
+            }
             Refusal::Stopping => {
                 self.mark(link, Route::avoid);
                 true
@@ -436,8 +456,19 @@ struct Listener {
 }
 
 impl link::Listener for Listener {
-    fn welcomed(&self, welcome: &Welcome) -> Result<(), HelloRefusal> {
-        self.shared.note(&self.link, |route, at| route.welcomed(at, welcome)).unwrap_or(Ok(()))
+    fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError> {
+        let accept = |route: &mut Route, at| match welcome.cluster_id {
+            None if route.is_bound() => Err(ConnectError::Unformed),
+            _ => route.welcomed(at, welcome).map_err(ConnectError::Refused),
+        };
+        self.shared.note(&self.link, accept).unwrap_or(Ok(()))
+    }
+
+    fn suspected(&self, link: &Arc<Link>, heard: u64) {
+        // A brief connection has no call that could go elsewhere.
+        if Arc::ptr_eq(link, &self.link) {
+            silence::investigate(&self.shared, link, heard);
+        }
     }
 
     fn turned_away(&self) {

@@ -310,6 +310,8 @@ pub(crate) enum Answer {
     /// The deadline passed after the call was queued. `silent` says whether the server sent nothing at all
     /// meanwhile.
     LateSent { silent: bool },
+    /// The server is silent, while another one answers. The request stays open, so a further answer follows.
+    Silent,
     /// The task that runs the connection is gone. Nothing was sent.
     Closed,
 }

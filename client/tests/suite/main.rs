@@ -52,6 +52,7 @@ mod shards_down;
 mod shards_interrupted;
 mod shards_late;
 mod shards_mistakes;
+mod slowness;
 mod streams;
 mod table_keys;
 mod tables;

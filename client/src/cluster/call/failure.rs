@@ -1,12 +1,13 @@
 //! What a call does after a try without a result: it tries again, at once or after a pause, or ends.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_protocol::reason::Reason;
 use quorate_protocol::response::{Refusal, SessionError};
 
 use super::{Call, Policy, Target, opening};
-use crate::cluster::backoff::Pauses;
+use crate::cluster::backoff::{self, Pauses};
 use crate::cluster::link::Link;
 use crate::cluster::retry::{RetryDecision, TryFailure};
 use crate::cluster::route::Route;
@@ -36,6 +37,7 @@ impl Call<'_> {
             Answer::Unsent(how) => TryFailure::Unsent(how),
             Answer::Full => TryFailure::Full,
             Answer::Lost(how) => TryFailure::Lost(how),
+            Answer::Silent => TryFailure::Late,
             Answer::LateSent { silent } => {
                 if silent {
                     self.shared.mark(link, Route::avoid);
@@ -98,12 +100,8 @@ impl Call<'_> {
             _ => false,
         };
         let is_disconnected = matches!(failed, TryFailure::Unsent(_) | TryFailure::Lost(_));
-        if matches!(
-            failed,
-            TryFailure::Late | TryFailure::Uncommitted(_) | TryFailure::Refused(Refusal::Behind { .. })
-        ) {
-            self.try_max = self.try_max.saturating_mul(2);
-        }
+        let is_overloaded = matches!(failed, TryFailure::Refused(Refusal::Overloaded(_)));
+        let is_answered = matches!(failed, TryFailure::Refused(_) | TryFailure::Uncommitted(_));
         self.trace.failed(&failed);
         let next = self.attempts.failed(failed);
         // After a failed try, ask the leader next, instead of a replica that may be slow or hang. If the
@@ -138,7 +136,16 @@ impl Call<'_> {
                 if is_disconnected && let Some(error) = self.shared.refused_by_all() {
                     return Err(self.attempts.or_unknown(error));
                 }
-                self.pause(elsewhere || is_news).await
+                let left = self.deadline.refresh();
+                let pause = match is_overloaded {
+                    true => backoff::after_overload(self.deadline.timeout.saturating_sub(left)),
+                    false => self.pauses().next(elsewhere || is_news),
+                };
+                // A try without a fair chance would only add load, and might turn a refusal into an unknown outcome.
+                if is_overloaded && left <= 2 * pause || is_answered && self.deadline.is_in_margin() {
+                    return Err(self.out_of_time());
+                }
+                self.pause(pause).await
             }
         }
     }
@@ -154,11 +161,10 @@ impl Call<'_> {
     }
 
     /// Pauses before the next try, or ends the call if no time is left for one.
-    async fn pause(&mut self, elsewhere: bool) -> Result<(), Error> {
+    async fn pause(&mut self, pause: Duration) -> Result<(), Error> {
         if let Some(opening) = self.opening {
             opening.has_met(self.out_of_time());
         }
-        let pause = self.pauses().next(elsewhere);
         if self.deadline.refresh() <= pause {
             return Err(self.out_of_time());
         }

@@ -6,7 +6,6 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use quorate_protocol::request::{SessionSequence, Token};
 
@@ -38,7 +37,7 @@ impl<'a> FirstTry<'a> {
         let (link, operation, mut trace) =
             (shared.leader_link(), operation(policy.stamp()), CallTrace::default());
         trace.trying(&operation, &link.address);
-        match link.exchange_now(&operation, policy.deadline_of_try(deadline, Duration::MAX), waker) {
+        match link.exchange_now(&operation, deadline, waker) {
             Some(pending) => Ok(Self { pending, policy, trace }),
             None => Err(Box::new(Call { trace, ..Call::new(shared, deadline, policy) })),
         }
@@ -63,7 +62,7 @@ impl<'a> FirstTry<'a> {
         deadline: Deadline,
         answer: Answer,
     ) -> Box<Call<'a>> {
-        let first = Some(Box::new((self.pending.link.clone(), answer)));
+        let first = Some(Box::new((self.pending, answer)));
         Box::new(Call { first, trace: self.trace, ..Call::new(shared, deadline, self.policy) })
     }
 }

@@ -1,6 +1,9 @@
 //! Runs a call: tries one server after the other until there is a result, no time is left, or another try is
 //! not allowed.
 //!
+//! A request stays open until its call ends, and is never sent again on a connection that owes its answer. If a server
+//! falls [silent](crate::cluster::silence), the call may ask another one as well, and the first result wins.
+//!
 //! [`retry`](crate::cluster::retry) decides whether to try again, and [`route`](crate::cluster::route) chooses the server.
 //! Neither has a clock or a connection: this module has both.
 
@@ -11,16 +14,20 @@ mod progress;
 mod watch;
 
 use std::borrow::Borrow;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::task::{Context, Poll};
+use std::time::Instant;
 
+use futures_lite::future;
 use quorate_protocol::request::{SessionSequence, Token};
 
 use crate::cluster::backoff::Pauses;
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::{Link, Outgoing};
-use crate::cluster::retry::{Attempts, RetryPolicy};
-use crate::cluster::session::{AckLevel, Opening, SessionSlot};
+use crate::cluster::link::{Link, Outgoing, PendingAnswer};
+use crate::cluster::retry::{Attempts, RetryPolicy, TryFailure};
+use crate::cluster::session::{Opening, SessionSlot};
 use crate::cluster::shared::Shared;
 use crate::cluster::trace::CallTrace;
 use crate::model::error::Error;
@@ -30,10 +37,7 @@ pub(crate) use first::FirstTry;
 pub(crate) use progress::ProgressCall;
 pub(crate) use watch::Detail;
 
-/// The longest time for the first try of a call that any replica may answer. A replica that is cut off from
-/// the leader may wait in vain for the log entry that a read needs. After this time, the client asks another
-/// replica, which may have the entry. The time is long enough to receive the largest value over 1 Mbit/s.
-const ANY_TRY_MAX: Duration = Duration::from_secs(10);
+type Pending = PendingAnswer<Arc<Link>>;
 
 /// Which servers may answer a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,22 +83,6 @@ impl Policy<'_> {
         }
     }
 
-    /// Whether a try gets only a part of the time that is left, so that another one can follow.
-    fn spares_time(&self) -> bool {
-        match self {
-            Self::Harmless(_) | Self::Idempotent => true,
-            // If a write waits for more replicas than can be reached, the server answers only at the deadline.
-            Self::ExactlyOnce(slot) => slot.ack_level == AckLevel::Commit,
-            Self::Brief | Self::AtMostOnce | Self::AtMostOnceIfReady => false,
-        }
-    }
-
-    /// The deadline of a try that may take `max`.
-    #[inline]
-    fn deadline_of_try(&self, deadline: Deadline, max: Duration) -> Deadline {
-        if self.spares_time() { deadline.of_try(max) } else { deadline }
-    }
-
     /// Lets later session reads of the client see this committed entry.
     #[inline]
     fn saw(&mut self, shared: &Shared, token: Token) {
@@ -126,8 +114,8 @@ pub(crate) struct Call<'a> {
     target: Target,
     /// Whether a try at the leader has failed.
     leader_failed: bool,
-    /// The longest time for one try. It doubles after each try that was too short.
-    try_max: Duration,
+    /// The requests that are still open at silent servers.
+    owed: Vec<Pending>,
     /// The link to the server for which this read has waited, because there was no connection or no room for
     /// more requests. That server can take the read now, so the next try goes there.
     waited_at: Option<Arc<Link>>,
@@ -137,14 +125,16 @@ pub(crate) struct Call<'a> {
     /// the session.
     opening: Option<&'a Opening>,
     /// How a [`FirstTry`] has ended, until the call has handled that.
-    first: Option<Box<(Arc<Link>, Answer)>>,
+    first: Option<Box<(Pending, Answer)>>,
     trace: CallTrace,
 }
 
 impl<'a> Call<'a> {
     #[inline]
-    pub(crate) fn new(shared: &'a Arc<Shared>, deadline: Deadline, policy: Policy<'a>) -> Self {
+    pub(crate) fn new(shared: &'a Arc<Shared>, mut deadline: Deadline, policy: Policy<'a>) -> Self {
         let target = policy.target();
+        // A replica may lack an entry that a read needs, while another one has it.
+        deadline.is_brief = target == Target::Any && shared.servers_known() > 1;
         Self {
             shared,
             deadline,
@@ -153,7 +143,7 @@ impl<'a> Call<'a> {
             pauses: None,
             target,
             leader_failed: false,
-            try_max: if target == Target::Any { ANY_TRY_MAX } else { Duration::MAX },
+            owed: Vec::new(),
             waited_at: None,
             not_ready: None,
             opening: None,
@@ -191,19 +181,20 @@ impl<'a> Call<'a> {
     ) -> Result<Reply, Error> {
         match self.first.take().map(|first| *first) {
             Some((_, Answer::Reply(reply))) => return Ok(reply),
-            Some((link, answer)) => Box::pin(self.after(&link, answer)).await?,
+            Some((pending, Answer::Silent)) => self.look_elsewhere(pending),
+            Some((pending, answer)) => Box::pin(self.after(&pending.link, answer)).await?,
             None => {}
         }
         loop {
-            let link = self.choose();
+            let mut link = self.choose();
             let operation = operation(self.policy.stamp());
-            self.trace.trying(operation.borrow(), &link.address);
             let began = (self.target == Target::Any).then(Instant::now);
-            let deadline = self.policy.deadline_of_try(self.deadline, self.try_max);
             // What is rare is boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
-                Policy::Brief => Box::pin(self.shared.ask_briefly(&link, operation.borrow(), deadline)).await,
-                _ => link.exchange(operation.borrow(), deadline).await,
+                Policy::Brief => {
+                    Box::pin(self.shared.ask_briefly(&link, operation.borrow(), self.deadline)).await
+                }
+                _ => self.ask(&mut link, operation.borrow()).await,
             };
             match answer.or_else(|error| self.begin_failed(error))? {
                 Answer::Reply(reply) => {
@@ -214,9 +205,71 @@ impl<'a> Call<'a> {
                     }
                     return Ok(reply);
                 }
+                Answer::Silent => {}
                 answer => Box::pin(self.after(&link, answer)).await?,
             }
         }
+    }
+
+    /// Sends the request, unless this server owes its answer already, and waits for that answer. If a server that was
+    /// asked earlier has a result first, `link` becomes that one's.
+    async fn ask(&mut self, link: &mut Arc<Link>, operation: &impl Outgoing) -> Result<Answer, Error> {
+        let may_repeat = self.policy.retry() != RetryPolicy::Never;
+        let mut pending = match self.owed.iter().position(|its| Arc::ptr_eq(&its.link, link) || !may_repeat) {
+            Some(at) => self.owed.swap_remove(at),
+            None => {
+                if !self.owed.is_empty() {
+                    // From now on no refusal proves that nothing has happened.
+                    self.attempts.failed(TryFailure::Late);
+                    self.trace.failed(&TryFailure::Late);
+                }
+                self.trace.trying(operation, &link.address);
+                match Link::send(link.clone(), operation, self.deadline).await? {
+                    Ok(pending) => pending,
+                    Err(answer) => return Ok(answer),
+                }
+            }
+        };
+        link.clone_from(&pending.link);
+        let answer = future::or(poll_fn(|cx| self.poll_owed(link, cx)), &mut pending).await;
+        if matches!(answer, Answer::Silent) {
+            self.look_elsewhere(pending);
+        }
+        Ok(answer)
+    }
+
+    /// Waits for a result from a server that was silent. Its other answers no longer matter.
+    fn poll_owed(&mut self, link: &mut Arc<Link>, cx: &mut Context<'_>) -> Poll<Answer> {
+        for at in (0..self.owed.len()).rev() {
+            match Pin::new(&mut self.owed[at]).poll(cx) {
+                Poll::Pending | Poll::Ready(Answer::Silent) => {}
+                Poll::Ready(answer) => {
+                    let ended = self.owed.swap_remove(at);
+                    if matches!(answer, Answer::Reply(_)) {
+                        link.clone_from(&ended.link);
+                        return Poll::Ready(answer);
+                    }
+                }
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Lets the next try choose a server again. The request at the silent one stays open if it may have been sent.
+    fn look_elsewhere(&mut self, pending: Pending) {
+        if !self.has_better_than(&pending.link) || !pending.withdraw() {
+            self.owed.push(pending);
+        }
+    }
+
+    /// Whether the next try would go to another server than this silent one.
+    fn has_better_than(&mut self, silent: &Arc<Link>) -> bool {
+        self.deadline.refresh();
+        self.target = self.policy.target();
+        let next = self.choose();
+        let is_other = !Arc::ptr_eq(&next, silent);
+        self.waited_at = Some(next);
+        is_other
     }
 
     /// Handles an error that kept a try from being sent. Usually the call ends with this error. There is one

@@ -21,14 +21,10 @@ use crate::model::error::{Error, ErrorKind};
 use crate::model::reply::Reply;
 use crate::model::settings::WhenFull;
 
-/// The client tries to open a session in rounds, each with a time limit. This is the shortest time limit.
-/// Even a healthy server may need this long.
-const ROUND_MIN: Duration = Duration::from_millis(100);
-
-/// The client tries to open a session in rounds, each with a time limit. This is the longest time limit.
-/// Without it, a write with a deadline of hours could make other writes wait that long for a server that does
-/// not answer.
-const ROUND_MAX: Duration = Duration::from_secs(10);
+/// How long the task tries to open a session, whatever the timeouts of the writes. So a session opens even if that
+/// takes longer than each write may, and a write with hours makes no other wait that long. Writes that still wait
+/// afterwards start a new task.
+const OPENING_MAX: Duration = Duration::from_secs(10);
 
 impl<'a> Policy<'a> {
     /// The policy of a write that need not wait. Nearly all writes get it here, without the cost of a future.
@@ -122,49 +118,43 @@ struct OpeningTask {
     shared: Arc<Shared>,
     ack_level: AckLevel,
     opening: Arc<Opening>,
-    /// The time limit of the first round.
-    first: Duration,
+    /// The timeout of the first write. It decides how soon the task leaves a server that hangs.
+    timeout: Duration,
     result: Result<SessionId, Error>,
 }
 
 impl OpeningTask {
-    /// Starts the task for a write that needs a session and has this deadline. The task's first round of
-    /// tries lasts until about that deadline, and each try gets only a part of the round. So if a server
-    /// hangs, the task tries another one before the write runs out of time.
-    fn spawn(shared: &Arc<Shared>, ack_level: AckLevel, opening: Arc<Opening>, mut deadline: Deadline) {
-        let first = deadline.refresh().clamp(ROUND_MIN, ROUND_MAX);
+    /// Starts the task for a write that needs a session and has this deadline.
+    fn spawn(shared: &Arc<Shared>, ack_level: AckLevel, opening: Arc<Opening>, deadline: Deadline) {
+        let timeout = deadline.timeout.min(OPENING_MAX);
         // If the client's background tasks no longer run, the new task is dropped. The writes that wait for the
         // session then end with an error.
         shared.spawn(
-            Self { shared: shared.clone(), ack_level, opening, first, result: Err(Error::Closed) }.run(),
+            Self { shared: shared.clone(), ack_level, opening, timeout, result: Err(Error::Closed) }.run(),
         );
     }
 
-    /// Tries to open the session in rounds, each twice as long as the one before. With rounds of equal
-    /// length, a session that takes longer to open than one round would never open.
     async fn run(mut self) {
-        let mut time = self.first;
-        loop {
-            self.result = self.open(time).await;
-            if !self.is_late() || time == ROUND_MAX {
-                return;
-            }
-            time = (2 * time).min(ROUND_MAX);
-        }
+        self.result = self.open().await;
     }
 
-    async fn open(&self, time: Duration) -> Result<SessionId, Error> {
+    async fn open(&self) -> Result<SessionId, Error> {
+        let mut deadline = Deadline::after(OPENING_MAX);
+        deadline.timeout = self.timeout;
         // A repeated try may open a second session. This does no harm: the first one is not used, and
         // expires.
-        let call = Call::new(&self.shared, Deadline::after(time), Policy::Harmless(Target::Leader));
+        let call = Call::new(&self.shared, deadline, Policy::Harmless(Target::Leader));
         let mut call = Call { opening: Some(&self.opening), ..call };
         match call.run(&Operation::OpenSession).await? {
-            Reply::Written(written) => Ok(written.receipt.index),
+            Reply::Written(written) => {
+                self.shared.leader_link().note_commit_time(call.deadline.looked_at().elapsed());
+                Ok(written.receipt.index)
+            }
             _ => Err(Error::BadAnswer),
         }
     }
 
-    /// Whether the session could not be opened yet, but another round of tries may succeed.
+    /// Whether the session could not be opened yet, but another task may succeed.
     fn is_late(&self) -> bool {
         match &self.result {
             Ok(_) | Err(Error::Refused(Refusal::NoQuorum { .. } | Refusal::Blocked(_))) => false,

@@ -31,6 +31,8 @@ impl<'a> ProgressCall<'a> {
             };
             match parts.next().await {
                 Part::Reply(reply) => return Ok(reply),
+                Part::Last(Answer::Silent)
+                    if self.call.policy.stamp().is_none() || !self.call.has_better_than(parts.link()) => {}
                 Part::Last(answer) => {
                     let link = parts.link().clone();
                     self.parts = None;

@@ -88,12 +88,18 @@ impl Call<'_> {
         link: &Arc<Link>,
         operation: &impl Outgoing,
     ) -> Result<Result<(Parts, Reply), Answer>, Error> {
-        let deadline = self.deadline.of_try(self.try_max);
+        let deadline = self.deadline;
         let mut parts = match link.open(operation, deadline, Answers::Watch).await? {
             Ok(parts) => parts,
             Err(answer) => return Ok(Err(answer)),
         };
-        let first = within(Timer::at(deadline.at), parts.next()).await;
+        let until = if link.why_unreachable().is_some() { deadline.of_connecting() } else { deadline.at };
+        let first = loop {
+            match within(Timer::at(until), parts.next()).await {
+                Some(Part::Last(Answer::Silent)) if !self.has_better_than(link) => {}
+                first => break first,
+            }
+        };
         self.deadline.refresh();
         Ok(match first {
             Some(Part::Reply(reply)) => Ok((parts, reply)),

@@ -26,6 +26,7 @@ use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{extension, frame, limits, parse};
 
 use super::handshake::{ConnectError, Connected, ServerName, connect};
+use super::liveness::ServerState;
 use super::tls::Channel;
 use super::{DEADLINE_GRAIN, Link, State};
 use crate::cluster::backoff::Backoff;
@@ -49,7 +50,10 @@ const AT_ONCE_BYTES_MAX: usize = 16 << 20;
 pub(crate) trait Listener {
     /// Called when a server has accepted the client. An error means that the client does not accept the
     /// server.
-    fn welcomed(&self, welcome: &Welcome) -> Result<(), HelloRefusal>;
+    fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError>;
+
+    /// Called when calls wait for a server that has sent data `heard` times, and now does not even answer a ping.
+    fn suspected(&self, link: &Arc<Link>, heard: u64);
 
     /// Called when a server has answered, but has no place for the client now.
     fn turned_away(&self) {}
@@ -70,7 +74,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
         }
         let connected = async {
             let connected = connect(&mut name, &link.settings, attempt, || link.accepted()).await?;
-            listener.welcomed(&connected.welcome).map_err(ConnectError::Refused)?;
+            listener.welcomed(&connected.welcome)?;
             Ok(connected)
         };
         match future::or(async { Some(connected.await) }, deadlines.over()).await {
@@ -79,7 +83,14 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                 trace::connected(&link.address, connected.welcome.node);
                 backoff.reset();
                 let mut connection = Connection::new(&link, connected);
-                let (ended, reason) = poll_fn(|cx| connection.turn(cx, &mut deadlines)).await;
+                let (ended, reason) = poll_fn(|cx| {
+                    let turned = connection.turn(cx, &mut deadlines);
+                    if let Some(heard) = deadlines.suspected.take() {
+                        listener.suspected(&link, heard);
+                    }
+                    turned
+                })
+                .await;
                 // Report the loss of the connection before its calls end, so that their retries go to other
                 // servers.
                 if ended == EndReason::Broken {
@@ -146,7 +157,7 @@ impl<'a> Connection<'a> {
     fn new(link: &'a Link, connected: Connected) -> Self {
         let mut wakers = Vec::new();
         let mut state = lock(&link.state);
-        state.open();
+        state.open(connected.round_trip);
         let served = connected.welcome.limits.in_flight_max as usize;
         // A server stops reading requests when its limit on unanswered requests is reached. Stay one below
         // that limit, so that the server can still read a ping that checks whether it is alive.
@@ -287,19 +298,24 @@ impl<'a> Connection<'a> {
     fn hand_out(&mut self) -> Result<(), String> {
         let mut used = 0;
         let mut state = lock(&self.link.state);
+        let time = state.lanes.time(Instant::now());
         loop {
             let rest = &self.input[used..self.filled];
             let decoded =
                 frame::decode(rest, limits::RESPONSE_BYTES_MAX).map_err(|error| error.to_string())?;
             let Some(frame) = decoded else { break };
             used += frame.bytes;
-            match parse(frame.body) {
-                Ok(response) => answer(&mut state, response, frame.body, &mut self.wakers)?,
+            match parse::<Response<'_>>(frame.body) {
+                Ok(response) => {
+                    state.lanes.answered(response.id, time);
+                    answer(&mut state, response, frame.body, &mut self.wakers)?;
+                }
                 Err(error) => {
                     let extension::Response { id, outcome, .. } = parse(frame.body)
                         .ok()
                         .filter(|response: &extension::Response<'_>| state.slots.is_known(response.id))
                         .ok_or_else(|| format!("the server's answer cannot be read: {error}"))?;
+                    state.lanes.answered(id, time);
                     let is_last = outcome.is_last();
                     let reply =
                         Reply::of_extension(outcome).ok_or("the server's answer is of an unknown kind")?;
@@ -336,8 +352,8 @@ pub(super) fn answer(
     if !state.slots.is_known(id) {
         return Err("the server answered a request that was never sent: please report this bug".into());
     }
-    if let Some((_, start)) = state.ping.take_if(|(ping, _)| *ping == id) {
-        state.slots.has_arrived(start);
+    if let Some(ping) = state.liveness.ping.take_if(|ping| ping.id == id) {
+        state.pong(ping);
     }
     let is_last = outcome.is_last();
     deliver(state, id, Answer::new(outcome, body), is_last, body.len(), wakers);
@@ -362,6 +378,8 @@ struct Deadlines {
     link: Arc<Link>,
     timer: Timer,
     armed: Option<Instant>,
+    /// What to tell [`Listener::suspected`].
+    suspected: Option<u64>,
     wakers: Vec<Waker>,
 }
 
@@ -377,7 +395,7 @@ enum DeadlineCheck {
 
 impl Deadlines {
     fn new(link: Arc<Link>) -> Self {
-        Self { link, timer: Timer::never(), armed: None, wakers: Vec::new() }
+        Self { link, timer: Timer::never(), armed: None, suspected: None, wakers: Vec::new() }
     }
 
     /// Whether a deadline has passed, or it is time to check whether the server is still there.
@@ -415,7 +433,10 @@ impl Deadlines {
         if is_earlier || self.are_due(now) {
             while Pin::new(&mut self.timer).poll(cx).is_ready() {
                 state.expire(now, &mut self.wakers);
-                is_gone |= state.is_gone(now);
+                match state.look(now) {
+                    ServerState::Suspected => self.suspected = Some(state.heard),
+                    seen => is_gone |= seen == ServerState::Gone,
+                }
                 state.due = state.next_due();
                 self.armed = state.due;
                 match state.due {
@@ -425,6 +446,7 @@ impl Deadlines {
                 }
             }
         }
+        state.release_held(now, &mut self.wakers);
         self.link.tell_of_free_slots(state);
         self.wakers.drain(..).for_each(Waker::wake);
         if is_gone { DeadlineCheck::Silence } else { DeadlineCheck::Nothing }
@@ -467,7 +489,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (server, _) = listener.accept().unwrap();
-        (Connected { stream: client.try_into().unwrap(), channel: None, welcome: welcome() }, server)
+        (
+            Connected {
+                stream: client.try_into().unwrap(),
+                channel: None,
+                welcome: welcome(),
+                round_trip: Default::default(),
+            },
+            server,
+        )
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub(super) struct Connected {
     /// The encryption of the connection; `None` without TLS.
     pub(super) channel: Option<Channel>,
     pub(super) welcome: Welcome,
+    /// How long the server has taken to answer the hello.
+    pub(super) round_trip: Duration,
 }
 
 #[derive(Debug, Error)]
@@ -36,6 +38,8 @@ pub(crate) enum ConnectError {
     Refused(HelloRefusal),
     #[error("another program, or another version of Quorate, listens at this address")]
     NotQuorate,
+    #[error("the node has joined no cluster yet, so it may not belong to that of this client")]
+    Unformed,
     /// The address has accepted the connection, but no answer came. Another program listens there, or the
     /// server hangs.
     #[error("a program listens at this address, but no Quorate server has answered")]
@@ -182,8 +186,11 @@ async fn greet(
         Some(files) => channel.insert(Channel::begin(files).await?).send(&mut stream, &hello).await?,
         None => stream.write_all(&hello).await?,
     }
+    let sent = Instant::now();
     match answer(&mut stream, channel.as_mut()).await? {
-        Reply::Welcome(welcome) if welcome.version == VERSION => Ok(Connected { stream, channel, welcome }),
+        Reply::Welcome(welcome) if welcome.version == VERSION => {
+            Ok(Connected { stream, channel, welcome, round_trip: sent.elapsed() })
+        }
         Reply::Welcome(_) => Err(ConnectError::NotQuorate),
         Reply::Refused(refusal) => Err(ConnectError::Refused(refusal)),
     }

@@ -1,126 +1,178 @@
-//! Detects a server that owes answers but is gone.
+//! Tells a server that is gone from one that is slow.
 //!
-//! A machine that loses power does not close its connections, and a suspended process does not close them
-//! either. Calls there would wait until their deadlines, which may be days away. So a server that is silent
-//! although calls are open gets a ping, and if it does not answer the ping, the client closes the connection.
-//! A server that is merely slow answers the ping, however long its calls take.
+//! A machine that loses power does not close its connections, and neither does a suspended process. So a server that
+//! is silent although it owes answers gets a ping. If that stays unanswered, the client
+//! [looks further](crate::cluster::silence). It closes the connection only once no call waits there, or a new
+//! connection works, or after [`SILENCE_MAX`].
 //!
-//! This module is pure logic. The link's task runs it every [`LOOK`] while the server owes an answer, even if
-//! no call waits for that answer any more.
-//!
-//! # Limits
-//!
-//! On a very slow line, the ping may wait behind more bytes than the server gets time for. A live server that
-//! answers nothing meanwhile loses its connection, too. Writes in a session are sent again, and others end as
-//! unknown.
+//! This module is pure logic. The link's task runs it regularly while the server owes an answer.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_protocol::{frame, limits};
 
-/// The time between two checks whether the server is alive.
+/// The time between two checks while only watches are open.
 pub(super) const LOOK: Duration = Duration::from_millis(500);
 
-/// The number of checks in a row for which a server may be silent, which means that nothing was received
-/// since the previous check. The first silent check sends a ping. If the server is still silent at the third
-/// check, it counts as gone.
-const SILENT_LOOKS_MAX: u64 = 2;
+/// The longest time between two checks while a call waits.
+pub(super) const QUICK_LOOK: Duration = Duration::from_millis(50);
 
-/// The bytes that reach the server between two checks over the slowest supported connection: 1 Mbit/s, packet
-/// headers included. If more bytes are on their way, the server gets more time, because it cannot answer a
-/// request that has not arrived.
-const ARRIVING_BYTES_MIN: u64 = 56 << 10;
+/// While a call waits, a server gets a ping after this many silent checks, and is suspected after as many again. That
+/// is about when the other nodes begin an election.
+const SILENT_LOOKS: u32 = 3;
 
-/// A silent server gets more time if sent bytes are still on their way to it. At most this many bytes count:
-/// those of the largest request. A server can answer each request when it has arrived, and need not wait for
-/// later ones. Without this limit, a client with much to send would notice a dead server only after minutes.
+/// No connection is closed before a ping has been unanswered for this long.
+pub(crate) const PING_WAIT: Duration = Duration::from_millis(1250);
+
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// An answer to a ping that takes this much longer than the fastest has waited behind other bytes.
+const PROMPT: Duration = Duration::from_millis(50);
+
+/// The time for a byte on the slowest supported connection: 1 Mbit/s, packet headers included.
+const BYTE_TIME: Duration = Duration::from_nanos(8700);
+
+/// A silent server gets more time for the bytes that are on their way to it, but only for those of the largest request.
+/// It can answer each request when that has arrived.
 const ARRIVING_BYTES_MAX: u64 = (frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX) as u64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ServerState {
     Alive,
-    /// The server is silent, and should get a ping.
+    /// The server should get a ping.
     Silent,
+    /// It does not answer the ping, and a call waits. This is said once for each silence.
+    Suspected,
     Gone,
+}
+
+/// A ping that is not answered yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ping {
+    pub(super) id: u64,
+    pub(super) sent: Instant,
+    /// The position of its frame among all bytes ever queued on the link.
+    pub(super) start: u64,
 }
 
 /// What the checks of one connection have found so far.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
+    pub(super) ping: Option<Ping>,
+    /// The shortest time in which the server has answered the handshake or a ping.
+    pub(super) round_trip: Duration,
     /// How many times data had been received from the server at the last check.
     heard: u64,
-    /// The number of checks in a row that have found the server silent.
-    silent_looks: u64,
-    /// The number of extra silent checks that are tolerated, because requests were still on their way to the
-    /// server at the first silent check.
-    arriving_looks: u64,
+    silence: Option<Silence>,
+}
+
+#[derive(Debug)]
+struct Silence {
+    since: Instant,
+    is_suspected: bool,
+    /// Whether the server has accepted another connection meanwhile.
+    is_broken: bool,
 }
 
 impl Liveness {
-    /// Counts silent checks from 0 again, because the server owes no answer, or has just sent something.
-    pub(super) fn rest(&mut self, heard: u64) {
-        *self = Self { heard, ..Self::default() };
+    pub(super) fn new(round_trip: Duration) -> Self {
+        Self { round_trip, ..Self::default() }
     }
 
-    /// Checks a server that owes an answer. `heard` is how many times data was received from the server so
-    /// far. `under_way` is the number of sent bytes that are perhaps still on their way.
-    pub(super) fn look(&mut self, heard: u64, under_way: u64) -> ServerState {
+    /// Ends a silence, because the server owes no answer, or has just sent something.
+    pub(super) fn rest(&mut self, heard: u64) {
+        (self.heard, self.silence) = (heard, None);
+    }
+
+    /// Notes how long a ping has taken. Returns whether the connection was free.
+    pub(super) fn is_prompt(&mut self, took: Duration) -> bool {
+        self.round_trip = self.round_trip.min(took);
+        took < self.round_trip + PROMPT
+    }
+
+    /// Notes that the server answers on another connection.
+    pub(super) fn answers_elsewhere(&mut self) {
+        self.silence.iter_mut().for_each(|silence| silence.is_broken = true);
+    }
+
+    /// Checks a server that owes an answer. It has sent data `heard` times, and received the bytes up to `arrived`.
+    /// `interval` is the time between two checks if a call waits, and otherwise `None`.
+    pub(super) fn look(
+        &mut self,
+        now: Instant,
+        heard: u64,
+        arrived: u64,
+        interval: Option<Duration>,
+    ) -> ServerState {
         if heard != self.heard {
             self.rest(heard);
-            return ServerState::Alive;
         }
-        self.silent_looks += 1;
-        if self.silent_looks == 1 {
-            self.arriving_looks = under_way.min(ARRIVING_BYTES_MAX) / ARRIVING_BYTES_MIN;
-            return ServerState::Silent;
+        let silence =
+            self.silence.get_or_insert(Silence { since: now, is_suspected: false, is_broken: false });
+        let patience = interval.map_or(LOOK, |interval| interval * SILENT_LOOKS + self.round_trip);
+        let Some(ping) = self.ping else {
+            return if now >= silence.since + patience { ServerState::Silent } else { ServerState::Alive };
+        };
+        let unanswered = now.saturating_duration_since(ping.sent.max(silence.since));
+        let arriving = BYTE_TIME * ping.start.saturating_sub(arrived).min(ARRIVING_BYTES_MAX) as u32;
+        let wait_max = match interval {
+            Some(_) if !silence.is_broken => SILENCE_MAX,
+            _ => PING_WAIT + self.round_trip + arriving,
+        };
+        if unanswered >= wait_max {
+            ServerState::Gone
+        } else if interval.is_some()
+            && unanswered >= patience
+            && !std::mem::replace(&mut silence.is_suspected, true)
+        {
+            ServerState::Suspected
+        } else {
+            ServerState::Alive
         }
-        let is_late = self.silent_looks > SILENT_LOOKS_MAX + self.arriving_looks;
-        if is_late { ServerState::Gone } else { ServerState::Alive }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::ServerState::{Alive, Gone, Silent, Suspected};
     use super::*;
 
-    #[test]
-    fn a_server_that_says_nothing_is_asked_once_and_then_gone() {
-        let mut liveness = Liveness::default();
-        let seen: Vec<_> = (0..3).map(|_| liveness.look(0, 100)).collect();
-        assert_eq!(seen, [ServerState::Silent, ServerState::Alive, ServerState::Gone]);
-    }
-
-    #[test]
-    fn a_server_that_answers_when_it_is_asked_stays_however_long_a_call_takes() {
-        let (mut liveness, mut heard) = (Liveness::default(), 0);
-        for _ in 0..1000 {
-            let seen = liveness.look(heard, 100);
-            assert_ne!(seen, ServerState::Gone);
-            heard += u64::from(seen == ServerState::Silent);
+    /// What the checks of a server that stays silent find, with the milliseconds.
+    fn found(
+        interval: Option<Duration>,
+        under_way: u64,
+        answers_elsewhere: bool,
+    ) -> Vec<(ServerState, u128)> {
+        let (mut liveness, began, mut found) = (Liveness::default(), Instant::now(), Vec::new());
+        for time in (0..).map(|look| look * interval.unwrap_or(LOOK)) {
+            let state = liveness.look(began + time, 0, 0, interval);
+            found.extend((state != Alive).then_some((state, time.as_millis())));
+            match state {
+                Silent => liveness.ping = Some(Ping { id: 1, sent: began + time, start: under_way }),
+                Suspected if answers_elsewhere => liveness.answers_elsewhere(),
+                Gone => break,
+                _ => {}
+            }
         }
+        found
     }
 
     #[test]
-    fn what_is_on_its_way_over_a_slow_connection_is_waited_for_and_nothing_that_follows() {
-        let mut liveness = Liveness::default();
-        let looks = (1..).find(|look| liveness.look(0, look << 20) == ServerState::Gone);
-        assert_eq!(looks, Some(2 + 18 + 1), "a megabyte takes 9 s");
+    fn a_silent_connection_without_calls_is_asked_once_and_then_closed() {
+        assert_eq!(found(None, 100, false), [(Silent, 500), (Gone, 2000)]);
     }
 
     #[test]
-    fn the_largest_request_has_time_to_arrive_over_a_line_of_1_mbit_per_second() {
-        let bytes = (frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX) as u64;
-        let mut liveness = Liveness::default();
-        let looks = (1..).find(|_| liveness.look(0, bytes) == ServerState::Gone).unwrap();
+    fn a_call_keeps_its_silent_connection_unless_a_new_one_works() {
+        assert_eq!(found(Some(QUICK_LOOK), 100, false), [(Silent, 150), (Suspected, 300), (Gone, 30_150)]);
+        assert_eq!(found(Some(QUICK_LOOK), 100, true), [(Silent, 150), (Suspected, 300), (Gone, 1450)]);
+    }
+
+    #[test]
+    fn the_largest_request_has_time_to_arrive_over_1_mbit_per_second_and_later_ones_have_none() {
+        let gone = |bytes| found(Some(QUICK_LOOK), bytes, true)[2].1;
         // Ethernet, IP and TCP add 90 bytes to 1,448.
-        let arrival = Duration::from_micros(8 * bytes * 1538 / 1448);
-        assert!(looks * LOOK > arrival, "{:?} for {arrival:?}", looks * LOOK);
-    }
-
-    #[test]
-    fn a_dead_server_is_noticed_within_20_seconds_however_much_is_queued_for_it() {
-        let mut liveness = Liveness::default();
-        let looks = (1..).find(|_| liveness.look(0, 16 << 20) == ServerState::Gone).unwrap();
-        assert!(looks * LOOK <= Duration::from_secs(20), "{:?}", looks * LOOK);
+        assert!(gone(ARRIVING_BYTES_MAX) > u128::from(8 * ARRIVING_BYTES_MAX * 1538 / 1448 / 1000));
+        assert!(gone(16 << 20) <= 20_000);
     }
 }

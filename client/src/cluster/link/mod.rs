@@ -10,6 +10,7 @@
 
 mod connection;
 mod handshake;
+mod lanes;
 mod liveness;
 mod outgoing;
 mod parts;
@@ -25,7 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use quorate_protocol::{frame, limits};
+use quorate_protocol::limits;
 
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::Deadline;
@@ -35,14 +36,16 @@ use crate::model::reply::{Answer, Awaited};
 use crate::model::settings::Settings;
 
 pub(crate) use connection::{Listener, drive};
-pub(crate) use handshake::ask_for_welcome;
-use liveness::{LOOK, Liveness};
-pub(crate) use outgoing::{Outgoing, encode_extension};
+pub(crate) use handshake::{ConnectError, ask_for_welcome};
+use lanes::Lanes;
+pub(crate) use liveness::PING_WAIT;
+use liveness::{Liveness, QUICK_LOOK};
+pub(crate) use outgoing::{Outgoing, Traffic, encode_extension};
 pub(crate) use parts::Parts;
 pub(crate) use slots::Part;
 use slots::{Phase, Slots};
 
-/// While more bytes than this are queued, further calls wait for the socket.
+/// While more bytes than this are queued or held, further calls wait without a frame.
 const OUTPUT_BYTES_MAX: usize = 8 << 20;
 
 /// How late a deadline may be noticed. This tolerance lets the connection's task wake up only once for calls
@@ -106,10 +109,11 @@ struct State {
     liveness: Liveness,
     /// When the connection's task must next check whether the server is alive. None while no answer is owed.
     look_at: Option<Instant>,
-    /// The id of the last ping, and the position of its frame among all bytes ever queued on the link. The
-    /// answer to the ping shows that the server has received everything before that position. The answer that
-    /// ends a call shows this, too. But a watch does not end, so a client that only watches depends on pings.
-    ping: Option<(u64, u64)>,
+    /// The time between these checks while a call waits. A short timeout shortens it.
+    look_every: Duration,
+    lanes: Lanes,
+    /// How long it has last taken to open a session, which needs a commit and nothing else.
+    commit_time: Duration,
     /// The most calls that may be open at once: the client's setting, or the server's limit if that is lower.
     in_flight_max: usize,
     /// Why there is no connection.
@@ -148,7 +152,9 @@ impl State {
             is_owed: false,
             liveness: Liveness::default(),
             look_at: None,
-            ping: None,
+            look_every: QUICK_LOOK,
+            lanes: Lanes::new(Duration::ZERO),
+            commit_time: Duration::ZERO,
             in_flight_max,
             down_reason,
             due: None,
@@ -200,20 +206,11 @@ impl State {
         self.is_owed = self.slots.queued > 0;
     }
 
-    /// Writes a call's frame into the output. `told_ms` is the deadline that the server is told.
-    fn queue(&mut self, id: u64, operation: &impl Outgoing, told_ms: u32) -> Result<(), Error> {
-        let before = self.output.len();
-        operation.encode(id, told_ms, &mut self.output);
-        let bytes = self.output.len() - before;
-        if bytes > frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX {
-            self.output.truncate(before);
-            return Err(Error::RequestTooLong(bytes - frame::HEADER_BYTES));
-        }
-        let (start, heard) = (self.queued_bytes, self.heard);
-        self.queued_bytes += bytes as u64;
-        self.slots.queue(id, start, heard);
+    /// Notes that the output has a call's frame, from the offset `from` to its end.
+    fn queued(&mut self, id: u64, from: usize) {
+        self.slots.queue(id, self.queued_bytes, self.heard);
+        self.queued_bytes += (self.output.len() - from) as u64;
         self.is_owed = true;
-        Ok(())
     }
 }
 
@@ -230,15 +227,26 @@ impl Link {
         operation: &impl Outgoing,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
-        let pending = match self.begin(operation, deadline, Answers::One, false) {
+        let mut pending = match Self::send(self, operation, deadline).await? {
             Ok(pending) => pending,
-            // Boxed, so that the future stays small for calls that begin at once.
-            Err(error) => match Box::pin(self.begin_later(error, operation, deadline, Answers::One)).await? {
-                Ok(pending) => pending,
-                Err(answer) => return Ok(answer),
-            },
+            Err(answer) => return Ok(answer),
         };
-        Ok(pending.await)
+        loop {
+            match (&mut pending).await {
+                Answer::Silent => {}
+                answer => return Ok(answer),
+            }
+        }
+    }
+
+    /// Sends one request as soon as a slot is free. The inner error says why it got none.
+    pub(crate) async fn send<L: Deref<Target = Self>>(
+        link: L,
+        operation: &impl Outgoing,
+        deadline: Deadline,
+    ) -> Result<Result<PendingAnswer<L>, Answer>, Error> {
+        let begun = link.begin(operation, deadline, Answers::One).await?;
+        Ok(begun.map(|id| PendingAnswer::new(link, id, operation)))
     }
 
     /// Sends one request if a slot is free now. Otherwise it does nothing. The answer wakes `waker`.
@@ -253,15 +261,18 @@ impl Link {
         Some(PendingAnswer::new(self, id, operation))
     }
 
-    fn begin(
+    /// Returns the id of a new request, whose slot the caller must free.
+    async fn begin(
         &self,
         operation: &impl Outgoing,
         deadline: Deadline,
         answers: Answers,
-        was_told: bool,
-    ) -> Result<PendingAnswer<&Self>, BeginError> {
-        let id = self.take_slot(operation, deadline, answers, was_told, None)?;
-        Ok(PendingAnswer::new(self, id, operation))
+    ) -> Result<Result<u64, Answer>, Error> {
+        match self.take_slot(operation, deadline, answers, false, None) {
+            Ok(id) => Ok(Ok(id)),
+            // Boxed, so that the future stays small for calls that begin at once.
+            Err(error) => Box::pin(self.begin_later(error, operation, deadline, answers)).await,
+        }
     }
 
     /// Gives a call a slot, and queues its frame if there is a connection. `was_told` says whether a slot is
@@ -287,7 +298,7 @@ impl Link {
         if state.shut_until.is_some_and(|until| Instant::now() < until) {
             return Err(BeginError::Shut(state.down_reason.clone()));
         }
-        if !state.has_free_slot() {
+        if !state.has_free_slot() && operation.traffic() != Traffic::Renewal {
             return Err(BeginError::NoFreeSlot);
         }
         // The deadline may have passed before the call's task was polled. Do not send the call in that case,
@@ -295,25 +306,17 @@ impl Link {
         if deadline.is_over() {
             return Err(BeginError::Late);
         }
-        // Without a connection, the call has to wait for one. Let it wait for only a part of its remaining
-        // time, so that it can still try another server.
-        let deadline = match state.is_open || !deadline.is_last {
-            true => deadline,
-            false => deadline.of_try(Duration::MAX),
-        };
-        let waits_for_copies = operation.waits_for_copies();
         let is_watch = answers == Answers::Watch;
         if is_watch && !state.takes_watch() {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }
-        let ends_at = (!is_watch).then_some(deadline.at);
+        let ends_at = (!is_watch).then(|| if state.is_open { deadline.at } else { deadline.of_connecting() });
         let id = state.slots.insert(ends_at);
         if answers != Answers::One {
             state.slots.take_in_parts(id);
         }
         if state.is_open
-            && state.output.len() < OUTPUT_BYTES_MAX
-            && let Err(error) = state.queue(id, operation, deadline.told_ms(waits_for_copies))
+            && let Err(error) = state.offer(id, operation, deadline, was_told)
         {
             let nobody = state.slots.remove(id);
             debug_assert!(nobody.is_none());
@@ -321,7 +324,12 @@ impl Link {
         }
         let earlier = waker.and_then(|waker| state.slots.wake_by(id, waker));
         debug_assert!(earlier.is_none());
-        let look_at = *state.look_at.get_or_insert_with(|| deadline.looked_at() + LOOK);
+        if state.look_at.is_none() || state.slots.open() <= 1 {
+            state.look_every = (deadline.timeout / 16).clamp(DEADLINE_GRAIN, QUICK_LOOK);
+            let soon = deadline.looked_at() + state.look_every;
+            state.look_at = Some(state.look_at.map_or(soon, |at| at.min(soon)));
+        }
+        let look_at = state.look_at.expect("it was just set");
         let due = ends_at.map_or(look_at, |at| look_at.min(at + DEADLINE_GRAIN));
         if state.due.is_none_or(|present| due < present) {
             state.due = Some(due);
@@ -381,7 +389,7 @@ impl Link {
     fn take_output(&self, output: &mut Vec<u8>, wakers: &mut Vec<Waker>) {
         let mut state = lock(&self.state);
         std::mem::swap(&mut state.output, output);
-        state.release_waiting(Awaited::Room, wakers);
+        state.offer_room(wakers);
         // The calls that waited for room have given up their slots. Some of them may now go to another
         // server, for example because the leader has changed. So offer the slots to other calls.
         self.tell_of_free_slots(state);
@@ -403,6 +411,17 @@ impl<L: Deref<Target = Link>> PendingAnswer<L> {
     fn new(link: L, id: u64, operation: &impl Outgoing) -> Self {
         Self { link, id, waits_for_copies: operation.waits_for_copies(), is_answered: false }
     }
+
+    /// Makes sure that the request is never sent. Returns false if it is too late for that.
+    pub(crate) fn withdraw(&self) -> bool {
+        let (mut state, mut wakers) = (lock(&self.link.state), Vec::new());
+        let is_unsent = state.slots.is_waiting(self.id) || state.slots.is_held(self.id);
+        if is_unsent {
+            state.slots.end(self.id, Answer::Full, &mut wakers);
+        }
+        drop(state);
+        is_unsent
+    }
 }
 
 impl<L: Deref<Target = Link> + Unpin> Future for PendingAnswer<L> {
@@ -411,15 +430,16 @@ impl<L: Deref<Target = Link> + Unpin> Future for PendingAnswer<L> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
         let mut state = lock(&self.link.state);
         let answer = state.slots.take(self.id);
-        let waker = match answer {
+        let is_last = !matches!(answer, None | Some(Answer::Silent));
+        let waker = match is_last {
             // Free the slot. The calls that wait for a slot need not be woken here: they were already woken
             // when the answer arrived, because this call stopped counting as open then.
-            Some(_) => state.slots.remove(self.id),
-            None => state.slots.wake_by(self.id, cx.waker()),
+            true => state.slots.remove(self.id),
+            false => state.slots.wake_by(self.id, cx.waker()),
         };
         drop(state);
         drop(waker);
-        self.is_answered = answer.is_some();
+        self.is_answered = is_last;
         answer.map_or(Poll::Pending, Poll::Ready)
     }
 }

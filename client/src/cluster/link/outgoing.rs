@@ -1,7 +1,18 @@
 //! [`Outgoing`]: makes a request of an operation, once the link has given it an id and a deadline.
 
 use quorate_protocol::request::Operation;
-use quorate_protocol::{extension, frame};
+use quorate_protocol::{extension, frame, region};
+
+/// How a request is treated when there are too many.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    Write,
+    Read,
+    /// The renewal of a lock waits neither for a window nor for a slot.
+    Renewal,
+    /// Other requests are few, and need only a slot.
+    Other,
+}
 
 /// An operation that a link can send.
 pub(crate) trait Outgoing {
@@ -11,6 +22,8 @@ pub(crate) trait Outgoing {
     /// What traces call the operation.
     #[cfg_attr(not(feature = "tracing"), allow(dead_code))]
     fn name(&self) -> &'static str;
+
+    fn traffic(&self) -> Traffic;
 
     /// Whether this is a write that the server answers only when a given number of replicas hold it.
     fn waits_for_copies(&self) -> bool {
@@ -22,6 +35,14 @@ impl Outgoing for Operation<'_> {
     fn encode(&self, id: u64, deadline_ms: u32, out: &mut Vec<u8>) {
         // These are the fields of a `Request`, which has the same bytes, but would have to own the operation.
         frame::encode(&(id, deadline_ms, self), out);
+    }
+
+    fn traffic(&self) -> Traffic {
+        match self {
+            Self::Get { .. } | Self::Scan { .. } => Traffic::Read,
+            Self::Write { .. } => Traffic::Write,
+            _ => Traffic::Other,
+        }
     }
 
     fn name(&self) -> &'static str {
@@ -41,6 +62,19 @@ impl Outgoing for Operation<'_> {
 impl Outgoing for extension::Operation<'_> {
     fn encode(&self, id: u64, deadline_ms: u32, out: &mut Vec<u8>) {
         encode_extension(self.clone(), id, deadline_ms, out);
+    }
+
+    fn traffic(&self) -> Traffic {
+        match self {
+            Self::GetMany { .. } | Self::Scan { .. } | Self::ScanSlots { .. } => Traffic::Read,
+            Self::Write { .. } => Traffic::Write,
+            Self::Region(request) => match **request {
+                region::Request::Get(_) => Traffic::Read,
+                region::Request::Step(region::Step::Put(_)) => Traffic::Write,
+                _ => Traffic::Other,
+            },
+            _ => Traffic::Other,
+        }
     }
 
     fn name(&self) -> &'static str {

@@ -41,15 +41,7 @@ impl Link {
         deadline: Deadline,
         answers: Answers,
     ) -> Result<Result<Parts, Answer>, Error> {
-        let begun = match self.begin(operation, deadline, answers, false) {
-            Ok(open) => Ok(open),
-            Err(error) => self.begin_later(error, operation, deadline, answers).await?,
-        };
-        Ok(begun.map(|open| {
-            let id = open.id;
-            std::mem::forget(open); // `Parts` frees the slot instead.
-            Parts { link: self.clone(), id }
-        }))
+        Ok(self.begin(operation, deadline, answers).await?.map(|id| Parts { link: self.clone(), id }))
     }
 }
 

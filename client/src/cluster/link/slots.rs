@@ -1,6 +1,7 @@
 //! The calls in flight: a slab whose slots are reused, so that a call allocates nothing.
 //!
-//! A call is *waiting* (its frame does not exist yet), *queued* (its frame is in the connection's stream), or
+//! A call is *waiting* (its frame does not exist yet), *held* (its frame waits for [room](super::lanes)),
+//! *queued* (its frame is in the connection's stream), or
 //! *done*. A request's id combines the number of the call's slot with a generation, which rises each time
 //! that the slot is used again. So a late answer to a call that was given up does not match the slot, and is
 //! dropped.
@@ -44,6 +45,7 @@ pub(crate) enum Part {
 struct Parts {
     replies: VecDeque<(Reply, usize)>,
     bytes: usize,
+    has_begun: bool,
 }
 
 impl Parts {
@@ -62,6 +64,7 @@ impl Parts {
 pub(super) enum Phase {
     Free,
     Waiting,
+    Held,
     Queued {
         /// The position of the frame's first byte among all bytes ever queued on the link.
         start: u64,
@@ -80,6 +83,16 @@ struct Slot {
     waker: Option<Waker>,
     /// The buffered answers; only for a call that gets several.
     parts: Option<Box<Parts>>,
+    /// Whether the call is yet to get an [`Answer::Silent`].
+    is_told_of_silence: bool,
+}
+
+impl Slot {
+    /// Whether a caller waits with a deadline. A watch that has begun does not.
+    fn is_awaited(&self) -> bool {
+        !matches!(self.phase, Phase::Free | Phase::Done(_))
+            && (self.deadline.is_some() || self.parts.as_ref().is_some_and(|parts| !parts.has_begun))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -88,6 +101,7 @@ pub(super) struct Slots {
     free: Vec<u32>,
     /// The number of calls whose frames do not exist yet.
     pub(super) waiting: usize,
+    held: usize,
     /// The number of calls that are sent and still wait for an answer.
     pub(super) queued: usize,
     /// How many of the waiting and queued calls are watches.
@@ -107,7 +121,7 @@ impl Slots {
     /// The number of calls without an answer. Watches do not count, as they do not at the server: they may never
     /// end, and would leave no slot for other calls.
     pub(super) fn open(&self) -> usize {
-        self.waiting + self.queued - self.watches
+        self.waiting + self.held + self.queued - self.watches
     }
 
     /// Notes that the frame at the position `start` was answered.
@@ -122,11 +136,18 @@ impl Slots {
         if let Some(index) = self.free.pop() {
             let slot = &mut self.slots[index as usize];
             slot.phase = Phase::Waiting;
-            slot.deadline = deadline;
+            (slot.deadline, slot.is_told_of_silence) = (deadline, false);
             return u64::from(slot.generation) << 32 | u64::from(index);
         }
         let index = self.slots.len() as u64;
-        self.slots.push(Slot { generation: 1, phase: Phase::Waiting, deadline, waker: None, parts: None });
+        self.slots.push(Slot {
+            generation: 1,
+            phase: Phase::Waiting,
+            deadline,
+            waker: None,
+            parts: None,
+            is_told_of_silence: false,
+        });
         1 << 32 | index
     }
 
@@ -155,10 +176,40 @@ impl Slots {
     /// times data was received so far.
     pub(super) fn queue(&mut self, id: u64, start: u64, heard: u64) {
         let slot = &mut self.slots[split(id).0];
-        debug_assert!(matches!(slot.phase, Phase::Waiting));
-        slot.phase = Phase::Queued { start, heard };
-        self.waiting -= 1;
+        match std::mem::replace(&mut slot.phase, Phase::Queued { start, heard }) {
+            Phase::Held => self.held -= 1,
+            _ => self.waiting -= 1,
+        }
         self.queued += 1;
+    }
+
+    /// Notes that a waiting call's frame is held.
+    pub(super) fn hold(&mut self, id: u64) {
+        self.slots[split(id).0].phase = Phase::Held;
+        self.waiting -= 1;
+        self.held += 1;
+    }
+
+    /// Whether a call is held, and has not ended.
+    pub(super) fn is_held(&self, id: u64) -> bool {
+        let (index, generation) = split(id);
+        self.slots[index].generation == generation && matches!(self.slots[index].phase, Phase::Held)
+    }
+
+    /// Ends an open call without an answer of the server.
+    pub(super) fn end(&mut self, id: u64, answer: Answer, wakers: &mut Vec<Waker>) {
+        self.finish(split(id).0, answer, wakers);
+    }
+
+    pub(super) fn is_any_awaited(&self) -> bool {
+        self.open() > 0 || self.slots.iter().any(Slot::is_awaited)
+    }
+
+    pub(super) fn tell_of_silence(&mut self, wakers: &mut Vec<Waker>) {
+        for slot in self.slots.iter_mut().filter(|slot| slot.is_awaited()) {
+            slot.is_told_of_silence = true;
+            wakers.extend(slot.waker.take());
+        }
     }
 
     /// Frees a call's slot, whether the call was answered or not. Returns the call's waker, which must be
@@ -182,6 +233,7 @@ impl Slots {
         let slot = &mut self.slots[index];
         let count = match slot.phase {
             Phase::Waiting => Some(&mut self.waiting),
+            Phase::Held => Some(&mut self.held),
             Phase::Queued { .. } => Some(&mut self.queued),
             Phase::Done(_) => None,
             Phase::Free => unreachable!("a call is removed once"),
@@ -198,7 +250,7 @@ impl Slots {
     pub(super) fn take(&mut self, id: u64) -> Option<Answer> {
         let slot = &mut self.slots[split(id).0];
         if !matches!(slot.phase, Phase::Done(_)) {
-            return None;
+            return std::mem::take(&mut slot.is_told_of_silence).then_some(Answer::Silent);
         }
         match std::mem::replace(&mut slot.phase, Phase::Done(Answer::Closed)) {
             Phase::Done(answer) => Some(answer),
@@ -251,6 +303,7 @@ impl Slots {
             self.finish(index, Answer::Lost(reason.into()), wakers);
             return true;
         }
+        (parts.has_begun, slot.is_told_of_silence) = (true, false);
         parts.bytes += bytes;
         self.parts_bytes += bytes;
         parts.replies.push_back((reply, bytes));
@@ -298,8 +351,7 @@ impl Slots {
     }
 
     pub(super) fn earliest_deadline(&self) -> Option<Instant> {
-        let open = |slot: &&Slot| matches!(slot.phase, Phase::Waiting | Phase::Queued { .. });
-        self.slots.iter().filter(open).filter_map(|slot| slot.deadline).min()
+        self.slots.iter().filter(|slot| slot.is_awaited()).filter_map(|slot| slot.deadline).min()
     }
 }
 

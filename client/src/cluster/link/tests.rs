@@ -1,16 +1,17 @@
 use futures_lite::future::{block_on, poll_once};
-use quorate_protocol::VERSION;
 use quorate_protocol::handshake::{Limits, Welcome};
 use quorate_protocol::request::{Operation, Range, RangeEnd, Request};
 use quorate_protocol::response::{Outcome, Response};
+use quorate_protocol::{VERSION, frame};
 
+use super::liveness::{LOOK, Ping, ServerState};
 use super::*;
 use crate::cluster::deadline::DEADLINE_MAX;
 
 /// Returns a link that accepts calls, but has no driver.
 fn open_link() -> Arc<Link> {
     let link = Link::new("a:1".into(), 0, Arc::default());
-    lock(&link.state).open();
+    lock(&link.state).open(Duration::ZERO);
     Arc::new(link)
 }
 
@@ -67,12 +68,13 @@ fn watches_leave_the_slots_to_other_calls() {
 #[test]
 fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
     let link = open_link();
-    let _watch = watch(&link);
+    let watch = watch(&link);
     let (mut state, mut now) = (lock(&link.state), Instant::now());
-    for _ in 0..100_000 {
+    state.slots.answer_part(watch.id, crate::model::reply::Reply::Pong, 0, &mut Vec::new());
+    for _ in 0..100_001 {
         now += LOOK;
-        assert!(!state.is_gone(now));
-        if let Some((id, _)) = state.ping {
+        assert_ne!(state.look(now), ServerState::Gone);
+        if let Some(Ping { id, .. }) = state.liveness.ping {
             let pong = Response { id, outcome: Outcome::Pong };
             connection::answer(&mut state, pong, &[], &mut Vec::new()).unwrap();
             state.has_heard();
@@ -80,7 +82,7 @@ fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
     }
     let looks = (1..100).find(|_| {
         now += LOOK;
-        state.is_gone(now)
+        state.look(now) == ServerState::Gone
     });
     assert!(looks.is_some_and(|looks| looks <= 4), "{looks:?}");
 }
@@ -150,7 +152,7 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
 #[test]
 fn a_connection_is_not_given_up_while_a_call_waits_for_its_answer() {
     let link = open_link();
-    let call = link.begin(&Operation::Ping, Deadline::after(DEADLINE_MAX), Answers::One, false).ok();
+    let call = link.clone().exchange_now(&Operation::Ping, Deadline::after(DEADLINE_MAX), Waker::noop());
     link.connect_again();
     assert!(lock(&link.state).is_open);
     drop(call);

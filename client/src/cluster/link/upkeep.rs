@@ -8,9 +8,10 @@ use quorate_protocol::limits;
 use quorate_protocol::request::Operation;
 
 use super::handshake::ConnectError;
-use super::liveness::{LOOK, ServerState};
+use super::lanes::{Lanes, too_late};
+use super::liveness::{LOOK, Liveness, Ping, ServerState};
 use super::slots::Phase;
-use super::{DEADLINE_GRAIN, Link, State};
+use super::{DEADLINE_GRAIN, Link, Outgoing, State};
 use crate::model::error::failure_at;
 use crate::model::lock;
 use crate::model::reply::Answer;
@@ -20,6 +21,33 @@ impl Link {
     pub(crate) fn why_unreachable(&self) -> Option<Arc<str>> {
         let state = lock(&self.state);
         (!state.is_open).then(|| state.down_reason.clone())
+    }
+
+    /// Whether the connection is still open on which the server had sent data `heard` times, and nothing since.
+    pub(crate) fn is_silent_since(&self, heard: u64) -> bool {
+        let state = lock(&self.state);
+        state.is_open && state.heard == heard
+    }
+
+    /// Gives each waiting call an [`Answer::Silent`].
+    pub(crate) fn tell_of_silence(&self) {
+        let mut wakers = Vec::new();
+        lock(&self.state).slots.tell_of_silence(&mut wakers);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Notes that the server, which is silent here, has accepted another connection.
+    pub(crate) fn answers_elsewhere(&self) {
+        lock(&self.state).liveness.answers_elsewhere();
+    }
+
+    pub(crate) fn note_commit_time(&self, time: Duration) {
+        lock(&self.state).commit_time = time;
+    }
+
+    /// Closes the connection at once. Its calls end as if it were lost.
+    pub(crate) fn disconnect(&self) {
+        self.disconnect_if(|_| true);
     }
 
     /// Notes that the server has accepted the connection, but not answered yet. Calls that fail for lack of a
@@ -57,8 +85,12 @@ impl Link {
     /// answer, as the outcome of a write would become unknown. Watches have no deadline, and
     /// go on by themselves.
     pub(crate) fn connect_again(&self) {
+        self.disconnect_if(|state| state.slots.open() == 0);
+    }
+
+    fn disconnect_if(&self, may: impl FnOnce(&State) -> bool) {
         let mut state = lock(&self.state);
-        if state.is_open && state.slots.earliest_deadline().is_none() {
+        if state.is_open && may(&state) {
             (state.is_open, state.is_given_up) = (false, true);
             let waker = state.notify();
             drop(state);
@@ -94,12 +126,13 @@ impl Link {
 }
 
 impl State {
-    pub(super) fn open(&mut self) {
+    pub(super) fn open(&mut self, handshake: Duration) {
         self.is_open = true;
         self.shut_until = None;
         self.is_owed = false;
         self.slots.answered = self.queued_bytes;
-        self.liveness.rest(self.heard);
+        self.heard += 1;
+        (self.liveness, self.lanes) = (Liveness::new(handshake), Lanes::new(handshake));
     }
 
     /// Notes why there is no connection, and lets the calls that wait for it go to other servers.
@@ -117,10 +150,11 @@ impl State {
         self.is_owed = false;
         self.watches_max = limits::WATCHES_MAX; // The server may come back with another release.
         self.output.clear();
+        self.lanes = Lanes::new(Duration::ZERO);
         self.down_reason = reason.clone();
         self.slots.answer_all(wakers, |phase, _| match phase {
             Phase::Queued { start, .. } if *start < sent => Some(Answer::Lost(reason.clone())),
-            Phase::Queued { .. } => Some(Answer::Unsent(reason.clone())),
+            Phase::Queued { .. } | Phase::Held => Some(Answer::Unsent(reason.clone())),
             _ => None,
         });
     }
@@ -132,30 +166,46 @@ impl State {
             _ if deadline.is_none_or(|deadline| now < deadline) => None,
             // There is a connection, so the call waited for room in the output.
             Phase::Waiting if is_open => Some(Answer::Full),
+            Phase::Held => Some(too_late()),
             Phase::Waiting => Some(Answer::Unconnected(reason.clone())),
             Phase::Queued { heard: then, .. } => Some(Answer::LateSent { silent: *then == heard }),
             Phase::Free | Phase::Done(_) => None,
         });
     }
 
-    /// Returns whether the server is gone. Checks this only when a check is due and the server owes answers.
-    /// Sends a ping to a silent server.
-    pub(super) fn is_gone(&mut self, now: Instant) -> bool {
+    /// Checks whether the server is alive, if that is due and the server owes answers. Sends a ping to a silent one.
+    pub(super) fn look(&mut self, now: Instant) -> ServerState {
         if self.look_at.is_none_or(|at| now < at) {
-            return false;
+            return ServerState::Alive;
         }
-        if !self.is_owed {
+        let interval = (self.is_open && self.slots.is_any_awaited()).then_some(self.look_every);
+        if !self.is_owed && interval.is_none() {
             self.look_at = None;
             self.liveness.rest(self.heard);
-            return false;
+            return ServerState::Alive;
         }
-        self.look_at = Some(now + LOOK);
-        let seen = self.liveness.look(self.heard, self.queued_bytes - self.slots.answered);
+        self.look_at = Some(now + interval.unwrap_or(LOOK));
+        let seen = self.liveness.look(now, self.heard, self.slots.answered, interval);
         if seen == ServerState::Silent {
-            let start = self.queued_bytes;
-            self.ping = Some((self.tell(Operation::Ping), start));
+            self.ping(now);
         }
-        seen == ServerState::Gone
+        seen
+    }
+
+    /// Sends a ping, unless one is unanswered.
+    pub(super) fn ping(&mut self, now: Instant) {
+        if self.liveness.ping.is_none() {
+            let start = self.queued_bytes;
+            self.liveness.ping = Some(Ping { id: self.tell(Operation::Ping), sent: now, start });
+        }
+    }
+
+    /// Notes the answer to a ping. The server has received everything before it.
+    pub(super) fn pong(&mut self, ping: Ping) {
+        self.slots.has_arrived(ping.start);
+        if self.liveness.is_prompt(ping.sent.elapsed()) {
+            self.lanes.was_free(ping.sent);
+        }
     }
 
     /// Returns when the connection's task must next check deadlines, or check whether the server is alive.
@@ -174,7 +224,9 @@ impl State {
     /// Queues a request that belongs to no call, so its answer will be dropped. Returns the request's id.
     fn tell(&mut self, operation: Operation<'_>) -> u64 {
         let id = self.slots.insert(None);
-        self.queue(id, &operation, 0).expect("it is short");
+        let before = self.output.len();
+        operation.encode(id, 0, &mut self.output);
+        self.queued(id, before);
         let nobody = self.slots.remove(id);
         debug_assert!(nobody.is_none());
         id

@@ -5,7 +5,7 @@ use std::time::Instant;
 use async_io::Timer;
 
 use super::liveness::LOOK;
-use super::{Answers, BeginError, Link, Outgoing, PendingAnswer};
+use super::{Answers, BeginError, Link, Outgoing};
 use crate::cluster::deadline::{Deadline, within};
 use crate::model::error::Error;
 use crate::model::lock;
@@ -21,7 +21,7 @@ impl Link {
         operation: &impl Outgoing,
         mut deadline: Deadline,
         answers: Answers,
-    ) -> Result<Result<PendingAnswer<&Self>, Answer>, Error> {
+    ) -> Result<Result<u64, Answer>, Error> {
         // While `waited` is set, this call counts as waiting for a slot. When the value is dropped, a slot
         // that is still reserved for this call goes to the next waiting call.
         let mut waited: Option<SlotWaiter<'_>> = None;
@@ -39,18 +39,12 @@ impl Link {
                 BeginError::NoFreeSlot => {}
             }
             drop(waited.take());
-            match self.wait_for_slot(deadline.at).await {
-                // Only the deadline of this try has passed. The call still has time to try another server,
-                // which may have a free slot.
-                Err(Error::InFlight) if !deadline.is_last => return Ok(Err(Answer::Full)),
-                Err(error) => return Err(error),
-                Ok(slot_waiter) => waited = Some(slot_waiter),
-            }
+            waited = Some(self.wait_for_slot(deadline.at).await?);
             // Some time has passed, and the server must be told the shorter deadline.
             deadline.refresh();
             let was_told = waited.as_ref().is_some_and(|waited| waited.was_told);
-            match self.begin(operation, deadline, answers, was_told) {
-                Ok(open) => return Ok(Ok(open)),
+            match self.take_slot(operation, deadline, answers, was_told, None) {
+                Ok(id) => return Ok(Ok(id)),
                 Err(again) => error = again,
             }
         }

@@ -55,6 +55,8 @@ struct Server {
     is_named: bool,
     /// Whether the server has ever answered at this address.
     was_reached: bool,
+    /// Whether its last welcome had no cluster id.
+    is_unformed: bool,
     /// The latency of the server's answers, and when it was last measured.
     latency: Option<(Duration, Instant)>,
     /// When the client began to avoid the server, or has last probed it since then. None while the server is
@@ -99,6 +101,7 @@ impl Server {
             is_named: reported.is_none(),
             reported,
             was_reached: false,
+            is_unformed: false,
             latency: None,
             lost: None,
             was_behind: false,
@@ -308,6 +311,7 @@ impl Route {
         let is_member = own.is_some() || welcome.nodes.is_empty();
         let server = &mut self.servers[at];
         (server.was_reached, server.answered) = (true, Some(welcome.node));
+        server.is_unformed = welcome.cluster_id.is_none();
         server.node = is_member.then_some(welcome.node);
         server.reported = own.map(|own| own.address.clone());
         (server.lost, server.refusal, server.failures) = (None, None, 0);
@@ -322,6 +326,34 @@ impl Route {
             self.leader = self.find_leader(hint);
         }
         Ok(())
+    }
+
+    /// Whether the client is bound to a cluster. It must then use no server that has not shown that cluster's id.
+    pub(crate) fn is_bound(&self) -> bool {
+        self.cluster.is_some() && !self.is_replaceable
+    }
+
+    /// Whether a server has welcomed the client without the id of its cluster.
+    pub(crate) fn is_unformed(&self, at: usize) -> bool {
+        self.servers[at].is_unformed
+    }
+
+    /// Notes that a server has just shown that it leads.
+    pub(crate) fn leads(&mut self, at: usize) {
+        self.leader = Some(at);
+        self.leader_address = self.servers[at].reported.clone().unwrap_or_default();
+    }
+
+    /// Notes which leader another server has named, while the server at `at` is silent.
+    pub(crate) fn named_instead_of(&mut self, at: usize, leader: &NodeAddress) {
+        if self.servers[at].node != Some(leader.node) {
+            self.not_leader(at, Some(leader));
+        }
+    }
+
+    /// Lets reads go elsewhere until a silent server answers again. Writes go there until another leader is known.
+    pub(crate) fn mark_silent(&mut self, at: usize, now: Instant) {
+        (self.servers[at].lost, self.servers[at].was_behind) = (Some(now), false);
     }
 
     fn check_cluster(&mut self, welcome: &Welcome) -> Result<(), HelloRefusal> {
@@ -424,8 +456,7 @@ impl Route {
 
     /// Makes the client avoid a server until it is available again.
     pub(crate) fn avoid(&mut self, at: usize, now: Instant) {
-        self.servers[at].lost = Some(now);
-        self.servers[at].was_behind = false;
+        self.mark_silent(at, now);
         if self.for_leader() == at {
             self.leader = None;
             self.try_another(at);

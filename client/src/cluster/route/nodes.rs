@@ -41,6 +41,9 @@ impl Route {
     /// connections. Returns whether the server is the leader, because only the leader is sure to know all
     /// nodes. Fails if the server belongs to another cluster.
     pub(crate) fn learned(&mut self, welcome: &Welcome) -> Result<bool, HelloRefusal> {
+        if welcome.cluster_id.is_none() && self.is_bound() {
+            return Ok(false);
+        }
         self.check_cluster(welcome)?;
         self.find_all(welcome);
         // A follower also reports the address of its leader, which may have changed.

@@ -63,7 +63,7 @@ impl Peer {
                 version: VERSION,
                 node,
                 cluster: "test".into(),
-                cluster_id: None,
+                cluster_id: Some(quorate_protocol::ClusterId([1; 16])),
                 leader: None,
                 nodes,
                 limits: Limits {

@@ -1,0 +1,193 @@
+//! Keeps requests in the client while the connection is too slow for them.
+//!
+//! What the socket has taken cannot be taken back, and buffers on the way hold many seconds of it. So writes and reads
+//! each have a [`Window`], as they fill different directions. A request without room is *held*. It is never sent if
+//! its call ends meanwhile, or if its answer could not come in time.
+//!
+//! Requests may also be late because they wait at the server, which is for the server to handle. A ping tells the two
+//! apart: if its answer is prompt, the requests before it no longer count.
+
+use std::collections::VecDeque;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use quorate_protocol::response::Refusal;
+use quorate_protocol::window::{Allowance, Window, Work};
+use quorate_protocol::{frame, limits};
+
+use super::outgoing::Traffic;
+use super::{OUTPUT_BYTES_MAX, Outgoing, State};
+use crate::cluster::deadline::Deadline;
+use crate::model::error::Error;
+use crate::model::reply::{Answer, Awaited};
+
+const WRITE_BYTES: Allowance = Allowance { floor: 512, burst: 1 << 20, is_shared: true };
+
+/// Reads are counted, as the size of an answer is not known beforehand.
+const READS: Allowance = Allowance { floor: 1, burst: 128, is_shared: true };
+
+/// A request and its call.
+#[derive(Clone, Copy)]
+struct Request {
+    id: u64,
+    deadline: Deadline,
+    waits_for_copies: bool,
+    /// What it takes of its window.
+    size: usize,
+}
+
+struct Lane {
+    window: Window,
+    held: VecDeque<(Request, Vec<u8>)>,
+    held_bytes: usize,
+    held_size: usize,
+}
+
+pub(super) struct Lanes {
+    lanes: [Lane; 2],
+    /// The origin of the windows' times.
+    began: Instant,
+}
+
+impl Lanes {
+    pub(super) fn new(round_trip: Duration) -> Self {
+        let lane = |allowance| Lane {
+            window: Window::new(allowance, round_trip),
+            held: VecDeque::new(),
+            held_bytes: 0,
+            held_size: 0,
+        };
+        Self { lanes: [WRITE_BYTES, READS].map(lane), began: Instant::now() }
+    }
+
+    /// The time as the windows count it.
+    pub(super) fn time(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.began)
+    }
+
+    /// Notes an answer, even if its call has ended. Earlier requests that it has overtaken wait at the server.
+    pub(super) fn answered(&mut self, id: u64, time: Duration) {
+        if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.window.ids().next() == Some(id)) {
+            return lane.window.finish(time);
+        }
+        for Lane { window, .. } in &mut self.lanes {
+            let overtaken = window.ids().position(|its| its == id);
+            if let Some(count) = overtaken {
+                window.pass(count);
+                return window.finish(time);
+            }
+        }
+    }
+
+    /// Notes that the connection was free at this time.
+    pub(super) fn was_free(&mut self, at: Instant) {
+        let time = self.time(at);
+        self.lanes.iter_mut().for_each(|lane| lane.window.pass(lane.window.count_until(time)));
+    }
+}
+
+fn lane_of(traffic: Traffic) -> Option<usize> {
+    match traffic {
+        Traffic::Write => Some(0),
+        Traffic::Read => Some(1),
+        Traffic::Renewal | Traffic::Other => None,
+    }
+}
+
+/// What a held call gets if it cannot be sent in time.
+pub(super) fn too_late() -> Answer {
+    let why = "the request was not sent, as the server or the connection is too slow for the requests before it: \
+               send less, or try again later";
+    Answer::Refused(Refusal::Overloaded(why.into()))
+}
+
+impl State {
+    /// Queues a call's frame, or holds it. If there is no memory for either, the call stays waiting. One that
+    /// `has_waited` for its slot is always held first, as it may be too late already.
+    pub(super) fn offer(
+        &mut self,
+        id: u64,
+        operation: &impl Outgoing,
+        deadline: Deadline,
+        has_waited: bool,
+    ) -> Result<(), Error> {
+        let (traffic, before) = (operation.traffic(), self.output.len());
+        let at = lane_of(traffic);
+        if before + at.map_or(0, |at| self.lanes.lanes[at].held_bytes) >= OUTPUT_BYTES_MAX {
+            return Ok(());
+        }
+        let waits_for_copies = operation.waits_for_copies();
+        operation.encode(id, self.told_ms(deadline, waits_for_copies), &mut self.output);
+        let bytes = self.output.len() - before;
+        if bytes > frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX {
+            self.output.truncate(before);
+            return Err(Error::RequestTooLong(bytes - frame::HEADER_BYTES));
+        }
+        if let Some(at) = at {
+            let (time, timeout) = (self.lanes.time(deadline.looked_at()), deadline.timeout);
+            let (lane, size) = (&mut self.lanes.lanes[at], if traffic == Traffic::Write { bytes } else { 1 });
+            if has_waited || !lane.held.is_empty() || !lane.window.has_room(time, size, timeout) {
+                lane.held.push_back((
+                    Request { id, deadline, waits_for_copies, size },
+                    self.output[before..].into(),
+                ));
+                (lane.held_bytes, lane.held_size) = (lane.held_bytes + bytes, lane.held_size + size);
+                self.output.truncate(before);
+                self.slots.hold(id);
+                return Ok(());
+            }
+            lane.window.enter(time, id, Work { size, timeout, is_single: true, has_waited: false });
+        }
+        self.queued(id, before);
+        Ok(())
+    }
+
+    fn told_ms(&self, deadline: Deadline, waits_for_copies: bool) -> u32 {
+        deadline.told_ms(self.liveness.round_trip, waits_for_copies.then_some(self.commit_time))
+    }
+
+    /// Queues the held frames for which there is room now, and ends the calls that are too late.
+    pub(super) fn release_held(&mut self, now: Instant, wakers: &mut Vec<Waker>) {
+        for at in 0..self.lanes.lanes.len() {
+            while self.release_first(at, now, wakers) {}
+        }
+    }
+
+    fn release_first(&mut self, at: usize, now: Instant, wakers: &mut Vec<Waker>) -> bool {
+        let Some((request, _)) = self.lanes.lanes[at].held.front() else { return false };
+        let (Request { id, deadline, waits_for_copies, size }, time) = (*request, self.lanes.time(now));
+        let (lane, timeout) = (&mut self.lanes.lanes[at], deadline.timeout);
+        lane.window.note_waiting(time);
+        let is_wanted = self.slots.is_held(id);
+        let is_hopeless =
+            lane.window.is_hopeless(deadline.at.saturating_duration_since(now), timeout, lane.held_size);
+        if is_wanted && !is_hopeless && !lane.window.has_room(time, size, timeout) {
+            if lane.window.is_overdue(time) {
+                self.ping(now);
+            }
+            return false;
+        }
+        let (_, frame) = lane.held.pop_front().expect("it was just looked at");
+        (lane.held_bytes, lane.held_size) = (lane.held_bytes - frame.len(), lane.held_size - size);
+        if is_wanted && is_hopeless {
+            self.slots.end(id, too_late(), wakers);
+        } else if is_wanted {
+            lane.window.enter(time, id, Work { size, timeout, is_single: true, has_waited: true });
+            let before = self.output.len();
+            frame::copy_request(
+                &frame,
+                self.told_ms(deadline.refreshed(), waits_for_copies),
+                &mut self.output,
+            );
+            self.queued(id, before);
+        }
+        true
+    }
+
+    /// Lets the calls go on that wait for memory, once there is enough for many.
+    pub(super) fn offer_room(&mut self, wakers: &mut Vec<Waker>) {
+        if self.lanes.lanes.iter().all(|lane| lane.held_bytes < OUTPUT_BYTES_MAX / 2) {
+            self.release_waiting(Awaited::Room, wakers);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! What the client does while a server is silent, and calls wait for it.
+//!
+//! The calls stay open, as the server may only be slow. Meanwhile the client asks the other servers who leads, and the
+//! silent one for a new connection. A call sends its request a second time only to a server that can do better.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use quorate_protocol::request::{Consistency, Operation};
+use quorate_protocol::response::Refusal;
+
+use crate::cluster::deadline::Deadline;
+use crate::cluster::link::{self, Link, PING_WAIT};
+use crate::cluster::route::Route;
+use crate::cluster::shared::{PROBE, PROBE_KEY, Shared};
+use crate::model::reply::Answer;
+
+/// The pause between two questions is an eighth of the silence so far, within these bounds.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Starts the questions. They end when the link has `heard` more, or its connection ends.
+pub(super) fn investigate(shared: &Arc<Shared>, silent: &Arc<Link>, heard: u64) {
+    shared.spawn(try_new_connection(silent.clone(), heard));
+    for other in shared.links().into_iter().filter(|link| link.at != silent.at) {
+        shared.spawn(ask_who_leads(shared.clone(), silent.clone(), heard, other));
+    }
+}
+
+async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, other: Arc<Link>) {
+    // Only a leader that others confirm answers this. Any other node names its leader.
+    let question = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
+    let began = Instant::now();
+    while silent.is_silent_since(heard) {
+        let answer = other.exchange(&question, Deadline::after(PROBE)).await;
+        match &answer {
+            _ if !silent.is_silent_since(heard) => return,
+            Ok(Answer::Proceed(_)) => continue,
+            Ok(Answer::Reply(_)) => _ = shared.note(&other, Route::leads),
+            Ok(Answer::Refused(Refusal::NotLeader { leader: Some(leader) })) => {
+                shared.note(&silent, |route, at| route.named_instead_of(at, leader));
+            }
+            _ => {}
+        }
+        if matches!(answer, Ok(Answer::Reply(_) | Answer::Refused(_))) {
+            shared.mark(&silent, Route::mark_silent);
+            silent.tell_of_silence();
+        }
+        Timer::after((began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+/// Finds out whether only the connection is dead, as after a firewall has forgotten it.
+async fn try_new_connection(silent: Arc<Link>, heard: u64) {
+    let mut has_answered = false;
+    loop {
+        // A server that has just woken up gets this time to answer on the old connection, too.
+        Timer::after(PING_WAIT / 3).await;
+        if !silent.is_silent_since(heard) {
+            return;
+        } else if has_answered {
+            return silent.answers_elsewhere();
+        }
+        has_answered = link::ask_for_welcome(&silent.address, &silent.settings).await.is_ok();
+    }
+}

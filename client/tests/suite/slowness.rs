@@ -1,0 +1,90 @@
+//! Tests of calls to a cluster that is slow or silent.
+
+use std::pin::pin;
+use std::thread;
+use std::time::Duration;
+
+use futures_lite::future::{self, block_on, poll_once};
+use quorate_client::internal::join_all;
+use quorate_client::{Acks, Client, Consistency, ErrorKind, starting_with};
+
+use crate::fake::calls::in_time;
+use crate::proxy::{Network, Proxy};
+use crate::shards::{builder, connect};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+const KINDS: [&str; 10] =
+    ["get", "local", "many", "scan", "set", "copies", "progress", "increment", "lock", "watch"];
+
+fn key_of(kind: &str, tenths: u32) -> String {
+    format!("{kind}/{tenths}")
+}
+
+async fn call(client: &Client, kind: &str, key: String) {
+    match kind {
+        "get" => _ = client.get(key).await.expect(kind),
+        "local" => _ = client.get(key).consistency(Consistency::Local).await.expect(kind),
+        "many" => _ = client.get_many([key]).await.expect(kind),
+        "scan" => _ = client.scan(starting_with(key)).next().await.transpose().expect(kind),
+        "set" => _ = client.set(key, "v").await.expect(kind),
+        "copies" => _ = client.set(key, "v").acks(Acks::All).await.expect(kind),
+        "progress" => _ = client.set(key, "v").progress().next().await.unwrap().expect(kind),
+        "increment" => _ = client.increment(key, 1).await.expect(kind),
+        // Dropping the guard would send the key again.
+        "lock" => std::mem::forget(client.lock(key).ttl(60 * TIMEOUT).try_once().await.expect(kind).unwrap()),
+        "watch" => client.watch_key(key.as_bytes()).begin().await.expect(kind),
+        _ => unreachable!(),
+    }
+}
+
+#[test]
+fn each_kind_of_call_may_take_most_of_its_timeout_and_is_sent_once() {
+    let cluster = builder(1).start().unwrap();
+    let delayed_by = |(tenths, proxy): (u32, Proxy)| {
+        let client = Client::connect(proxy.addresses()).unwrap().with_deadline(TIMEOUT);
+        let all = |tenths| join_all(KINDS.map(|kind| call(&client, kind, key_of(kind, tenths))).into());
+        in_time(all(0));
+        proxy.set(Network::AnswersPaused);
+        let delay = async {
+            async_io::Timer::after(TIMEOUT * tenths / 10).await;
+            proxy.set(Network::Whole);
+        };
+        in_time(future::zip(delay, all(tenths)));
+        assert_eq!(KINDS.map(|kind| proxy.requests_with(&key_of(kind, tenths))), [1; KINDS.len()]);
+    };
+    let proxies = [3, 6, 9].map(|tenths| (tenths, Proxy::to(&cluster)));
+    thread::scope(|scope| proxies.into_iter().for_each(|its| _ = scope.spawn(|| delayed_by(its))));
+}
+
+#[test]
+fn a_write_that_ends_behind_a_full_connection_is_refused_and_never_sent() {
+    let cluster = builder(1).start().unwrap();
+    let proxy = Proxy::to(&cluster);
+    let client = Client::connect(proxy.addresses()).unwrap().with_deadline(2 * TIMEOUT);
+    in_time(client.set("first", "v")).unwrap();
+    proxy.set(Network::Paused);
+    let mut large = pin!(client.set("large", vec![0; 1 << 20]).into_future());
+    assert!(block_on(poll_once(&mut large)).is_none());
+    let brief = client.with_deadline(Duration::from_millis(200));
+    in_time(brief.ping()).unwrap_err();
+    assert_eq!(in_time(brief.set("late", "v")).unwrap_err().kind(), ErrorKind::Retryable);
+    assert!(block_on(poll_once(client.set("dropped", "v").into_future())).is_none());
+    proxy.set(Network::Whole);
+    in_time(large).unwrap();
+    in_time(client.set("last", "v")).unwrap();
+    assert_eq!(["large", "late", "dropped"].map(|key| proxy.requests_with(key)), [1, 0, 0]);
+}
+
+#[test]
+fn calls_at_a_silent_leader_go_on_at_the_next_one_whatever_their_timeout() {
+    let mut cluster = builder(3).start().unwrap();
+    let client = connect(&cluster).with_deadline(Duration::from_secs(3600));
+    in_time(client.increment("count", 1)).unwrap();
+    let leader = cluster.leader().unwrap();
+    cluster.pause(leader).unwrap();
+    in_time(join_all((0..10).map(|_| async { client.increment("count", 1).await.unwrap() }).collect()));
+    cluster.resume(leader).unwrap();
+    cluster.wait_until_ready().unwrap();
+    assert_eq!(in_time(client.get("count")).unwrap().value.unwrap(), b"11");
+}
