@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 
+use crate::model::floor::link_between;
 use crate::model::plan::{Action, Case, Fault, FaultTarget, LinkSettings, NodeLink, Trigger};
 use crate::systems::quorate::cluster::Cluster;
 use crate::systems::quorate::proxy::Proxy;
@@ -140,11 +141,13 @@ impl Faults {
         if cluster.proxy().is_none() {
             return Ok(());
         }
-        cluster.heal_all()?;
-        for node in cluster.members().ids() {
-            cluster.set_link(node, LinkSettings::default())?;
+        // Each link is set once. A moment without its limit would let all waiting bytes through.
+        for one in 1..=self.replicas {
+            for other in 1..one {
+                cluster.set_link_between(one, other, link_between(&self.links, one, other))?;
+            }
         }
-        self.links.iter().try_for_each(|NodeLink { node, link }| cluster.set_link(*node, *link))
+        cluster.heal_all()
     }
 
     /// Carries out an action. It must name nodes by number.

@@ -29,6 +29,9 @@ const CLIENT_CHUNKS_PER_SECOND: u64 = 200;
 /// link does not fall idle if the proxy's thread wakes up late.
 const READ_AHEAD: Duration = Duration::from_millis(5);
 
+/// If the thread wakes up later than that, bytes that have waited for it make up for at most this much lost time.
+const CREDIT_MAX: Duration = Duration::from_millis(250);
+
 /// Traffic between two nodes in one direction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Traffic {
@@ -85,12 +88,13 @@ impl State {
     }
 
     /// The time at which bytes that are read now are to arrive.
-    fn arrival(&mut self, bytes: usize, now: Instant) -> Instant {
+    fn arrival(&mut self, bytes: usize, now: Instant, have_waited: bool) -> Instant {
         let mut sent_at = now;
         if let Some(rate) = self.settings.bytes_per_second {
-            let begin = self.sent_at.map_or(now, |sent_at| sent_at.max(now));
-            sent_at = begin + Duration::from_secs_f64(bytes as f64 / rate as f64);
-            self.sent_at = Some(sent_at);
+            let earliest = if have_waited { now - CREDIT_MAX } else { now };
+            let begin = self.sent_at.map_or(now, |sent_at| sent_at.max(earliest));
+            let end = begin + Duration::from_secs_f64(bytes as f64 / rate as f64);
+            (self.sent_at, sent_at) = (Some(end), end.max(now));
         }
         let LinkSettings { delay, jitter, .. } = self.settings;
         if jitter.is_zero() {
@@ -161,11 +165,12 @@ impl Direction {
         self.state().chunk_bytes()
     }
 
-    /// Records that bytes were read, and returns when they are to arrive at the receiving node.
-    pub(super) fn send(&self, bytes: usize) -> Instant {
+    /// Records that bytes were read, and returns when they are to arrive at the receiving node. They `have_waited` if
+    /// their socket was not found empty since the bytes before them.
+    pub(super) fn send(&self, bytes: usize, have_waited: bool) -> Instant {
         let mut state = self.state();
         state.traffic.waiting_bytes += bytes as u64;
-        state.arrival(bytes, Instant::now())
+        state.arrival(bytes, Instant::now(), have_waited)
     }
 
     /// Waits until the time `due`, or longer if the direction is cut.
@@ -224,9 +229,9 @@ mod tests {
     #[test]
     fn bytes_arrive_after_the_delay_give_or_take_the_jitter() {
         let now = Instant::now();
-        assert_eq!(state("20ms").arrival(1000, now), now + 20 * MS);
+        assert_eq!(state("20ms").arrival(1000, now, false), now + 20 * MS);
         let mut jittery = state("20ms±5ms");
-        let arrivals: Vec<_> = (0..1000).map(|_| jittery.arrival(1000, now) - now).collect();
+        let arrivals: Vec<_> = (0..1000).map(|_| jittery.arrival(1000, now, false) - now).collect();
         assert!(arrivals.iter().all(|arrival| (15 * MS..=25 * MS).contains(arrival)));
         let (first, last) = (arrivals.iter().min().unwrap(), arrivals.iter().max().unwrap());
         assert!(*first < 16 * MS && *last > 24 * MS, "{first:?} to {last:?} is no use of ±5ms");
@@ -237,7 +242,7 @@ mod tests {
         let now = Instant::now();
         let arrivals = || {
             let mut state = state("20ms±5ms");
-            (0..100).map(|_| state.arrival(1, now)).collect::<Vec<_>>()
+            (0..100).map(|_| state.arrival(1, now, false)).collect::<Vec<_>>()
         };
         assert_eq!(arrivals(), arrivals());
     }
@@ -246,7 +251,7 @@ mod tests {
     fn bytes_are_sent_one_after_the_other_at_the_rate() {
         let now = Instant::now();
         let mut narrow = state("20ms,1MB/s");
-        let arrivals = [now, now, now + 50 * MS].map(|now| narrow.arrival(10_000, now));
+        let arrivals = [now, now, now + 50 * MS].map(|now| narrow.arrival(10_000, now, false));
         assert_eq!(arrivals, [now + 30 * MS, now + 40 * MS, now + 80 * MS]);
     }
 
@@ -255,7 +260,7 @@ mod tests {
         let now = Instant::now();
         let mut narrow = state("1MB/s");
         assert_eq!(narrow.turn(now), None);
-        narrow.arrival(10_000, now);
+        narrow.arrival(10_000, now, false);
         assert_eq!(narrow.turn(now), Some(now + 5 * MS));
         assert_eq!(narrow.turn(now + 5 * MS), None);
     }
@@ -264,5 +269,19 @@ mod tests {
     fn chunks_are_small_where_a_byte_would_wait_long_for_those_before_it() {
         let sizes = ["1kB/s", "1MB/s", "10MB/s", "1000MB/s", "20ms"].map(|link| state(link).chunk_bytes());
         assert_eq!(sizes, [1460, 1460, 10_000, 65_536, 65_536]);
+    }
+
+    #[test]
+    fn a_full_link_carries_its_rate_even_if_the_proxy_wakes_late() {
+        for sleep_ms in [1, 20, 200] {
+            let (start, mut narrow, mut bytes) = (Instant::now(), state("20ms,1MB/s"), 0);
+            for now in (0..=1000).step_by(sleep_ms).map(|ms| start + ms * MS) {
+                while narrow.turn(now).is_none() {
+                    assert!(narrow.arrival(1000, now, true) >= now + 20 * MS);
+                    bytes += 1000;
+                }
+            }
+            assert_eq!(bytes, 1_006_000, "with what is read ahead, at {sleep_ms} ms");
+        }
     }
 }

@@ -76,14 +76,18 @@ impl Pipe {
     /// Reads until the connection ends. An error counts as the end.
     pub(super) async fn fill(&self, source: &Async<TcpStream>) {
         let mut buffer = vec![0; CHUNK_BYTES_MAX];
+        let mut have_waited = false;
         while !self.has_ended() {
             self.wait_for_room().await;
             self.direction.wait_for_turn().await;
             // The size of the chunk is chosen only when there are bytes to read, as the rate limit may have
             // changed during the wait.
-            let read = |mut source: &TcpStream| source.read(&mut buffer[..self.direction.chunk_bytes()]);
+            let read = |mut source: &TcpStream| {
+                source.read(&mut buffer[..self.direction.chunk_bytes()]).inspect_err(|_| have_waited = false)
+            };
             let read = source.read_with(read).await.unwrap_or(0);
-            self.queue.borrow_mut().push(self.direction.send(read), &buffer[..read]);
+            self.queue.borrow_mut().push(self.direction.send(read, have_waited), &buffer[..read]);
+            have_waited = true;
             self.filled.notify(1);
         }
     }
