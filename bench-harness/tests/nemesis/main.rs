@@ -8,6 +8,7 @@
 //!
 //! `shards/` has a cluster of several shards, whose slots move. `regions/` has clusters that share keys.
 //! `endurance/` has a nearly full cluster in everyday use, and checks its resources, too.
+//! `overload/` has clusters that are too slow for their load.
 //!
 //! By default each cluster gets about one round of faults. These commands run a million calls, or a longer
 //! time with another seed, or with 64 clients that make one call at a time:
@@ -36,6 +37,7 @@ mod gray;
 mod history;
 mod increments;
 mod liveness;
+mod overload;
 mod partitions;
 mod regions;
 mod scene;

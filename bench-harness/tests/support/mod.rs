@@ -5,6 +5,7 @@
 use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,24 @@ pub(crate) fn side_by_side<T: Send>(variants: impl IntoIterator<Item = T>, test:
             scope.spawn(|| test(variant));
         }
     });
+}
+
+/// Tests the variants in their order, some at once. Returns those that do not pass.
+pub(crate) fn failing<T: Send>(
+    variants: impl Iterator<Item = T> + Send,
+    at_once: u64,
+    passes: impl Fn(&T) -> bool + Sync,
+) -> Vec<T> {
+    let (variants, failed) = (Mutex::new(variants), Mutex::new(Vec::new()));
+    let next = || variants.lock().unwrap().next();
+    side_by_side(0..at_once, |_| {
+        while let Some(variant) = next() {
+            if !passes(&variant) {
+                failed.lock().unwrap().push(variant);
+            }
+        }
+    });
+    failed.into_inner().unwrap()
 }
 
 pub(crate) fn harness(directory: &Path, arguments: &str) -> Command {

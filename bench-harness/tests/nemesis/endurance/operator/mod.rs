@@ -26,14 +26,12 @@ mod shell;
 mod site;
 mod view;
 
-use std::sync::Mutex;
-
 use anyhow::Result;
 use fastrand::Rng;
 
 use super::journal::Journal;
 use super::programs::Programs;
-use crate::support::{sample_or_all, setting, side_by_side};
+use crate::support::{failing, sample_or_all, setting};
 use acts::Operator;
 use shell::Shell;
 use site::Site;
@@ -62,17 +60,9 @@ fn run_seeds(runs: &Runs, passes: fn(u64, u64, &Programs, &Journal) -> bool) {
         _ => (seeds.unwrap_or(1), 100),
     };
     let (first, commands) = (seed.unwrap_or(1), commands.unwrap_or(usual));
-    let (seeds, failed, journal) = (Mutex::new(first..first + seeds), Mutex::new(Vec::new()), Journal::new());
-    let next = || seeds.lock().unwrap().next();
-    side_by_side(0..at_once.unwrap_or(runs.at_once), |_| {
-        while let Some(seed) = next() {
-            if !passes(seed, commands, &programs, &journal) {
-                failed.lock().unwrap().push(seed);
-            }
-        }
-    });
+    let (journal, at_once) = (Journal::new(), at_once.unwrap_or(runs.at_once));
+    let failed = failing(first..first + seeds, at_once, |seed| passes(*seed, commands, &programs, &journal));
     println!("all seeds: {journal}");
-    let failed = failed.into_inner().unwrap();
     assert!(failed.is_empty(), "repeat the runs that have failed with QUORATE_OPERATOR_SEED: {failed:?}");
 }
 

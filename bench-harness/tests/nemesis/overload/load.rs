@@ -1,0 +1,111 @@
+//! The clients of a scene, and the record of their calls.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use quorate_client::{Client, Error, Written};
+use smol::{LocalExecutor, Task, Timer};
+
+use super::scene::{Limit, Scene, Setup};
+use super::writes;
+use crate::support::DEADLINE;
+
+/// The key that all reads get.
+const READ_KEY: &str = "read";
+
+/// The closed loop keeps this many seconds of work in flight, so the narrow part is never idle.
+const IN_FLIGHT_SECONDS: f64 = 0.3;
+
+const CLOSED_LOOP_TIME: Duration = Duration::from_secs(2);
+
+pub(super) struct Call {
+    pub(super) began: Instant,
+    pub(super) ended: Instant,
+    /// A read that succeeds has `None`.
+    pub(super) result: Result<Option<Written>, Error>,
+}
+
+pub(super) struct Load {
+    setup: Setup,
+    executor: LocalExecutor<'static>,
+    clients: Vec<Client>,
+    value: Rc<[u8]>,
+    calls: RefCell<Vec<Task<Call>>>,
+}
+
+impl Load {
+    pub(super) fn new(scene: &Scene) -> Self {
+        let (setup, executor) = (scene.setup, LocalExecutor::new());
+        let connect = |_| {
+            let builder = scene.cluster.advertised().builder_of_all().discover(true);
+            let (client, driver) = builder.deadline(setup.timeout).build().unwrap();
+            executor.spawn(driver).detach();
+            client
+        };
+        let clients: Vec<_> = (0..setup.clients).map(connect).collect();
+        let value: Rc<[u8]> = vec![b'x'; setup.value_bytes as usize].into();
+        // This also opens the connections and the sessions.
+        smol::block_on(executor.run(async {
+            for client in &clients {
+                client.set(READ_KEY, &*value).deadline(DEADLINE).await.unwrap();
+            }
+        }));
+        Self { setup, executor, clients, value, calls: RefCell::default() }
+    }
+
+    /// Measures the calls per second of a closed loop in which no call times out.
+    pub(super) fn capacity(&self) -> f64 {
+        let began = Instant::now();
+        let caller = |client: &Client| {
+            let (client, value, limit) =
+                (client.with_deadline(DEADLINE), self.value.clone(), self.setup.limit);
+            self.executor.spawn(async move {
+                let mut succeeded = 0;
+                while began.elapsed() < CLOSED_LOOP_TIME {
+                    succeeded += u32::from(match limit {
+                        Limit::Reads => client.get(READ_KEY).await.is_ok(),
+                        _ => client.set("closed/loop", &*value).await.is_ok(),
+                    });
+                }
+                succeeded
+            })
+        };
+        let callers = (self.setup.calls_per_second() * IN_FLIGHT_SECONDS) as usize;
+        let succeeded = self.join(self.clients.iter().cycle().take(callers).map(caller).collect());
+        f64::from(succeeded.iter().sum::<u32>()) / began.elapsed().as_secs_f64()
+    }
+
+    /// Begins calls at even intervals for this time, whatever becomes of the earlier ones.
+    pub(super) fn offer(&self, calls_per_second: f64, time: Duration) {
+        let began = Instant::now();
+        smol::block_on(self.executor.run(async {
+            for call in 1..=(calls_per_second * time.as_secs_f64()) as u32 {
+                Timer::at(began + Duration::from_secs_f64(f64::from(call) / calls_per_second)).await;
+                self.begin();
+            }
+        }));
+    }
+
+    fn begin(&self) {
+        let number = self.calls.borrow().len();
+        let client = self.clients[number % self.clients.len()].clone();
+        let (value, limit, began) = (self.value.clone(), self.setup.limit, Instant::now());
+        self.calls.borrow_mut().push(self.executor.spawn(async move {
+            let result = match limit {
+                Limit::Reads => client.get(READ_KEY).await.map(|_| None),
+                _ => writes::make(&client, number, &value).await.map(Some),
+            };
+            Call { began, ended: Instant::now(), result }
+        }));
+    }
+
+    /// Waits for the calls that were offered, and returns them in their order.
+    pub(super) fn finish(self) -> Vec<Call> {
+        self.join(self.calls.take())
+    }
+
+    fn join<T>(&self, tasks: Vec<Task<T>>) -> Vec<T> {
+        tasks.into_iter().map(|task| smol::block_on(self.executor.run(task))).collect()
+    }
+}

@@ -1,0 +1,56 @@
+//! Real clients offer a cluster of real processes more than it can do.
+//!
+//! A [`scene`] has one narrow part, so its capacity is low and does not depend on the processors. The [`load`]
+//! measures that capacity, and then calls at a multiple of it. [`goodput`] judges how much succeeds during an
+//! overload, and [`recovery`] how soon all succeeds after one. Both check that [`writes`] happen exactly once.
+//!
+//! These two judge times, so they run only on request:
+//!
+//! ```sh
+//! QUORATE_OVERLOAD_SEEDS=50 cargo test --test nemesis overload::recovery -- --nocapture
+//! QUORATE_OVERLOAD_ONLY='limit=disks !load=10x' cargo test --test nemesis overload::goodput -- --nocapture
+//! ```
+//!
+//! # Omissions
+//!
+//! No node crashes, and the processors are never the limit. The socket buffers of an emulated link hold seconds
+//! of its traffic, which is more than most real links do.
+
+mod goodput;
+mod load;
+mod recovery;
+mod scene;
+mod writes;
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use crate::support::{DEADLINE, failing, sample_or_all, setting};
+use load::Load;
+use scene::{Limit, Scene, Setup};
+
+/// Makes the runs that the variables ask for. Each word of `QUORATE_OVERLOAD_ONLY` must be in the name of a run,
+/// or must not if it begins with `!`.
+fn search<T: Display + Send>(mut runs: Vec<T>, is_requested: bool, passes: fn(&T) -> bool) {
+    let only = std::env::var("QUORATE_OVERLOAD_ONLY").ok();
+    if !sample_or_all(is_requested || only.is_some(), true) {
+        return eprintln!("skipped: this search judges times, so it needs QUORATE_EXHAUSTIVE=1");
+    }
+    for word in only.unwrap_or_default().split_whitespace() {
+        runs.retain(|run| run.to_string().contains(word.trim_start_matches('!')) != word.starts_with('!'));
+    }
+    assert!(!runs.is_empty(), "the variables QUORATE_OVERLOAD_… leave no run");
+    let count = runs.len();
+    let failed = failing(runs.into_iter(), setting("QUORATE_OVERLOAD_AT_ONCE").unwrap_or(4), passes);
+    assert!(failed.is_empty(), "{} of {count} runs have failed", failed.len());
+}
+
+#[test]
+fn writes_happen_once_and_refused_ones_never_while_the_links_are_full() {
+    let timeout = Duration::from_millis(300);
+    let scene =
+        Scene::start(Setup { limit: Limit::Links, quorum: 2, value_bytes: 4096, clients: 2, timeout });
+    let load = Load::new(&scene);
+    load.offer(3.0 * scene.setup.calls_per_second(), Duration::from_secs(1));
+    writes::check(&scene, &load.finish(), DEADLINE).unwrap();
+}
