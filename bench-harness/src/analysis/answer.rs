@@ -56,6 +56,9 @@ pub(crate) struct AnswerRow {
     /// Seconds without an acknowledged write after the leader failed. If a run ended before writes went on, the
     /// time until its end counts. None if the leader never failed.
     pub(crate) writes_stopped_s: Option<f64>,
+    /// A silent leader costs far more time than one whose connections close.
+    #[serde(skip)]
+    pub(crate) leader_was_paused: bool,
     /// Whether writes went on before the end of each run in which the leader failed. None if it never failed.
     pub(crate) writes_went_on: Option<bool>,
     /// Number of nodes whose failure does not stop writes, whichever nodes they are.
@@ -115,6 +118,7 @@ impl AnswerRow {
             p99_us: None,
             highest_per_second: None,
             writes_stopped_s: None,
+            leader_was_paused: false,
             writes_went_on: None,
             until_back: None,
             adds_us: None,
@@ -321,6 +325,7 @@ impl<'a> Quorum<'a> {
             p99_us: figure(&WRITE_P99),
             highest_per_second: self.highest(usual).and_then(|row| row.figure(&WRITES_PER_S)).map(rounded),
 
+            leader_was_paused: stops.iter().any(|stop| stop.is_pause),
             writes_stopped_s: median(&stops.iter().map(|stop| stop.seconds).collect::<Vec<_>>()).map(rounded),
             writes_went_on: (!stops.is_empty()).then(|| stops.iter().all(|stop| stop.has_ended)),
             until_back: (!stops.is_empty()).then_some(base.node_losses == 0),
@@ -355,14 +360,16 @@ struct Stop {
     seconds: f64,
     /// False if the run ended before writes went on.
     has_ended: bool,
+    is_pause: bool,
 }
 
 /// Returns how long writes stopped after each failure of the leader in a run.
 fn stops(run: &Run) -> Vec<Stop> {
     let failures = run.effects.iter().filter(|effect| effect.hit_leader);
-    let stop = |effect: &FaultEffect| match effect.without_writes_s {
-        Some(seconds) => Stop { seconds, has_ended: true },
-        None => Stop { seconds: run.duration_s - effect.t_s, has_ended: false },
+    let stop = |effect: &FaultEffect| Stop {
+        seconds: effect.without_writes_s.unwrap_or(run.duration_s - effect.t_s),
+        has_ended: effect.without_writes_s.is_some(),
+        is_pause: effect.what.starts_with("pause"),
     };
     failures.map(stop).collect()
 }

@@ -3,7 +3,7 @@
 //!
 //! Each case is checked by itself: the median of its repeats is compared with the limit. There are two
 //! exceptions, in which a median would hide one bad run. Failed calls are added up over all repeats. And if
-//! writes never resumed after a fault in one run, the case exceeds every limit on the time without writes.
+//! calls never resumed or recovered in one run, the case exceeds every limit on that time.
 //!
 //! Percentiles are those of all calls that were due. One that failed, or was never sent, is infinitely slow.
 //!
@@ -42,7 +42,7 @@ const FEW_READS: &str = "too few reads were made: choose --reads, or a longer --
 const NO_RUN: &str = "no run of it is complete: measure again";
 
 /// The figures that conditions can limit: the name, the figure, and why a run may not have measured it.
-const NAMED: [Named; 15] = [
+const NAMED: [Named; 18] = [
     ("p50", &figures::WRITE_P50, FEW_WRITES),
     ("p90", &figures::WRITE_P90, FEW_WRITES),
     ("p99", &figures::WRITE_P99, FEW_WRITES),
@@ -52,6 +52,9 @@ const NAMED: [Named; 15] = [
     ("read-p99", &figures::READ_P99, FEW_READS),
     ("lag", &figures::LAG_P99, "nothing was written, or no follower was measured"),
     ("stopped", &figures::STOPPED, "no fault was injected: choose --scenario leader-kill or a --fault"),
+    ("failover", &figures::FAILOVER, "no leader failed: choose --scenario leader-kill"),
+    ("goodput", &figures::GOODPUT, "no fault lasted 100ms: choose --scenario overload or a --fault"),
+    ("recovery", &figures::RECOVERY, "no fault ended: choose --scenario overload, or a --fault such as heal"),
     ("writes/s", &figures::WRITES_PER_S, NO_RUN),
     ("reads/s", &figures::READS_PER_S, FEW_READS),
     ("refused", &figures::REFUSED, NO_RUN),
@@ -75,9 +78,10 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
         let name = name(case, &report.plan.cases);
         for condition in conditions {
             let (short, figure, missing) = condition.figure;
-            // How long writes stopped is measured only after faults. So if the plan has cases with and
-            // without faults, this condition applies only to those with faults.
-            if *figure == figures::STOPPED && has_faults && case.faults.is_empty() {
+            // If the plan has cases with and without faults, these conditions apply only to those with faults.
+            let is_of_faults =
+                [figures::STOPPED, figures::FAILOVER, figures::GOODPUT, figures::RECOVERY].contains(figure);
+            if is_of_faults && has_faults && case.faults.is_empty() {
                 continue;
             }
             if figure.percentile().is_some() && case.is_only_for_its_fault() {
@@ -85,7 +89,8 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
             }
             // In a place, the highest rate has a case of its own. It also has the calls for rare percentiles.
             let is_slow = !case.place.is_empty() && !case.receipts && case.load.arrivals != Arrivals::Closed;
-            if is_slow && (figure.unit == Unit::PerSecond || *figure == figures::WRITE_P99_9) {
+            if is_slow && !is_of_faults && (figure.unit == Unit::PerSecond || *figure == figures::WRITE_P99_9)
+            {
                 continue;
             }
             let values: Option<Vec<_>> = report.repeats_of(number).map(|run| of_due(figure, run)).collect();
@@ -123,17 +128,10 @@ fn of_due(figure: &Figure, run: &Run) -> Option<f64> {
         .then_some(latency_us)
 }
 
-/// If a follower still lacks more than 1 % of the entries at the end, the age of the oldest counts, too.
+/// A follower that is down, or has acknowledged none of its entries, exceeds every limit.
 fn lag_p99_us(follower: &Follower) -> Option<f64> {
-    let lacked = follower.samples.last().filter(|last| last.entries > 0);
-    let Some(lag) = follower.lag_us.as_ref().filter(|_| !follower.down) else {
-        return (follower.down || lacked.is_some()).then_some(f64::INFINITY);
-    };
-    Some(
-        lacked
-            .filter(|last| last.entries > lag.count / 100)
-            .map_or(lag.p99, |last| lag.p99.max(last.lag_us as f64)),
-    )
+    let is_silent = follower.stages.is_none() && follower.samples.last().is_some_and(|last| last.entries > 0);
+    if follower.down || is_silent { Some(f64::INFINITY) } else { Some(follower.lag_us.as_ref()?.p99) }
 }
 
 /// The cases to check, with their positions in the plan. After a search for the highest rate (--slo), these
@@ -232,7 +230,7 @@ mod tests {
             refused: 0,
             unknown: 0,
             new_leader: Some(2),
-            caught_up_s: None,
+            ..FaultEffect::default()
         }
     }
 
@@ -351,5 +349,31 @@ mod tests {
         check("stopped<100s").unwrap();
         let Err(Failure::Condition(what)) = check("stopped>100s") else { panic!("it passed") };
         assert!(what.starts_with("stopped>100s: no writes until the run ended with quorum 2"), "{what}");
+    }
+
+    #[test]
+    fn goodput_is_that_of_the_worst_fault_and_recovery_counts_from_the_last_end() {
+        let failure = |condition: &str, recovery_s| {
+            let mut report = sample::whole();
+            report.plan.cases[1].faults = vec!["1s surge 5x".parse().unwrap()];
+            report.runs[1].effects = [
+                ("surge 5x", 200.0, None),
+                ("link 1 1MB/s", 150.0, None),
+                ("heal", 180.0, None),
+                ("surge 1x", 90.0, recovery_s),
+            ]
+            .map(|(what, goodput, recovery_s)| FaultEffect {
+                what: what.to_owned(),
+                goodput_per_second: Some(goodput),
+                recovery_s,
+                ..FaultEffect::default()
+            })
+            .into();
+            check(&[condition.parse().unwrap()], &report).err().map(|failure| failure.to_string())
+        };
+        assert_eq!([failure("goodput<150", None), failure("recovery>2s", Some(2.0))], [None, None]);
+        assert!(failure("goodput<151", None).unwrap().contains(": 150 with"));
+        assert!(failure("recovery>1s", Some(2.0)).unwrap().contains(": 2.00 s with"));
+        assert!(failure("recovery>1h", None).unwrap().contains(": never with"));
     }
 }

@@ -16,7 +16,7 @@ use anyhow::Context;
 use crate::model::failure::Failure;
 use crate::model::plan::{Arrivals, Case, Plan, System};
 use crate::model::report::Verified;
-use crate::model::report::{Calls, Copies, Generator, Report, Run, Second, State, tenths};
+use crate::model::report::{Calls, Copies, Generator, Report, Run, Second, State, Stop, tenths};
 use crate::model::units::counted;
 
 /// Reports are merged only if all load generators measured at the same time for at least this fraction of the
@@ -172,6 +172,7 @@ fn sum(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
         ids: runs.iter().flat_map(|run| run.ids.clone()).collect(),
         reads_missed: runs.iter().map(|run| run.reads_missed).sum(),
         stall_max_us: runs.iter().filter_map(|run| run.stall_max_us).max(),
+        stops: stops(runs, began_unix_ms),
         case: loaded_by(runs.len() as u32, &first.case),
         ..(*watcher).clone()
     };
@@ -197,6 +198,13 @@ fn shift_times(run: &mut Run, by_s: f64) {
         .chain(run.effects.iter_mut().map(|effect| &mut effect.t_s))
         .chain(run.leaders.iter_mut().map(|leader| &mut leader.t_s));
     times.for_each(|t_s| *t_s += by_s);
+}
+
+/// The stops of the generator that had the longest one.
+fn stops(runs: &[&Run], began_unix_ms: u64) -> Option<Vec<Stop>> {
+    let worst = runs.iter().max_by_key(|run| run.stall_max_us)?;
+    let later_s = (worst.began_unix_ms - began_unix_ms) as f64 / 1e3;
+    Some(worst.stops.as_ref()?.iter().map(|stop| Stop { t_s: stop.t_s + later_s, ..*stop }).collect())
 }
 
 fn receipts(runs: &[&Run]) -> anyhow::Result<Option<Vec<Copies>>> {

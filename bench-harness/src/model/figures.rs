@@ -3,7 +3,7 @@
 //!
 //! A run has several nodes, but only one value of each figure. Processor time and disk use are those of the
 //! leader. Memory is that of the node that used most. Lag is that of the slowest follower. If any follower
-//! acknowledged nothing, the run has no lag, as leaving that follower out would make the run look too good.
+//! has no lag, the run has none, as leaving that follower out would make the run look too good.
 
 #![allow(missing_docs, reason = "the definition of a figure says what it is")]
 
@@ -33,8 +33,23 @@ pub const CATCH_UP: Figure = Figure::new("catch_up_s", "catch-up", Unit::Seconds
     greatest(run.catch_ups.iter().map(|catch_up| catch_up.drained_s))
 });
 pub const STOPPED: Figure = Figure::new("stopped_s", "longest stop", Unit::Seconds, |run| {
-    greatest(run.effects.iter().map(|effect| effect.without_writes_s.or(Some(ENDLESS))))
+    if run.ends_stopped() { Some(ENDLESS) } else { run.stop_max_s() }
 });
+pub const FAILOVER: Figure = Figure::new("failover_s", "failover", Unit::Seconds, |run| {
+    let failures = run.effects.iter().filter(|effect| effect.hit_leader || effect.failover_s.is_some());
+    greatest(
+        failures.map(|effect| effect.failover_s.or(effect.without_writes_s.is_none().then_some(ENDLESS))),
+    )
+});
+pub const OFFERED: Figure =
+    Figure::new("fault_offered_per_second", "offered/s in fault", Unit::PerSecond, |run| {
+        run.worst_fault()?.offered_per_second
+    });
+pub const GOODPUT: Figure =
+    Figure::new("fault_goodput_per_second", "goodput/s in fault", Unit::PerSecond, |run| {
+        run.worst_fault()?.goodput_per_second
+    });
+pub const RECOVERY: Figure = Figure::new("recovery_s", "recovered in", Unit::Seconds, Run::recovery_max_s);
 pub const REFUSED: Figure =
     Figure::new("refused", "refused", Unit::FailedCalls, |run| failed(run, |calls| calls.refused));
 pub const UNKNOWN: Figure =
@@ -176,7 +191,9 @@ impl Figure {
     pub fn show(&self, number: impl Into<Option<f64>>) -> String {
         let Some(number) = number.into() else { return NOT_MEASURED.to_owned() };
         match self.unit {
-            Unit::Seconds if number == ENDLESS => "no writes until the run ended".to_owned(),
+            Unit::Seconds if number == ENDLESS && *self == STOPPED => {
+                "no writes until the run ended".to_owned()
+            }
             _ if number == ENDLESS => "never".to_owned(),
             Unit::Ratio => format!("{number:.*}", if number < 0.01 { 4 } else { 3 }),
             Unit::PerSecond if number < 100.0 => tenths(number),
@@ -225,7 +242,11 @@ fn lags(run: &Run) -> Vec<Option<&Distribution>> {
 }
 
 fn visible(run: &Run) -> Vec<Option<&Distribution>> {
-    run.followers.iter().map(|follower| follower.visible_us.as_ref()).collect()
+    // If more than 1 % of the probes have failed, the others say nothing about the 99th percentile.
+    run.followers
+        .iter()
+        .map(|its| its.visible_us.as_ref().filter(|seen| its.probes_failed <= seen.count / 100))
+        .collect()
 }
 
 fn failed(run: &Run, number: fn(&Calls) -> u64) -> Option<f64> {

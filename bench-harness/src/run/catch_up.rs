@@ -1,5 +1,7 @@
 //! Computes how long followers took to catch up, from samples of their lag.
 
+use std::time::Duration;
+
 use super::faults::InjectedFault;
 use crate::model::plan::{Action, FaultTarget};
 use crate::model::report::{CatchUp, LagSample};
@@ -51,7 +53,10 @@ fn names(action: &Action, node: u8) -> bool {
 /// no fault.
 fn let_go(action: &Action, nodes: &[u8]) -> Vec<u8> {
     match action {
-        Action::Resume(FaultTarget::Node(node)) | Action::Restart(FaultTarget::Node(node)) => vec![*node],
+        Action::Resume(FaultTarget::Node(node))
+        | Action::Restart(FaultTarget::Node(node))
+        | Action::SlowSync(FaultTarget::Node(node), Duration::ZERO)
+        | Action::Volume(FaultTarget::Node(node), None) => vec![*node],
         Action::Heal => nodes.to_vec(),
         _ => Vec::new(),
     }

@@ -10,7 +10,8 @@ use quorate_client::load::{self, FailedWrites, GAP_MIN, Gap};
 
 use super::faults::InjectedFault;
 use crate::model::plan::{Action, FaultTarget};
-use crate::model::report::{CatchUp, FaultEffect, LeaderSeen};
+use crate::model::report::{CatchUp, FaultEffect, LeaderSeen, tenths};
+use crate::systems::generator::Journal;
 
 /// A fault may affect writes that were sent up to this long before it. This is longer than a write usually
 /// takes, and shorter than the time between two faults.
@@ -21,6 +22,8 @@ const SHORTLY: Duration = Duration::from_millis(100);
 pub(super) fn effects(
     injected: &[InjectedFault],
     load: &load::Report,
+    journal: &Journal,
+    stops: &[Gap],
     pulse: &[Duration],
     leaders: &[LeaderSeen],
     catch_ups: &[CatchUp],
@@ -31,14 +34,21 @@ pub(super) fn effects(
         let failed = load.failed_writes.iter().filter(|failed| reason(injected, failed) == Some(number));
         let (refused, unknown) = failed
             .fold((0, 0), |(refused, unknown), failed| (refused + failed.refused, unknown + failed.unknown));
+        let longest_s = |gaps| longest_gap(gaps, load.elapsed, fault.began, next).map(rounded_s);
+        let (phase, new_leader) = (&journal.phases[number], new_leader(leaders, fault.began, next));
+        let has_failed_over = (fault.hit_leader || new_leader.is_some()) && !pulse.is_empty();
         FaultEffect {
             t_s: fault.t_s,
             what: fault.action.to_string(),
             hit_leader: fault.hit_leader,
-            without_writes_s: longest_gap(&gaps, load.elapsed, fault.began, next).map(rounded_s),
+            without_writes_s: longest_s(stops),
             refused,
             unknown,
-            new_leader: new_leader(leaders, fault.began, next),
+            new_leader,
+            failover_s: longest_s(&gaps).filter(|_| has_failed_over),
+            offered_per_second: phase.offered_per_second().map(tenths),
+            goodput_per_second: phase.goodput_per_second().map(tenths),
+            recovery_s: journal.recovery(phase).map(rounded_s),
             caught_up_s: caught_up_s(fault, &injected[number + 1..], catch_ups),
         }
     };
@@ -106,7 +116,7 @@ fn new_leader(leaders: &[LeaderSeen], fault: Duration, next: Option<Duration>) -
 /// Seconds from a fault until all followers that fell behind because of it had caught up. None if no follower
 /// had to catch up, or if the run ended earlier. `later` has the faults after this one.
 fn caught_up_s(fault: &InjectedFault, later: &[InjectedFault], catch_ups: &[CatchUp]) -> Option<f64> {
-    let end = later.iter().find(|later| ends(&later.action, &fault.action))?;
+    let end = later.iter().find(|later| !fault.action.is_end() && ends(&later.action, &fault.action))?;
     let held_up = fault.action.nodes();
     let mut latest_s: Option<f64> = None;
     for catch_up in catch_ups {
@@ -121,16 +131,17 @@ fn caught_up_s(fault: &InjectedFault, later: &[InjectedFault], catch_ups: &[Catc
 /// Whether `action` ends what `fault` has done to a node.
 fn ends(action: &Action, fault: &Action) -> bool {
     match (fault, action) {
-        (Action::Kill(node), Action::Restart(back)) | (Action::Pause(node), Action::Resume(back)) => {
-            node == back
-        }
+        (Action::Kill(node), Action::Restart(back))
+        | (Action::Pause(node), Action::Resume(back))
+        | (Action::SlowSync(node, _), Action::SlowSync(back, Duration::ZERO))
+        | (Action::Volume(node, Some(_)), Action::Volume(back, None)) => node == back,
         (Action::Cut { .. } | Action::Isolate(_) | Action::Link(..), Action::Heal) => true,
         _ => false,
     }
 }
 
 /// The time in seconds, rounded to a millisecond.
-fn rounded_s(time: Duration) -> f64 {
+pub(super) fn rounded_s(time: Duration) -> f64 {
     (time.as_secs_f64() * 1e3).round() / 1e3
 }
 

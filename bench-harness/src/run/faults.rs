@@ -64,8 +64,7 @@ impl NamedNodes {
     /// fault, the words keep the meaning that they had at that fault. Otherwise they stand for the current
     /// leader and one of its followers.
     fn for_action(self, action: &Action, leader: Option<u8>, replicas: u8) -> Self {
-        let undoes = matches!(action, Action::Resume(_) | Action::Restart(_))
-            || matches!(action, Action::SlowSync(_, time) if time.is_zero());
+        let undoes = action.is_end() && *action != Action::Heal;
         let follower = leader.and_then(|leader| (1..=replicas).rfind(|node| *node != leader));
         match undoes {
             true => Self { leader: self.leader.or(leader), follower: self.follower.or(follower) },
@@ -117,7 +116,10 @@ impl Faults {
         if !is_due || fault.action.nodes().into_iter().any(|node| named.number(node).is_none()) {
             return None;
         }
-        self.named = named;
+        // A surge between a fault and its end must not change which node is meant.
+        if !matches!(fault.action, Action::Surge(_)) {
+            self.named = named;
+        }
         let number = |target| named.number(target).map_or(target, FaultTarget::Node);
         self.pending.pop_front().map(|fault| fault.action.of_nodes(number))
     }
@@ -174,6 +176,10 @@ impl Faults {
                 cluster.slow_sync(node, time)?;
                 self.slowed.insert(node);
             }
+            Action::Volume(FaultTarget::Node(node), volume) => {
+                cluster.set_volume(node, volume)?;
+                self.slowed.insert(node);
+            }
             Action::Link(FaultTarget::Node(node), settings) => cluster.set_link(node, settings)?,
             Action::Cut { from: FaultTarget::Node(from), to: FaultTarget::Node(to) } => {
                 cluster.cut(from, to)?
@@ -208,6 +214,7 @@ impl Faults {
         }
         for node in std::mem::take(&mut self.slowed) {
             cluster.slow_sync(node, Duration::ZERO)?;
+            cluster.set_volume(node, None)?;
         }
         Ok(())
     }

@@ -14,6 +14,8 @@ mod sampler;
 mod slices;
 pub mod slo;
 mod stage;
+mod stops;
+mod surge;
 mod tally;
 mod unbroken;
 

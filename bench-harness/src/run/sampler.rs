@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate_client::{Client, NodeStatus, Role};
-use quorate_protocol::Term;
 use quorate_protocol::response::FollowerStatus;
+use quorate_protocol::{Index, Term};
 
 use super::faults::stopped_node;
 use crate::model::plan::Action;
@@ -35,6 +35,8 @@ pub(super) struct Sampler {
     pub(super) next: Instant,
     pub(super) samples: BTreeMap<u8, Vec<LagSample>>,
     pub(super) leaders: Vec<LeaderSeen>,
+    /// The leader's last entry at each sample.
+    pub(super) log_ends: Vec<(Instant, Index)>,
 }
 
 impl Sampler {
@@ -48,6 +50,7 @@ impl Sampler {
             next: Instant::now(),
             samples: BTreeMap::new(),
             leaders: Vec::new(),
+            log_ends: Vec::new(),
         }
     }
 
@@ -87,6 +90,7 @@ impl Sampler {
             Some(view) if view.role == Role::Leader && view.term >= self.term => {
                 self.lead(since, node, view.term);
                 self.sample(since, &view.followers);
+                self.log_ends.push((Instant::now(), view.last));
             }
             Some(view) => self.look_elsewhere(view.leader.as_ref().map(|hint| hint.node.get())),
             None => self.look_elsewhere(None),

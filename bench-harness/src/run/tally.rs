@@ -10,10 +10,12 @@ use quorate_client::load::{self, Live};
 use super::faults::InjectedFault;
 use super::progress::LoadState;
 use super::sampler::Sampler;
+use super::surge::Surge;
 use super::unbroken::SystemState;
-use super::{catch_up, effects};
-use crate::model::plan::{Case, Step, System};
+use super::{catch_up, effects, stops};
+use crate::model::plan::{Action, Case, Step, System};
 use crate::model::report::{Calls, Distribution, Event, Follower, Generator, Node, Run, Second, tenths};
+use crate::systems::generator::Notes;
 use crate::systems::quorate::lag;
 use crate::systems::quorate::members::leader_of;
 use crate::systems::quorate::nodes::Nodes;
@@ -25,19 +27,28 @@ const LATE_PART_MAX: f64 = 0.01;
 /// What a run has shown so far.
 pub(super) struct Tally<'a> {
     step: Step,
-    case: &'a Case,
+    pub(super) case: &'a Case,
     began: SystemTime,
     begin: SystemState,
     /// The numbers of the nodes. None unless the system is one cluster of Quorate.
     nodes: Option<BTreeSet<u8>>,
     pub(super) sampler: Sampler,
+    /// None without faults.
+    pub(super) notes: Option<Notes>,
+    pub(super) surges: Vec<Surge>,
     pub(super) injected: Vec<InjectedFault>,
     /// The last counters of the nodes that faults have killed.
     pub(super) killed: Vec<(u8, Sample)>,
 }
 
 impl<'a> Tally<'a> {
-    pub(super) fn new(step: Step, case: &'a Case, nodes: Option<&Nodes>, begin: SystemState) -> Self {
+    pub(super) fn new(
+        step: Step,
+        case: &'a Case,
+        nodes: Option<&Nodes>,
+        begin: SystemState,
+        notes: Option<Notes>,
+    ) -> Self {
         let mut sampler = Sampler::new(nodes);
         sampler.begin(&begin.statuses);
         let nodes = nodes.map(|nodes| nodes.members.ids().collect());
@@ -48,6 +59,8 @@ impl<'a> Tally<'a> {
             begin,
             nodes,
             sampler,
+            notes,
+            surges: Vec::new(),
             injected: Vec::new(),
             killed: Vec::new(),
         }
@@ -75,6 +88,16 @@ impl<'a> Tally<'a> {
         let ids: Vec<_> = followers.iter().map(|follower| follower.node).collect();
         let catch_ups = catch_up::catch_ups(&self.injected, samples, &ids);
         let event = |fault: &InjectedFault| Event { t_s: fault.t_s, what: fault.action.to_string() };
+        let journal = self.notes.as_ref().map(Notes::journal);
+        let stops =
+            journal.as_ref().map_or_else(|| stops::of_writes(load), |its| its.stops(since, load.elapsed));
+        let effects = journal.as_ref().map(|journal| {
+            effects::effects(&self.injected, load, journal, &stops, pulse, &self.sampler.leaders, &catch_ups)
+        });
+        let has_writes = self.case.load.reads < 1.0;
+        let stall = stops.iter().map(|stop| stops::length(stop, load.elapsed)).max().filter(|_| has_writes);
+        let has_surge = self.injected.iter().any(|fault| matches!(fault.action, Action::Surge(_)));
+        let answered = journal.as_ref().filter(|_| has_surge).map_or(&load.answered, |its| &its.answered);
         Ok(Run {
             case_number: self.step.case,
             repeat: self.step.repeat,
@@ -85,14 +108,14 @@ impl<'a> Tally<'a> {
             writes: calls(&load.writes, load.taken),
             reads: (self.case.load.reads > 0.0).then(|| calls(&load.reads, load.taken)),
             generator: generator(load),
-            seconds: seconds(load),
+            seconds: seconds(load, answered),
             followers,
             nodes: self.nodes(load.writes.acknowledged, &resources, &end)?,
             harness: resources.harness,
             machine: resources.machine,
             others_share: resources.others_share,
             events: self.injected.iter().map(event).collect(),
-            effects: effects::effects(&self.injected, load, pulse, &self.sampler.leaders, &catch_ups),
+            effects: effects.unwrap_or_default(),
             catch_ups,
             floor: None,
             peer: None,
@@ -106,7 +129,8 @@ impl<'a> Tally<'a> {
             style: None,
             ids: vec![format!("{:016x}", fastrand::u64(..))],
             reads_missed: None,
-            stall_max_us: Some(stall_max_us(load)),
+            stall_max_us: Some(stall.unwrap_or_default().as_micros() as u64),
+            stops: (has_writes || journal.is_some()).then(|| stops::longest(stops, load.elapsed)),
         })
     }
 
@@ -118,8 +142,13 @@ impl<'a> Tally<'a> {
         let status = &end.statuses[&leader];
         let is_same_term = |begin: &&NodeStatus| begin.view().term == status.view().term;
         let mut followers = lag::between(self.begin.statuses.get(&leader).filter(is_same_term), status)?;
-        for follower in &mut followers {
+        for (follower, now) in followers.iter_mut().zip(status.view().followers) {
             follower.down &= !end.statuses.contains_key(&follower.node);
+            // A node that was down all the time by itself has no lag.
+            if follower.lag_us.is_some() || !follower.down || !self.injected.is_empty() {
+                let held = status.view().last.saturating_sub(now.entries_behind);
+                lag::add_lacked(follower, held, &self.sampler.log_ends, end.at)?;
+            }
             follower.samples = self.sampler.samples.get(&follower.node).cloned().unwrap_or_default();
             for sample in &follower.samples {
                 follower.entries_behind_max = follower.entries_behind_max.max(sample.entries);
@@ -189,17 +218,10 @@ fn generator(load: &load::Report) -> Generator {
     }
 }
 
-fn seconds(load: &load::Report) -> Vec<Second> {
+fn seconds(load: &load::Report, answered: &[u64]) -> Vec<Second> {
     let second = |(second, answered): (&load::Second, &u64)| {
         let load::Second { writes, reads, refused, unknown, p50_us, p99_us, max_us } = *second;
         Second { writes, reads, refused, unknown, p50_us, p99_us, max_us, answered: *answered }
     };
-    load.seconds.iter().zip(&load.answered).map(second).collect()
-}
-
-/// A gap between acknowledged writes is a stall only as far as a write has waited through it.
-fn stall_max_us(load: &load::Report) -> u64 {
-    let gaps = load.gaps.iter().map(|gap| gap.end.unwrap_or(load.elapsed).saturating_sub(gap.begin));
-    let waited_ns = load.writes.service_ns.max();
-    (gaps.max().unwrap_or_default().as_micros() as u64).min(waited_ns / 1_000)
+    load.seconds.iter().zip(answered.iter().chain(std::iter::repeat(&0))).map(second).collect()
 }

@@ -12,9 +12,11 @@ use super::faults::{InjectedFault, stopped_node};
 use super::probes::{Order, pulse};
 use super::progress::LoadState;
 use super::stage::Stage;
+use super::surge::Surge;
 use super::tally::Tally;
 use crate::model::failure::Failure;
 use crate::model::plan::{Action, Case, FaultTarget, Step};
+use crate::systems::generator::{Journal, Notes};
 use crate::systems::resources::{Sample, Snapshot};
 
 /// Time between two checks whether a fault is due, or whether the harness was asked to stop.
@@ -39,6 +41,8 @@ impl Stage {
         self.settle(case, context).await?;
         self.system.limit(case.capacity)?;
         self.system.cluster().map_or(Ok(()), |cluster| self.faults.set_up(case, cluster))?;
+        let journal = || Journal::new(&case.load, Instant::now());
+        let notes = (!case.faults.is_empty()).then(|| self.generator.note(Notes::new(journal())));
         if !case.load.warmup.is_zero() {
             let (control, since) = self.begin(case, case.load.warmup, context).await;
             self.observe(&control, since, case.load.warmup, None, context).await?;
@@ -46,13 +50,19 @@ impl Stage {
         }
         context.interrupt.check()?;
 
-        let nodes = self.system.nodes().filter(|_| !case.faults.is_empty());
+        // The pulse would take its share of a slow link or disk.
+        let can_fail_over =
+            case.faults.iter().any(|fault| !fault.action.is_end() && !fault.action.is_slowness());
+        let nodes = self.system.nodes().filter(|_| can_fail_over);
         let pulse = nodes.map(|nodes| pulse::start(nodes, self.orders.clone())).transpose()?;
         self.system.take_receipts();
-        let mut tally = Tally::new(step, case, self.system.nodes(), self.state().await);
+        let mut tally = Tally::new(step, case, self.system.nodes(), self.state().await, notes.clone());
+        // The journal forgets the warm-up.
+        notes.iter().for_each(|notes| *notes.journal() = journal());
         self.orders.give(Order::Measure(step.case));
         let (control, since) = self.begin(case, case.load.duration, context).await;
         let mut observed = self.observe(&control, since, case.load.duration, Some(&mut tally), context).await;
+        tally.surges.iter().for_each(|surge| surge.generator.stop());
         self.orders.give(if case.faults.is_empty() { Order::Wait } else { Order::Stop });
         if observed.is_err() || context.interrupt.requested() {
             self.generator.stop();
@@ -65,7 +75,10 @@ impl Stage {
         if observed.is_ok() {
             observed = self.drain(case.load.deadline, context).await;
         }
-        let load = self.finish_load(context).await?;
+        let mut load = self.finish_load(context).await?;
+        for surge in std::mem::take(&mut tally.surges) {
+            surge.add_to(&mut load).await?;
+        }
         let end = if let Some(early) = early { early } else { self.state().await };
 
         let pulse = pulse.map(|pulse| pulse.finish()).transpose()?.unwrap_or_default();
@@ -104,7 +117,7 @@ impl Stage {
             let mut wake = end.min(Instant::now() + LOOK);
             if let Some(tally) = &mut tally {
                 tally.sampler.sample_if_due(since).await;
-                self.inject(tally, control, since).await?;
+                self.inject(tally, control, since, context.plan.seed).await?;
                 wake = self.faults.next_at().map_or(wake, |at| wake.min(since + at)).min(tally.sampler.next);
             }
             Timer::at(wake).await;
@@ -117,6 +130,7 @@ impl Stage {
             shown = now;
         }
         if let Some(tally) = tally {
+            tally.notes.iter().for_each(|notes| notes.journal().end_phase(Instant::now()));
             tally.sampler.next = Instant::now();
             tally.sampler.sample_if_due(since).await;
         }
@@ -124,8 +138,14 @@ impl Stage {
     }
 
     /// Carries out the faults that are due.
-    async fn inject(&mut self, tally: &mut Tally<'_>, load: &Control, since: Instant) -> anyhow::Result<()> {
-        let sampler = &mut tally.sampler;
+    async fn inject(
+        &mut self,
+        tally: &mut Tally<'_>,
+        load: &Control,
+        since: Instant,
+        seed: u64,
+    ) -> anyhow::Result<()> {
+        let (sampler, Some(notes)) = (&mut tally.sampler, &tally.notes) else { return Ok(()) };
         while let Some(action) =
             self.faults.next_due(since.elapsed(), sampler.leader(), |node| sampler.bytes_behind(node))
         {
@@ -139,7 +159,15 @@ impl Stage {
                 tally.killed.extend(cluster.process_id(*node).and_then(Sample::of).map(|last| (*node, last)));
             }
             let began = since.elapsed();
+            notes.journal().begin_phase(since + began);
             match (self.system.cluster(), &action) {
+                (_, Action::Surge(times)) => {
+                    tally.surges.iter().for_each(|surge| surge.generator.stop());
+                    if let Some(more) = tally.case.load.added_by_surge(*times) {
+                        let seed = seed.wrapping_add(1 + tally.surges.len() as u64);
+                        tally.surges.push(Surge::begin(&*self.system, &more, began, seed, notes)?);
+                    }
+                }
                 (Some(cluster), _) => self.faults.carry_out(&action, cluster)?,
                 (None, Action::Isolate(FaultTarget::Node(place))) => self.system.isolate(*place)?,
                 // A plan has no other fault for a system that is not one cluster.
@@ -153,7 +181,8 @@ impl Stage {
     }
 
     async fn state(&self) -> SystemState {
-        let statuses = self.system.statuses().await;
-        SystemState { at: Instant::now(), statuses, resources: Snapshot::take(self.system.processes()) }
+        // Nodes that answer do so at once, but the wait for a silent one is long.
+        let (at, statuses) = (Instant::now(), self.system.statuses().await);
+        SystemState { at, statuses, resources: Snapshot::take(self.system.processes()) }
     }
 }

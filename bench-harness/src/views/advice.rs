@@ -100,8 +100,9 @@ pub(super) fn lines<'g, 'a>(groups: &'g [Group<'a>]) -> impl Iterator<Item = &'g
 }
 
 fn survives(row: &AnswerRow) -> String {
+    let how = if row.leader_was_paused { "paused" } else { "killed" };
     let failover = match (row.writes_stopped_s, row.writes_went_on) {
-        (Some(seconds), Some(true)) => format!(" (after {} if it led)", without_writes(seconds)),
+        (Some(seconds), Some(true)) => format!(" (after {} if the leader is {how})", without_writes(seconds)),
         (Some(seconds), _) => format!(" (but not within {} when the leader failed)", without_writes(seconds)),
         (None, _) => String::new(),
     };

@@ -74,9 +74,13 @@ fn faults(document: &mut Document, row: &Row<'_>) {
             fault_in_words(run, effect.t_s, &effect.what),
             run.repeat.to_string(),
             effect.without_writes_s.map_or("until the run ended".to_owned(), without_writes),
+            count(effect.offered_per_second),
+            count(effect.goodput_per_second),
             show_count(effect.refused),
             show_count(effect.unknown),
             effect.new_leader.map_or("no".to_owned(), |node| format!("node {node}")),
+            us(effect.failover_s.map(|seconds| seconds * 1e6)),
+            effect.recovery_s.filter(|_| effect.is_end()).map_or(NOT_MEASURED.to_owned(), without_writes),
             us(effect.caught_up_s.map(|seconds| seconds * 1e6)),
         ]
     });
@@ -84,9 +88,13 @@ fn faults(document: &mut Document, row: &Row<'_>) {
         "fault",
         "repeat",
         "longest time without a write",
+        "offered/s",
+        "goodput/s",
         "refused",
         "outcome unknown",
         "new leader",
+        "failover",
+        "recovered in",
         "from the fault until followers caught up",
     ];
     document.table("Injected faults, and what each did to the writes", header, lines);

@@ -9,7 +9,7 @@ use csv::Writer;
 
 use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::names::system;
-use crate::model::figures::{DISK_BYTES, SYNCS};
+use crate::model::figures::{DISK_BYTES, FAILOVER, GOODPUT, OFFERED, RECOVERY, STOPPED, SYNCS};
 use crate::model::plan::{Arrivals, PeerKind, System};
 use crate::model::report::{Calls, Distribution, Follower, Report, Run, Second};
 use crate::model::units::rounded;
@@ -107,7 +107,7 @@ const RUN: [Column<Run>; 38] = [
 
 /// Columns that were added in later versions. They come last, so that programs that find a column by its
 /// position keep working.
-const RUN_LAST: [Column<Run>; 15] = [
+const RUN_LAST: [Column<Run>; 21] = [
     ("tls", |run| run.case.tls.to_string()),
     ("without_writes_max_s", |run| optional(run.without_writes_max_s().map(rounded))),
     ("place", |run| run.case.place.clone()),
@@ -123,6 +123,12 @@ const RUN_LAST: [Column<Run>; 15] = [
     ("volume", |run| optional(run.case.volume)),
     (DISK_BYTES.key, |run| optional(DISK_BYTES.known(run))),
     (SYNCS.key, |run| optional(SYNCS.known(run))),
+    (STOPPED.key, |run| optional(run.stop_max_s().map(rounded))),
+    (FAILOVER.key, |run| optional(FAILOVER.known(run).filter(|time| time.is_finite()))),
+    (OFFERED.key, |run| optional(OFFERED.known(run))),
+    (GOODPUT.key, |run| optional(GOODPUT.known(run))),
+    ("recovered", |run| optional(RECOVERY.known(run).map(f64::is_finite))),
+    (RECOVERY.key, |run| optional(RECOVERY.known(run).filter(|time| time.is_finite()))),
 ];
 
 const FOLLOWER: [Column<Follower>; 14] = [

@@ -8,13 +8,14 @@ use crate::model::report::{Goal, Report, Run};
 use crate::model::units::count;
 use crate::run::slo;
 
-const WRITES: [&Figure; 8] = [
+const WRITES: [&Figure; 9] = [
     &figures::WRITES_PER_S,
     &figures::WRITE_P50,
     &figures::WRITE_P90,
     &figures::WRITE_P99,
     &figures::WRITE_P99_9,
     &figures::WRITE_MAX,
+    &figures::STOPPED,
     &figures::DISK_BYTES,
     &figures::SYNCS,
 ];
@@ -29,7 +30,7 @@ const OTHERS: [&Figure; 7] = [
     &figures::READ_MAX,
 ];
 
-const TERMS: [(&str, &str); 12] = [
+const TERMS: [(&str, &str); 15] = [
     ("n", "how many replicas, the leader included, hold a write durably before it is acknowledged"),
     (
         "latency",
@@ -44,7 +45,10 @@ const TERMS: [(&str, &str); 12] = [
     ),
     ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
     ("max writes/s", "the most writes per second under any load that was measured"),
-    ("longest stop", "the longest time without an acknowledged write after a fault"),
+    ("longest stop", "the downtime: the longest time in which writes waited or failed, and none succeeded"),
+    ("failover", "the time until a leader took writes again, from probes that try again at once"),
+    ("goodput", "the calls per second that succeeded within their timeout"),
+    ("recovered in", "the time from the end of a fault until calls went on, and no new one failed"),
     ("in flight", "calls that a client has sent and that are not answered yet"),
     ("unknown", "a call that was not answered in time: it may have happened or not"),
     (

@@ -7,7 +7,9 @@ use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
 use crate::analysis::scale::lines;
 use crate::analysis::styles::columns;
-use crate::model::figures::{LAG_P50, READ_P50, READS_PER_S, STOPPED, WRITE_P50, WRITES_PER_S};
+use crate::model::figures::{
+    GOODPUT, LAG_P50, OFFERED, READ_P50, READS_PER_S, RECOVERY, STOPPED, WRITE_P50, WRITES_PER_S,
+};
 use crate::model::plan::{Arrivals, PeerKind, System};
 use crate::model::report::Report;
 use crate::model::statistics::{Estimate, PAIRS_MIN, median};
@@ -35,6 +37,10 @@ pub(super) fn sentence(report: &Report) -> String {
     };
     match Question::of(report) {
         _ if groups.is_empty() => "Nothing was measured.".to_owned(),
+        Question::Quorums if !of_each(slowness).is_empty() => {
+            format!("{} {}", of_each(slowness), advice::choice(report))
+        }
+        Question::Speed if !of_each(slowness).is_empty() => of_each(slowness),
         Question::Quorums | Question::Receipts => advice::choice(report),
         Question::Speed => of_each(speed),
         Question::Search => report.goal.iter().map(slo::sentence).collect(),
@@ -56,6 +62,26 @@ pub(super) fn with_costs(report: &Report) -> String {
     let has_costs = matches!(Question::of(report), Question::Quorums | Question::Speed) && !costs.is_empty();
     let costs = has_costs.then(|| format!("To the median write, {}.", listed(&costs)));
     troubles(report).into_iter().take(1).chain([sentence(report)]).chain(costs).collect::<Vec<_>>().join(" ")
+}
+
+/// What each case did while it was too slow, and afterwards.
+fn slowness(group: &Group<'_>) -> Option<String> {
+    let of_line = |Line { row, name, .. }: &Line<'_>| {
+        let goodput = GOODPUT.show(row.figure(&GOODPUT).filter(|_| row.case.has_slowness())?);
+        let name = if group.lines.len() > 1 { format!(" at {name}") } else { String::new() };
+        let offered = if row.is_closed() { String::new() } else { format!(" of {}", row.shown(&OFFERED)) };
+        let recovery = match row.figure(&RECOVERY) {
+            None => String::new(),
+            Some(f64::INFINITY) => " The cluster did not recover before the run ended.".to_owned(),
+            Some(0.0) => " All calls after it succeeded.".to_owned(),
+            Some(seconds) => format!(" The cluster recovered {} after it.", RECOVERY.show(seconds)),
+        };
+        Some(format!(
+            "Goodput during the fault{name}{}: {goodput}{offered} calls a second.{recovery}",
+            with(group)
+        ))
+    };
+    group.lines.iter().filter_map(of_line).reduce(|one, other| format!("{one} {other}"))
 }
 
 /// The main figures of one case, or the range of several.
@@ -82,7 +108,8 @@ fn speed(group: &Group<'_>) -> Option<String> {
     }
     let stop = first
         .figure(&STOPPED)
-        .map(|seconds| format!("Longest stop after a fault: {}. ", STOPPED.show(seconds)));
+        .filter(|_| !first.typical().effects.is_empty())
+        .map(|seconds| format!("Longest stop: {}. ", STOPPED.show(seconds)));
     let lag =
         first.figure(&LAG_P50).map(|us| format!(", and the slowest follower lags by {}", LAG_P50.show(us)));
     let [stop, lag] = [stop, lag].map(Option::unwrap_or_default);

@@ -23,6 +23,7 @@ mod summary;
 pub mod terminal;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod troubles;
 pub mod versus;
 
@@ -83,7 +84,7 @@ pub fn page(report: &Report) -> String {
     html::render(headline::title(Question::of(report)), &document)
 }
 
-/// The picture with which the page opens, as an SVG file.
+/// The picture with which a page without faults opens, as an SVG file.
 pub fn picture(report: &Report) -> String {
     html::svg_file(&match Question::of(report) {
         Question::Styles => charts::styles::svg(&columns(report)),

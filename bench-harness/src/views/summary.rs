@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::document::{Block, Document};
-use super::{advice, charts, headline, receipts, remarks, scale, styles, versus};
+use super::{advice, charts, headline, receipts, remarks, scale, styles, timeline, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::costs::Difference;
 use crate::analysis::names::common_settings;
 use crate::analysis::question::Question;
+use crate::analysis::rows::rows;
 use crate::analysis::scale::lines;
 use crate::analysis::styles::columns;
 use crate::model::figures::{self, Figure};
@@ -20,7 +21,7 @@ use crate::model::units::{NOT_MEASURED, count, counted, format_duration, listed,
 type Column = (&'static str, fn(&Line<'_>) -> String);
 
 /// The table leaves out those in which nothing was measured.
-const COLUMNS: [Column; 18] = [
+const COLUMNS: [Column; 21] = [
     ("", |line| line.name.clone()),
     ("median", |line| figures::WRITE_P50.show(line.row.write_median_us())),
     ("adds", |line| line.row.cost.map_or(NOT_MEASURED.to_owned(), |cost| added(cost.p50_us))),
@@ -32,7 +33,10 @@ const COLUMNS: [Column; 18] = [
     ("reads/s", |line| line.row.shown(&figures::READS_PER_S)),
     ("read median", |line| line.row.shown(&figures::READ_P50)),
     ("read p99", |line| line.row.shown(&figures::READ_P99)),
-    ("longest stop", |line| line.row.shown(&figures::STOPPED)),
+    ("longest stop", |line| shown_if(!line.row.typical().effects.is_empty(), line, &figures::STOPPED)),
+    ("failover", |line| line.row.shown(&figures::FAILOVER)),
+    (figures::GOODPUT.name, |line| shown_if(line.row.case.has_slowness(), line, &figures::GOODPUT)),
+    (figures::RECOVERY.name, |line| shown_if(line.row.case.has_slowness(), line, &figures::RECOVERY)),
     ("caught up in", |line| line.row.shown(&figures::CATCH_UP)),
     ("refused", |line| if_any(line, &figures::REFUSED)),
     ("outcome unknown", |line| if_any(line, &figures::UNKNOWN)),
@@ -65,8 +69,13 @@ pub(super) fn write(document: &mut Document, report: &Report) {
 /// The picture and the table with a line for each case.
 fn cases(document: &mut Document, report: &Report, question: Question) {
     let groups = answer::groups(report);
-    let charts = charts::costs::of_groups(&groups);
-    document.add(Block::Picture(charts::costs::svgs(&charts), charts::costs::legend(&charts)));
+    let rows = rows(report);
+    if charts::opens_with_time(&rows) {
+        timeline::write(document, &rows);
+    } else {
+        let charts = charts::costs::of_groups(&groups);
+        document.add(Block::Picture(charts::costs::svgs(&charts), charts::costs::legend(&charts)));
+    }
     let cells = |line| COLUMNS.iter().map(|(_, cell)| cell(line)).collect();
     let sections = groups.iter().map(|group| (title(group), group.lines.iter().map(cells).collect()));
     let mut titles = COLUMNS.map(|(title, _)| title);
@@ -163,11 +172,15 @@ fn is_given(Line { row, .. }: &Line<'_>) -> bool {
     !row.is_closed() && !row.case.place.is_empty() && row.runs.iter().all(|run| run.keeps_up())
 }
 
-/// The table of places has no room for what the disk does. The details have it.
+/// The tables of places and of slowness have no room for what the disk does. The details have it.
 fn of_disk(line: &Line<'_>, figure: &Figure) -> String {
     // The first process of PostgreSQL leaves its writes to others.
     let is_known = line.row.case.system != System::Peer(PeerKind::Postgres);
-    figure.show(line.row.figure(figure).filter(|_| is_known && line.row.case.place.is_empty()))
+    shown_if(is_known && line.row.case.place.is_empty() && !line.row.case.has_slowness(), line, figure)
+}
+
+fn shown_if(is_shown: bool, line: &Line<'_>, figure: &Figure) -> String {
+    figure.show(line.row.figure(figure).filter(|_| is_shown))
 }
 
 fn if_any(line: &Line<'_>, figure: &Figure) -> String {

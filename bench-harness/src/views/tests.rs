@@ -72,7 +72,7 @@ fn each_quorum_has_an_amount_with_its_interval_in_each_place_and_all_fits_a_scre
 fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
     let text = words(&places());
     for sentence in [
-        "Take n = 2 of 3: writes go on when any node fails (after 500 ms if it led), and a lost disk loses no data.",
+        "Take n = 2 of 3: writes go on when any node fails (after 500 ms if the leader is killed), and a lost disk loses no data.",
         "With three regions, n = 2 waits for node 3 (disk), n = 3 for node 2 (disk).",
         "At n = 3, writes stop while any node is down, and 2 lost disks lose no data.",
         "one disk alone has up to 512 writes",

@@ -14,8 +14,19 @@ const STALL_MIN_US: f64 = 500_000.0;
 const STALL_FACTOR: f64 = 4.0;
 
 /// The worst comes first.
-const KINDS: [fn(&Run) -> Option<String>; 9] =
-    [lost, no_leader, call_backlog, follower_backlog, failed, unchecked, stall, new_leader, missed];
+const KINDS: [fn(&Run) -> Option<String>; 11] = [
+    lost,
+    no_leader,
+    call_backlog,
+    follower_backlog,
+    failed,
+    held_back,
+    unchecked,
+    stuck,
+    stall,
+    new_leader,
+    missed,
+];
 
 /// The troubles of all runs.
 pub fn troubles(report: &Report) -> Vec<String> {
@@ -108,6 +119,26 @@ fn follower_backlog(run: &Run) -> Option<String> {
         rose(growth),
         show_count(follower.samples.last()?.entries)
     ))
+}
+
+fn stuck(run: &Run) -> Option<String> {
+    let down = run.followers.iter().filter(|its| its.down && !run.case.faults.is_empty());
+    let (node, last) =
+        down.filter_map(|its| Some((its.node, its.samples.last()?))).max_by_key(|(_, last)| last.lag_us)?;
+    (last.entries > 0)
+        .then(|| format!("Node {node} was down at the end, {} behind the leader", show_us(last.lag_us)))
+}
+
+/// An overload that stays in the harness says little about the cluster.
+fn held_back(run: &Run) -> Option<String> {
+    let waited = run.generator.waited_for_slot + run.unsent();
+    let lacked_room = run.generator.waited_for_slot > 0;
+    (lacked_room && waited > run.generator.scheduled / 100 && !run.keeps_up()).then(|| {
+        format!(
+            "{} calls waited in the harness, so the cluster got less than the rate: raise --in-flight",
+            show_count(waited)
+        )
+    })
 }
 
 fn rose(Growth { from_us, to_us }: Growth) -> String {

@@ -6,7 +6,7 @@ use bench_harness::model::report::Run;
 use crate::support::{harness, said, saved, side_by_side};
 
 /// The exit code, the words and the runs of a measurement.
-fn measure(arguments: &str) -> (i32, String, Vec<Run>) {
+pub(crate) fn measure(arguments: &str) -> (i32, String, Vec<Run>) {
     let directory = tempfile::tempdir().unwrap();
     let arguments = format!("--leader 1 --warmup 0s --probes 0 --keys 100 {arguments}");
     let output = harness(directory.path(), &arguments).output().unwrap();

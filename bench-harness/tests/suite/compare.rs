@@ -109,6 +109,7 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         ids: Vec::new(),
         reads_missed: None,
         stall_max_us: None,
+        stops: None,
     }
 }
 

@@ -13,6 +13,7 @@ mod harness;
 mod hung_disk;
 mod links;
 mod lost_log;
+mod overload;
 mod peers;
 mod runs;
 mod shards;

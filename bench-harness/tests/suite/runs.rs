@@ -197,7 +197,7 @@ async fn longest_time_between_writes(client: &Client, nodes: &[u32]) -> Duration
 }
 
 #[test]
-fn the_time_without_writes_after_a_killed_leader_is_what_another_client_sees() {
+fn the_failover_after_a_killed_leader_is_what_an_eager_client_sees() {
     for quorum in sample_or_all(2..=2, 1..=3) {
         // Only at this quorum does a successor take writes. The proxy of `--link` accepts connections for the dead
         // leader, so the followers wait for their timeout. Otherwise the failover could be shorter than a stall of
@@ -229,7 +229,7 @@ fn the_time_without_writes_after_a_killed_leader_is_what_another_client_sees() {
             }
             let kill = saved(directory.path()).runs[0].effects[0].clone();
             eprintln!("quorum {quorum}: another client saw {seen_s} s, and the report has {kill:?}");
-            let differ_s = (kill.without_writes_s? - seen_s).abs();
+            let differ_s = (kill.failover_s? - seen_s).abs();
             (kill.hit_leader && differ_s <= 0.01).then_some(())
         });
     }

@@ -94,6 +94,7 @@ impl Measure {
     /// Returns warnings about options that were given but have no effect.
     pub fn without_effect(&self) -> Vec<String> {
         let mut sentences = self.load.without_effect(self.target.is_some());
+        sentences.retain(|sentence| !(self.overloads() && sentence.starts_with("--arrivals")));
         let has_backlog = self.scenario == Some(Scenario::CatchUp);
         sentences.extend(self.load.pointless("--backlog", "--scenario catch-up", has_backlog));
         let may_connect = !self.connect.is_empty() || self.overriding_option().is_some();

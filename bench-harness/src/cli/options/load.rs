@@ -27,7 +27,8 @@ pub struct LoadOptions {
     #[arg(long, value_name = "C[,C…]", help_heading = "Load")]
     pub clients: Option<List<u32>>,
 
-    /// How many calls each client may have unanswered at once [default: 1, or 64 with --rate or --slo]
+    /// How many calls each client may have unanswered at once [default: 1, or 64 with --rate or --slo; with
+    /// --rate and an emulated bandwidth or slowness, all that are due within --timeout]
     #[arg(long, value_name = "K", help_heading = "Load")]
     pub in_flight: Option<u32>,
 
@@ -95,8 +96,8 @@ impl LoadOptions {
     }
 
     /// Makes one load for each combination of rate, number of clients and value size. `clients` has the
-    /// numbers of clients to use without --clients. `searches` is true if the harness will search for the
-    /// highest rate (--slo).
+    /// numbers of clients to use without --clients. `searches` is true if the harness will choose a
+    /// rate, as for --slo.
     pub(super) fn loads(&self, clients: &[u32], searches: bool) -> Vec<Load> {
         let clients = self.clients.as_ref().map_or(clients, |given| &given.0);
         let arrivals: Vec<_> = match &self.rate {

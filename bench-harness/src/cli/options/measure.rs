@@ -191,8 +191,8 @@ pub struct OutputOptions {
     #[arg(long, help_heading = "Output")]
     pub live: bool,
 
-    /// End with exit code 3 if this condition is true for a result, such as 'p99>5ms'; give it once for each
-    /// condition
+    /// End with exit code 3 if this condition is true for a result, such as 'p99>5ms', 'stopped>1s',
+    /// 'goodput<190' or 'recovery>5s'; give it once for each condition
     #[arg(long, value_name = "CONDITION", help_heading = "Output")]
     pub fail_if: Vec<Condition>,
 }
@@ -211,6 +211,11 @@ impl Measure {
         if let Some(file) = &self.plan {
             return plan_file::read(file)
                 .map_err(|error| Failure::WrongUse(format!("--plan {}: {error}", file.display())));
+        }
+        if self.slo.is_some() && self.overloads() {
+            return Err(Failure::WrongUse(
+                "this scenario overloads the cluster on purpose: leave out --slo".to_owned(),
+            ));
         }
         let plan = self.plan_of_options(connected).map_err(Failure::WrongUse)?;
         plan.check().map_err(Failure::WrongUse)?;
@@ -240,11 +245,11 @@ impl Measure {
     fn plan_of_options(&self, connected: u8) -> Result<Plan, String> {
         let switches = if let Tls::Switches(List(switches)) = &self.tls { &switches[..] } else { &[false] };
         let mut cases = Vec::new();
-        for load in self.load.loads(&[CLIENTS], self.slo.is_some()) {
+        for load in self.load.loads(&[CLIENTS], self.slo.is_some() || self.overloads()) {
             for durability in &self.durability.0 {
                 for (replicas, quorum) in self.quorums(connected)? {
                     for busy_poll in self.busy_polls() {
-                        let case = self.case(replicas, quorum, *durability, load.clone());
+                        let case = self.case(replicas, quorum, *durability, load.clone())?;
                         cases.extend(switches.iter().map(|tls| Case {
                             busy_poll,
                             tls: *tls,
@@ -321,7 +326,7 @@ impl Measure {
         LeaderSettings { leader, heartbeat, election_timeout, lease }
     }
 
-    fn case(&self, replicas: u8, quorum: u8, durability: Durability, load: Load) -> Case {
+    fn case(&self, replicas: u8, quorum: u8, durability: Durability, load: Load) -> Result<Case, String> {
         let system = match self.target {
             Some(peer) => System::Peer(peer),
             None if self.connect.is_empty() => System::Quorate,
@@ -337,10 +342,22 @@ impl Measure {
             volume: self.volume,
             ..Case::new(replicas, quorum, durability, load)
         };
+        if self.overloads() {
+            self.load.fit_to_overload(&mut case)?;
+        }
         if let Some(scenario) = self.scenario {
             case.faults = scenario.faults(&case, self.backlog);
         }
-        case
+        // Room takes memory and time, so only loads that are likely to be too high get it.
+        if self.load.in_flight.is_none() && (case.has_bandwidth() || case.has_slowness()) {
+            case.load.make_room();
+        }
+        Ok(case)
+    }
+
+    /// Whether the scenario brings its own load and limits.
+    pub(super) fn overloads(&self) -> bool {
+        matches!(self.scenario, Some(Scenario::Overload | Scenario::SlowLeader))
     }
 }
 

@@ -7,6 +7,7 @@ mod compare;
 mod given;
 mod load;
 mod measure;
+mod overload;
 mod plan_file;
 pub(crate) mod predict;
 mod quorums;
@@ -74,6 +75,8 @@ Examples:
       how long a follower takes to drain a backlog
   bench-harness --quorum all --scenario leader-kill
       how long writes stop when the leader is killed
+  bench-harness --scenario overload --fail-if 'recovery>5s'
+      the goodput at five times the load, and the time to recover from it
   bench-harness --fault '3s add-shard'
       how long writes pause while half of the keys move to a new shard
   bench-harness --slo p99=5ms
@@ -99,7 +102,9 @@ Faults are 'WHEN ACTION':
   WHEN    a time since measuring began (3s), or 'behind NODE BYTES': as soon
           as the node lacks this much of the leader's log
   ACTION  pause N, resume N, kill N, restart N, slow-sync N TIME, link N LINK,
-          cut A>B, isolate N, heal, add-shard
+          cut A>B, isolate N, heal (all links), volume N LIMITS (as for
+          --volume), volume N restore, surge 5x (the --rate; 1x ends it),
+          add-shard
   N       a node's number, leader, or follower (the one with the highest
           number)
   LINK    a delay each way, jitter, bytes per second: 5ms, 5ms±1ms (or

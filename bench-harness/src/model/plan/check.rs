@@ -17,7 +17,7 @@ use crate::model::units::{counted, format_duration};
 const CLIENTS_MAX: u64 = 4_000;
 
 /// Highest number of unanswered calls of one client. The server has the same limit for each connection.
-const IN_FLIGHT_MAX: u64 = 16 << 10;
+pub(super) const IN_FLIGHT_MAX: u64 = 16 << 10;
 
 /// Highest number of unanswered calls of all clients together. Each takes a task and a buffer in the harness.
 const IN_FLIGHT_TOTAL_MAX: u64 = 1 << 20;
@@ -241,8 +241,28 @@ impl Case {
                 ));
             }
             stopped.follow(fault)?;
+            self.check_surge(fault)?;
         }
         Ok(())
+    }
+
+    fn check_surge(&self, fault: &Fault) -> Result<(), String> {
+        let Action::Surge(times) = fault.action else { return Ok(()) };
+        let added = self.load.added_by_surge(times);
+        // The seconds of a surge are added to those of the run.
+        let is_aligned = matches!(fault.trigger, Trigger::At(time) if time.subsec_nanos() == 0);
+        let wrong = match added {
+            _ if self.load.arrivals == Arrivals::Closed => "multiplies the rate of the load: choose a --rate",
+            Some(_) if !is_aligned => "has to begin at a full second: write a time such as 3s",
+            Some(added) if added.check().is_err() => {
+                "adds a rate that is out of range: choose another factor or --rate"
+            }
+            Some(_) if 2 * u64::from(self.load.clients) > CLIENTS_MAX => {
+                "doubles the connections: choose fewer --clients"
+            }
+            _ => return Ok(()),
+        };
+        Err(format!("\"{fault}\" {wrong}"))
     }
 }
 
@@ -341,7 +361,13 @@ pub fn check_open_files(plan: &Plan, limit: Option<u64>) -> Result<(), String> {
             _ => 1 + u64::from(reads),
         };
         let ends = if case.capacity.is_some() { 3 } else { 1 };
-        u64::from(case.load.clients) * u64::from(case.started_shards()) * nodes * ends
+        let surges =
+            case.faults.iter().filter(|fault| matches!(fault.action, Action::Surge(times) if times > 1.0));
+        (1 + surges.count() as u64)
+            * u64::from(case.load.clients)
+            * u64::from(case.started_shards())
+            * nodes
+            * ends
     };
     let needed = plan.most_at_once(sockets) + OPEN_FILES_SPARE;
     match limit {

@@ -5,6 +5,8 @@
 //! 3s kill leader              ends the leader with SIGKILL; restart starts it again with its data
 //! 3s slow-sync 2 20ms         makes every sync of node 2 take 20 ms longer; 0s ends this
 //! 3s link 2 5ms±1ms,10MB/s    sets delay, jitter and rate of all links of node 2
+//! 3s volume 2 1MB/s           puts node 2 on a volume with these limits; restore ends this
+//! 3s surge 5x                 raises the load to 5 times its rate; 1x ends this
 //! 3s cut 1>2                  blocks messages from node 1 to node 2, but not from node 2 to node 1
 //! 3s isolate 2                blocks all messages to and from node 2
 //! 3s heal                     gives all links the settings that they had at the start
@@ -23,10 +25,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::plan::LinkSettings;
+use crate::model::plan::{LinkSettings, Volume};
 use crate::model::units::{
     format_bytes, format_duration, parse_bytes, parse_duration, show_bytes, show_seconds, text,
 };
+
+/// The highest factor of a surge.
+const SURGE_MAX: f64 = 100.0;
 
 /// A fault: what happens to the cluster, and when.
 #[derive(Clone, PartialEq, Debug)]
@@ -91,6 +96,10 @@ pub enum Action {
     Heal,
     /// Adds a shard, and evens out the slots.
     AddShard,
+    /// Gives a node's disk these limits. None restores those that it had at the start.
+    Volume(FaultTarget, Option<Volume>),
+    /// Sets the load to this many times its rate.
+    Surge(f64),
 }
 
 impl Action {
@@ -107,16 +116,31 @@ impl Action {
             | Self::Kill(node)
             | Self::Restart(node)
             | Self::SlowSync(node, _)
+            | Self::Volume(node, _)
             | Self::Link(node, _)
             | Self::Isolate(node) => vec![*node],
             Self::Cut { from, to } => vec![*from, *to],
-            Self::Heal | Self::AddShard => Vec::new(),
+            Self::Heal | Self::AddShard | Self::Surge(_) => Vec::new(),
         }
     }
 
     /// Whether the action ends an earlier fault.
     pub fn is_end(&self) -> bool {
-        matches!(self, Self::Resume(_) | Self::Restart(_) | Self::SlowSync(_, Duration::ZERO) | Self::Heal)
+        matches!(
+            self,
+            Self::Resume(_)
+                | Self::Restart(_)
+                | Self::SlowSync(_, Duration::ZERO)
+                | Self::Heal
+                | Self::Volume(_, None)
+                | Self::Surge(1.0)
+        )
+    }
+
+    /// Whether the action slows a link or a disk, or raises the load.
+    pub fn is_slowness(&self) -> bool {
+        matches!(self, Self::SlowSync(..) | Self::Link(..) | Self::Volume(..) | Self::Surge(_))
+            && !self.is_end()
     }
 
     /// Describes the action in plain words, such as `leader killed`. The function `node` names a node.
@@ -137,6 +161,10 @@ impl Action {
             Self::Isolate(target) => format!("{} cut off from all others", node(*target)),
             Self::Heal => "all links restored".to_owned(),
             Self::AddShard => "shard added".to_owned(),
+            Self::Volume(target, Some(volume)) => format!("disk of {} set to {volume}", node(*target)),
+            Self::Volume(target, None) => format!("disk of {} restored", node(*target)),
+            Self::Surge(1.0) => "load back at its rate".to_owned(),
+            Self::Surge(times) => format!("load at {times} times its rate"),
         }
     }
 
@@ -153,7 +181,8 @@ impl Action {
             Self::Link(target, settings) => Self::Link(node(*target), *settings),
             Self::Cut { from, to } => Self::Cut { from: node(*from), to: node(*to) },
             Self::Isolate(target) => Self::Isolate(node(*target)),
-            Self::Heal | Self::AddShard => self.clone(),
+            Self::Volume(target, volume) => Self::Volume(node(*target), *volume),
+            Self::Heal | Self::AddShard | Self::Surge(_) => self.clone(),
         }
     }
 }
@@ -218,10 +247,20 @@ fn parse_action(words: &[&str]) -> Result<Option<Action>, String> {
             None => return Ok(None),
         },
         ["isolate", node] => Action::Isolate(parse_node(node)?),
+        ["volume", node, "restore"] => Action::Volume(parse_node(node)?, None),
+        ["volume", node, volume] => Action::Volume(parse_node(node)?, Some(volume.parse()?)),
+        ["surge", times] => Action::Surge(parse_times(times)?),
         ["heal"] => Action::Heal,
         ["add-shard"] => Action::AddShard,
         _ => return Ok(None),
     }))
+}
+
+fn parse_times(text: &str) -> Result<f64, String> {
+    let times = text.strip_suffix(['x', '×']).and_then(|number| number.parse().ok());
+    times.filter(|times| (1.0..=SURGE_MAX).contains(times)).ok_or_else(|| {
+        format!("{text:?} is not a surge: write a factor up to {SURGE_MAX}x, such as 5x, or 1x to end it")
+    })
 }
 
 fn parse_node(text: &str) -> Result<FaultTarget, String> {
@@ -267,6 +306,9 @@ impl fmt::Display for Action {
             Self::Isolate(node) => write!(f, "isolate {node}"),
             Self::Heal => f.write_str("heal"),
             Self::AddShard => f.write_str("add-shard"),
+            Self::Volume(node, Some(volume)) => write!(f, "volume {node} {volume}"),
+            Self::Volume(node, None) => write!(f, "volume {node} restore"),
+            Self::Surge(times) => write!(f, "surge {times}x"),
         }
     }
 }
@@ -305,6 +347,9 @@ mod tests {
             "2s cut 1>2",
             "2s isolate 3",
             "9s heal",
+            "1s surge 2.5x",
+            "1s volume leader 100iops,1MB/s,1ms",
+            "2s volume 2 restore",
             "behind 2 64MiB resume 2",
             "1s kill leader",
             "2s cut leader>follower",
@@ -327,8 +372,20 @@ mod tests {
 
     #[test]
     fn what_is_no_fault_is_refused_with_an_example() {
-        for text in ["", "3s", "3s pause", "3s pause x", "pause 2", "3s cut 1-2", "3s explode 2", "behind 2"]
-        {
+        for text in [
+            "",
+            "3s",
+            "3s pause",
+            "3s pause x",
+            "pause 2",
+            "3s cut 1-2",
+            "3s explode 2",
+            "behind 2",
+            "3s surge 5",
+            "3s surge 0.5x",
+            "3s surge nanx",
+            "3s volume 2 slow",
+        ] {
             let refused = text.parse::<Fault>().unwrap_err();
             assert!(refused.contains("write"), "{text}: {refused}");
         }

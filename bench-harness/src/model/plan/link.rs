@@ -12,7 +12,7 @@ use crate::model::units::{format_bytes, format_duration, is_rate, parse_duration
 const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Accepted rates, in bytes per second. A lower rate could not carry the heartbeats between nodes.
-const RATES: std::ops::RangeInclusive<u64> = 1_000..=4_000_000_000;
+pub(super) const RATES: std::ops::RangeInclusive<u64> = 1_000..=4_000_000_000;
 
 /// The delay and the rate of bytes from one node to another. By default there is no delay and no limit.
 ///

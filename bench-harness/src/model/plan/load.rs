@@ -6,7 +6,15 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::check::IN_FLIGHT_MAX;
 use crate::model::units::{counted, duration_text, format_bytes, parse_bytes, show_bytes, text};
+
+/// The most open calls, and bytes of their values, for which the harness makes room by itself.
+const ROOM_CALLS_MAX: u64 = 1 << 16;
+const ROOM_BYTES_MAX: u64 = 1 << 30;
+
+/// Random arrivals need this much more room than even ones.
+const ROOM_MARGIN: f64 = 1.25;
 
 /// The load on a cluster.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -52,6 +60,27 @@ impl Load {
     /// Highest number of unanswered calls of all clients together.
     pub fn unanswered_max(&self) -> u64 {
         u64::from(self.clients) * u64::from(self.in_flight)
+    }
+
+    /// Allows so many calls in flight that each can wait until its timeout. With fewer, an overloaded open loop
+    /// turns into a closed one, and its due calls pile up in the harness.
+    pub fn make_room(&mut self) {
+        let Arrivals::Open { per_second, .. } = self.arrivals else { return };
+        let calls = (per_second * self.deadline.as_secs_f64() * ROOM_MARGIN) as u64;
+        let calls = calls.min(ROOM_CALLS_MAX).min(ROOM_BYTES_MAX / self.value_bytes.max.max(1));
+        self.in_flight =
+            self.in_flight.max(calls.div_ceil(self.clients.max(1).into()).min(IN_FLIGHT_MAX) as u32);
+    }
+
+    /// The further load with which this one has so many `times` its rate. None if it needs none, or has no rate.
+    pub fn added_by_surge(&self, times: f64) -> Option<Self> {
+        let Arrivals::Open { per_second, spacing } = self.arrivals else { return None };
+        let mut added = Self {
+            arrivals: Arrivals::Open { per_second: per_second * (times - 1.0), spacing },
+            ..self.clone()
+        };
+        added.make_room();
+        (times > 1.0).then_some(added)
     }
 }
 

@@ -287,13 +287,27 @@ impl Case {
     /// Returns the command-line options that this case needs for its servers.
     pub fn server_options(&self) -> Vec<String> {
         let busy_poll = self.busy_poll.map(|time| format!("--busy-poll-us={}", time.as_micros()));
-        let volume = self.volume.map(|volume| format!("--volume={volume}"));
+        let is_slowed = self.faults.iter().any(|fault| matches!(fault.action, Action::Volume(..)));
+        let volume =
+            self.volume.or(is_slowed.then_some(Volume::FASTEST)).map(|volume| format!("--volume={volume}"));
         self.leadership.server_options().into_iter().chain(busy_poll).chain(volume).collect()
     }
 
     /// Whether this case only shows how long writes stop after a fault. Other cases have the figures of its place or style.
     pub fn is_only_for_its_fault(&self) -> bool {
         !self.faults.is_empty() && (!self.place.is_empty() || matches!(self.system, System::Style(_)))
+    }
+
+    /// Whether a fault slows a link or a disk, or raises the load.
+    pub fn has_slowness(&self) -> bool {
+        self.faults.iter().any(|fault| fault.action.is_slowness())
+    }
+
+    /// Whether an emulated link or disk has a limited bandwidth from the start.
+    pub fn has_bandwidth(&self) -> bool {
+        self.capacity.is_some()
+            || self.volume.is_some()
+            || self.links.iter().any(|its| its.link.bytes_per_second.is_some())
     }
 
     /// Whether every key is written before the load. The history of a style has to begin with an empty store.

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
+use super::link::RATES;
 use super::{Action, Case, Fault, FaultTarget, Trigger};
 use crate::model::plan::LinkSettings;
 
 /// Delay that a slow disk adds to each sync, and a slow link to each message.
 const SLOW: Duration = Duration::from_millis(10);
+
+/// `overload` multiplies the load by this factor, and `slow-leader` divides the bandwidth by it.
+const OVERLOAD: u64 = 5;
 
 /// A named scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -29,9 +33,17 @@ pub enum Scenario {
     LeaderKill,
     /// The leader is paused for the second quarter of the run (SIGSTOP)
     LeaderPause,
+    /// The load is 5 times as high for the second quarter of the run. By default it fills 70 % of links of 1MB/s
+    Overload,
+    /// The leader's links have a fifth of their bandwidth for the second quarter of the run. The defaults are those
+    /// of overload
+    SlowLeader,
 }
 
 impl Scenario {
+    /// The bandwidth of the links in `overload` and `slow-leader`, unless the user chooses limits.
+    pub const BYTES_PER_SECOND: u64 = 1_000_000;
+
     /// Returns the faults of this scenario, at times that fit the duration of `case`.
     pub fn faults(self, case: &Case, backlog_bytes: u64) -> Vec<Fault> {
         let (node, leader) = (FaultTarget::Follower, FaultTarget::Leader);
@@ -49,6 +61,19 @@ impl Scenario {
             Self::SlowLink => from_to(Action::Link(node, LinkSettings::delay(SLOW)), Action::Heal),
             Self::LeaderKill => from_to(Action::Kill(leader), Action::Restart(leader)),
             Self::LeaderPause => from_to(Action::Pause(leader), Action::Resume(leader)),
+            Self::Overload => {
+                let mut faults = from_to(Action::Surge(OVERLOAD as f64), Action::Surge(1.0));
+                faults[0].trigger = Trigger::At(Duration::from_secs(quarter.as_secs()));
+                faults
+            }
+            Self::SlowLeader => {
+                let links = case.links.iter().map(|its| its.link);
+                let usual =
+                    links.min_by_key(|link| link.bytes_per_second.unwrap_or(u64::MAX)).unwrap_or_default();
+                let rate = usual.bytes_per_second.unwrap_or(Self::BYTES_PER_SECOND) / OVERLOAD;
+                let slow = LinkSettings { bytes_per_second: Some(rate.max(*RATES.start())), ..usual };
+                from_to(Action::Link(leader, slow), Action::Heal)
+            }
             Self::CatchUp => {
                 let pause = Fault { trigger: Trigger::At(quarter / 2), action: Action::Pause(node) };
                 let trigger = Trigger::Behind { node, bytes: backlog_bytes };
@@ -63,12 +88,14 @@ mod tests {
     use clap::ValueEnum;
 
     use super::super::tests::case;
+    use super::super::{Arrivals, Spacing};
     use super::*;
 
     #[test]
     fn every_scenario_ends_what_it_begins_within_the_measured_time() {
         for scenario in Scenario::value_variants() {
             let mut case = case(2);
+            case.load.arrivals = Arrivals::Open { per_second: 100.0, spacing: Spacing::Poisson };
             case.faults = scenario.faults(&case, 1 << 20);
             assert_eq!(case.faults.len(), 2, "{scenario:?}");
             case.check().unwrap_or_else(|error| panic!("{scenario:?}: {error}"));

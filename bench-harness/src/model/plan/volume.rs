@@ -29,6 +29,10 @@ impl Volume {
         latency: Duration::from_millis(1),
     };
 
+    /// The highest limits, for a disk that a fault slows later.
+    pub const FASTEST: Self =
+        Self { operations_per_second: 1_000_000, bytes_per_second: 4_000_000_000, latency: Duration::ZERO };
+
     fn from_limits(text: &str) -> Result<Self, String> {
         let (mut operations, mut bytes, mut latency) = (None, None, None);
         for part in text.split(',').map(str::trim) {
@@ -63,9 +67,9 @@ impl FromStr for Volume {
         let volume = Self::from_limits(text).map_err(|reason| {
             format!("{text:?} is not a volume ({reason}): write cloud, or limits like {}", Self::CLOUD)
         })?;
-        let range = if !(10..=1_000_000).contains(&volume.operations_per_second) {
+        let range = if !(10..=Self::FASTEST.operations_per_second).contains(&volume.operations_per_second) {
             "from 10iops to 1000000iops"
-        } else if !(100_000..=4_000_000_000).contains(&volume.bytes_per_second) {
+        } else if !(100_000..=Self::FASTEST.bytes_per_second).contains(&volume.bytes_per_second) {
             "from 100kB/s to 4GB/s"
         } else if volume.latency > Duration::from_secs(1) {
             "a latency of at most 1s"

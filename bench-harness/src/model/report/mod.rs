@@ -6,6 +6,7 @@
 
 mod backlog;
 mod distribution;
+mod effect;
 mod environment;
 #[cfg(test)]
 pub(crate) mod sample;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 pub use backlog::Growth;
 pub use distribution::{Distribution, Percentile, tenths};
+pub use effect::{FaultEffect, Stop};
 pub use environment::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
 pub use shards::{Rebalance, Shard};
 pub use style::{PlaceCalls, StyleFigures};
@@ -151,9 +153,12 @@ pub struct Run {
     /// Reads that found no value. None if they were not counted.
     #[serde(default)]
     pub reads_missed: Option<u64>,
-    /// The longest time in which a write waited and none was acknowledged, in microseconds.
+    /// The longest time in which writes waited or failed and none was acknowledged, in microseconds.
     #[serde(default)]
     pub stall_max_us: Option<u64>,
+    /// The 32 longest stops of at least 10 ms, in order of time. None for a load with neither writes nor faults.
+    #[serde(default)]
+    pub stops: Option<Vec<Stop>>,
 }
 
 /// What a system needed to hold all keys of its load, and to load them again.
@@ -186,30 +191,6 @@ pub struct Copies {
     pub copies: u8,
     /// Time from when a write was due until this number of replicas held it, in microseconds.
     pub latency_us: Distribution,
-}
-
-/// What a fault did to the writes, from the fault until the next one or until the end of the run.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct FaultEffect {
-    /// When the fault happened, in seconds since the measured time began.
-    pub t_s: f64,
-    /// The fault, written as in a plan, such as `kill 3`. It names nodes by number, never as `leader`.
-    pub what: String,
-    /// Whether the fault killed or paused the node that led.
-    pub hit_leader: bool,
-    /// Longest gap between two acknowledged writes because of the fault, in seconds. The gap may begin
-    /// shortly before the fault. If an earlier fault had already stopped the writes, only the time after this
-    /// fault counts. 0 if the gap was under 10 ms. None if no write was acknowledged after the fault.
-    pub without_writes_s: Option<f64>,
-    /// Writes that were refused.
-    pub refused: u64,
-    /// Writes whose outcome is unknown.
-    pub unknown: u64,
-    /// The first node that became leader after the fault. None if the leader did not change.
-    pub new_leader: Option<u8>,
-    /// Seconds from the fault until all followers that fell behind because of it had caught up. None if no
-    /// follower had to catch up, or if the run ended earlier.
-    pub caught_up_s: Option<f64>,
 }
 
 /// Results of all writes, or of all reads.
@@ -278,8 +259,8 @@ pub struct Second {
 pub struct Follower {
     /// Number of the follower.
     pub node: u8,
-    /// Time from appending an entry at the leader to this follower's acknowledgement, in microseconds. None
-    /// if the follower acknowledged nothing in the measured time.
+    /// Time from appending an entry at the leader to this follower's acknowledgement, in microseconds. Entries
+    /// that it still lacks at the end count with their age. None without entries, or if it was down from the start.
     pub lag_us: Option<Distribution>,
     /// The parts of the lag. None if the follower acknowledged nothing in the measured time.
     pub stages: Option<Stages>,
@@ -304,7 +285,7 @@ pub struct Follower {
 }
 
 /// The parts of a follower's lag, in microseconds. The means of queue, network and disk add up to the mean
-/// lag.
+/// lag of the acknowledged entries.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Stages {
     /// Time from appending an entry to the leader's log until the leader sends it.

@@ -135,6 +135,7 @@ fn new_run(quorum: u8) -> Run {
         ids: Vec::new(),
         reads_missed: None,
         stall_max_us: None,
+        stops: None,
         case,
     }
 }
@@ -226,7 +227,7 @@ pub(crate) fn run_with_a_kill(quorum: u8, without_writes_s: f64) -> Run {
         refused: 0,
         unknown: 0,
         new_leader: hit_leader.then_some(2),
-        caught_up_s: None,
+        ..FaultEffect::default()
     };
     run.effects = vec![effect(2.5, "kill 1", true, without_writes_s), effect(5.0, "restart 1", false, 0.0)];
     run.events =

@@ -1,6 +1,5 @@
-//! Records when a cluster acknowledges writes, to learn for how long a fault stopped them. The benchmark's
-//! main load would overstate this time: like applications, its clients pause for up to 200 ms before they try
-//! again.
+//! Records when a cluster takes writes, to learn how long a failover lasts. The load shows what applications get,
+//! which is longer: its clients have to notice that the leader is gone, and pause before they try again.
 //!
 //! During a run with faults, two writers in a separate thread make one small write after the other, and
 //! hardly pause when one fails. These writes are too few to disturb the load.

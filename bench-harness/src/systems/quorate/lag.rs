@@ -8,12 +8,13 @@
 //! The leader measures the lag with its own clock, so the clocks of the nodes need not agree.
 
 use std::io::Cursor;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use quorate_client::NodeStatus;
+use quorate_protocol::Index;
 use quorate_protocol::response::{DiskStatus, FollowerStatus};
 
 use crate::model::report::{Distribution, Follower, LogUsage, Stages};
@@ -57,6 +58,29 @@ fn follower<'a>(before: Option<&FollowerStatus<'a>>, after: &FollowerStatus<'a>)
         learner: !after.voting,
         down: !after.reachable,
     })
+}
+
+/// Adds each entry after `held` to the lag, with the age that it has at least by `now`. Otherwise a stuck follower would
+/// keep the lag from before. `log_ends` has the leader's last entry at times through the run.
+pub(crate) fn add_lacked(
+    follower: &mut Follower,
+    held: Index,
+    log_ends: &[(Instant, Index)],
+    now: Instant,
+) -> anyhow::Result<()> {
+    let acknowledged = follower.lag_us.take().unwrap_or_default();
+    let (mut ages_us, mut counted) =
+        (read(&[])?, log_ends.first().map_or(held, |(_, first)| held.max(*first)));
+    for &(at, last) in log_ends {
+        let age_us = (now - at).as_micros() as u64;
+        // Younger entries are merely on their way, and would lower the lag.
+        if last > counted && age_us as f64 > acknowledged.p50 {
+            ages_us.record_n(age_us, last - counted)?;
+            counted = last;
+        }
+    }
+    follower.lag_us = Some(acknowledged.merged(&Distribution::of(&ages_us))?).filter(|lag| lag.count > 0);
+    Ok(())
 }
 
 /// How a node wrote its log in the `time` between two statuses. `begin` is None if the node did not answer the
@@ -147,5 +171,20 @@ mod tests {
     fn bytes_that_are_no_histogram_are_an_error() {
         let error = window(&[], b"hello").unwrap_err().to_string();
         assert!(error.contains("a form that this harness does not know"), "{error}");
+    }
+
+    #[test]
+    fn each_entry_that_a_follower_lacks_counts_with_its_age() {
+        let start = Instant::now();
+        let log_ends =
+            Vec::from_iter((0..=50).map(|tenth| (start + Duration::from_millis(100 * tenth), 10 * tenth)));
+        let lag_ms = |held: u64| {
+            let mut follower = crate::model::report::sample::run(2).followers.remove(0);
+            follower.lag_us = Some(Distribution::of(&read(&serialised((0..held).map(|_| 5_000))).unwrap()));
+            add_lacked(&mut follower, held, &log_ends, log_ends[50].0).unwrap();
+            let lag = follower.lag_us.unwrap();
+            [lag.min, lag.p50, lag.max].map(|us| us as u64 / 5_000 * 5)
+        };
+        assert_eq!([499, 100, 0].map(lag_ms), [[5, 5, 5], [5, 1_500, 3_900], [95, 2_500, 4_900]]);
     }
 }

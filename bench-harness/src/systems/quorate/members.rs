@@ -156,14 +156,24 @@ impl Members {
         nodes.map(|node| Ok((node, self.client(node)?))).collect()
     }
 
-    /// Waits until every node has applied all entries that are committed now, and returns the leader. Fails
+    /// Waits until every node has applied all entries that the leader has now, and returns the leader. Fails
     /// when `check` fails, or when a node applies nothing new for `patience`.
     pub async fn wait_caught_up(
         &self,
         patience: Duration,
         check: &mut dyn FnMut() -> anyhow::Result<()>,
     ) -> anyhow::Result<u8> {
-        let (leader, commit) = self.committed(patience, check).await?;
+        self.committed(patience, check).await?;
+        // Writes whose outcome is unknown may still commit, unless a new leader drops them.
+        let (mut last, deadline) = (Index::MAX, Instant::now() + patience);
+        let (leader, commit) = loop {
+            let (leader, status) = self.wait_leader(patience, check).await?;
+            last = last.min(status.view().last);
+            if status.view().applied >= last || Instant::now() >= deadline {
+                break (leader, last);
+            }
+            Timer::after(POLL).await;
+        };
         for node in self.ids() {
             wait_applied(&self.client(node)?, commit, patience, check)
                 .await

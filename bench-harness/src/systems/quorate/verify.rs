@@ -1,14 +1,15 @@
 //! Checks whether the cluster kept all writes that it acknowledged. This reads all data of every node, and
 //! compares it with what the load generator wrote and with the data of the other nodes.
 //!
-//! Each node is read after it has applied everything that the leader has committed. It returns its own data,
-//! not the leader's. Nothing may be written during the check.
+//! Each node is read after it has applied the leader's log. It returns its own data, not the leader's. A write whose
+//! outcome is unknown can still arrive between the reads of two nodes. So replicas differ only if they have caught up
+//! once more, and none has changed.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use quorate_client::load::{KeyPrefix, Record, key, key_number};
 use quorate_client::{Client, KeyValue, Range, RangeEnd, prefix};
 use quorate_protocol::shard::Slots;
@@ -24,6 +25,33 @@ const CATCH_UP_PATIENCE: Duration = Duration::from_secs(60);
 
 /// How long one page of a scan may take.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How often the nodes are read while their data changes. After that, the check fails.
+const READINGS_MAX: usize = 10;
+
+/// What all nodes held, each at the time at which it was read.
+#[derive(PartialEq)]
+pub(super) struct Reading {
+    pub(super) verified: Verified,
+    sums: Vec<(u8, Sum)>,
+    /// No late write explains a wrong value, but one could hide it.
+    has_wrong_value: bool,
+}
+
+/// Repeats `read`, which lets the nodes catch up first, until late writes cannot explain its result.
+pub(super) async fn at_one_index(
+    mut read: impl AsyncFnMut() -> anyhow::Result<Reading>,
+) -> anyhow::Result<Verified> {
+    let mut before = None;
+    for _ in 0..READINGS_MAX {
+        let reading = read().await?;
+        if reading.verified.is_clean() || reading.has_wrong_value || before.as_ref() == Some(&reading) {
+            return Ok(reading.verified);
+        }
+        before = Some(reading);
+    }
+    bail!("the replicas cannot be compared, as writes still arrive after the load: choose a lower load")
+}
 
 /// Whether this key was written by a probe. Such a key begins with `prefix`, the load generator's key prefix,
 /// followed by `-probe-`.
@@ -42,17 +70,20 @@ pub async fn verify(
     everything: bool,
     check_running: &mut dyn FnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<Verified> {
-    let leader = members.wait_caught_up(CATCH_UP_PATIENCE, check_running).await?;
-    check_all(members, leader, record, everything).await
+    at_one_index(async || {
+        let leader = members.wait_caught_up(CATCH_UP_PATIENCE, check_running).await?;
+        check_all(members, leader, record, everything).await
+    })
+    .await
 }
 
-/// Like [`verify`], for nodes that are known to have caught up.
+/// Reads nodes that are known to have caught up.
 pub(super) async fn check_all(
     members: &Members,
     leader: u8,
     record: &Record,
     everything: bool,
-) -> anyhow::Result<Verified> {
+) -> anyhow::Result<Reading> {
     let expected = |number: u64, stored: Option<(Index, &[u8])>| {
         record.check(number, stored).map_err(|violation| violation.to_string())
     };
@@ -61,14 +92,11 @@ pub(super) async fn check_all(
         true => Range { start: b"", end: RangeEnd::Open },
         false => prefix(record.prefix().as_bytes()),
     };
-    let leaders = check_node(members, leader, range, &mut check).await?;
-    let mut differing = Vec::new();
-    for follower in members.others(leader) {
-        if check_node(members, follower, range, &mut check).await? != leaders {
-            differing.push(follower);
-        }
+    let mut sums = Vec::new();
+    for node in std::iter::once(leader).chain(members.others(leader)) {
+        sums.push((node, check_node(members, node, range, &mut check).await?));
     }
-    Ok(check.result(leaders.keys, differing))
+    Ok(check.reading(sums))
 }
 
 /// Like [`verify`], for a shard that owns these slots. A scan would go on to the other shards, so each node is
@@ -82,34 +110,36 @@ pub async fn verify_shard(
     value_bytes_max: u64,
     check_running: &mut dyn FnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<Verified> {
-    let leader = members.wait_caught_up(CATCH_UP_PATIENCE, check_running).await?;
     let key_of = |number| key(record.prefix(), number);
     let numbers: Vec<_> = (0..record.keys()).filter(|number| owned.has_key(&key_of(*number))).collect();
     let expected = |number: u64, stored: Option<(Index, &[u8])>| match owned.has_key(&key_of(number)) {
         true => record.check(number, stored).map_err(|violation| violation.to_string()),
         false => Ok(()),
     };
-    let mut check = Check::new(record.prefix(), record.keys(), &expected);
     let keys_per_read =
         (limits::SCAN_PAGE_BYTES_MAX / value_bytes_max as usize).clamp(1, limits::BATCH_MUTATIONS_MAX);
-    let mut sums = Vec::new();
-    for node in std::iter::once(leader).chain(members.others(leader)) {
-        let failed = || format!("cannot check whether node {node} has lost writes");
-        let client = members.client(node)?.with_deadline(PAGE_TIME_MAX);
-        let (mut copy, mut known) = (Replica::new(node), reserved);
-        for numbers in numbers.chunks(keys_per_read) {
-            let found = client.get_many(numbers.iter().map(|number| key_of(*number).to_vec())).await;
-            for entry in found.with_context(failed)?.entries.into_iter().flatten() {
-                check.item(&mut copy, &entry.into());
-                known += 1;
+    at_one_index(async || {
+        let leader = members.wait_caught_up(CATCH_UP_PATIENCE, check_running).await?;
+        let mut check = Check::new(record.prefix(), record.keys(), &expected);
+        let mut sums = Vec::new();
+        for node in std::iter::once(leader).chain(members.others(leader)) {
+            let failed = || format!("cannot check whether node {node} has lost writes");
+            let client = members.client(node)?.with_deadline(PAGE_TIME_MAX);
+            let (mut copy, mut known) = (Replica::new(node), reserved);
+            for numbers in numbers.chunks(keys_per_read) {
+                let found = client.get_many(numbers.iter().map(|number| key_of(*number).to_vec())).await;
+                for entry in found.with_context(failed)?.entries.into_iter().flatten() {
+                    check.item(&mut copy, &entry.into());
+                    known += 1;
+                }
             }
+            let others = client.status(false).await.with_context(failed)?.view().keys.saturating_sub(known);
+            check.others(node, others);
+            sums.push((node, check.end(copy)));
         }
-        let others = client.status(false).await.with_context(failed)?.view().keys.saturating_sub(known);
-        check.others(node, others);
-        sums.push((node, check.end(copy)));
-    }
-    let differing = sums.iter().filter(|(_, sum)| *sum != sums[0].1).map(|(node, _)| *node).collect();
-    Ok(check.result(sums[0].1.keys, differing))
+        Ok(check.reading(sums))
+    })
+    .await
 }
 
 /// Reads all data of one node and checks it.
@@ -232,6 +262,16 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// `sums` begins with the leader's.
+    fn reading(self, sums: Vec<(u8, Sum)>) -> Reading {
+        let differing = sums.iter().filter(|(_, sum)| *sum != sums[0].1).map(|(node, _)| *node).collect();
+        Reading {
+            has_wrong_value: !self.wrong.is_empty(),
+            verified: self.result(sums[0].1.keys, differing),
+            sums,
+        }
+    }
+
     fn result(self, keys: u64, differing: Vec<u8>) -> Verified {
         Verified {
             keys,
@@ -315,5 +355,29 @@ mod tests {
             assert!(read(&mut check, 2, &[item(1, 10, "v"), wrong]) != leader);
             assert!(check.result(leader.keys, vec![2]).lost > 0);
         }
+    }
+
+    #[test]
+    fn replicas_differ_only_if_no_late_write_explains_it() {
+        // The revisions of one key on two nodes, in each reading. Revision 10 was acknowledged.
+        let verdict = |readings: &[[Index; 2]]| {
+            let is_kept = |_, stored: Option<(Index, &[u8])>| {
+                stored.filter(|its| its.0 >= 10).map(drop).ok_or_else(String::new)
+            };
+            let mut readings = readings.iter().cycle();
+            let verified = smol::block_on(at_one_index(async || {
+                let mut check = Check::new(&KeyPrefix::DEFAULT, 1, &is_kept);
+                let nodes = (1..).zip(readings.next().unwrap());
+                let sums = nodes
+                    .map(|(node, revision)| (node, read(&mut check, node, &[item(0, *revision, "v")])))
+                    .collect();
+                Ok(check.reading(sums))
+            }));
+            verified.ok().map(|its| (its.lost, its.differing))
+        };
+        assert_eq!(verdict(&[[10, 11], [11, 12], [12, 12]]), Some((0, vec![])));
+        assert_eq!(verdict(&[[10, 11], [10, 11], [12, 12]]), Some((0, vec![2])));
+        assert_eq!(verdict(&[[10, 9], [11, 11]]), Some((1, vec![2])));
+        assert_eq!(verdict(&[[10, 11], [11, 12]]), None);
     }
 }

@@ -153,7 +153,7 @@ mod tests {
             refused: 0,
             unknown: 0,
             new_leader: Some(1),
-            caught_up_s: None,
+            ..FaultEffect::default()
         }];
         let marks = marks(&rows(&report));
         assert_eq!(marks.len(), 1);

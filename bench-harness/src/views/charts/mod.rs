@@ -63,13 +63,14 @@ pub(super) struct Figure {
 /// Returns all charts for these rows of the report except the one at the top of the page, in the order of the
 /// page.
 pub(super) fn figures(rows: &[Row<'_>]) -> Vec<Figure> {
-    let mut figures = Figures::default();
-    let groups = groups(rows);
+    // The charts at the top count for the identifiers.
+    let mut figures = Figures(timeline(rows));
+    let (at_top, groups) = (figures.0.len(), groups(rows));
     for group in &groups {
         figures.percentiles(group);
     }
     for group in &groups {
-        figures.over_time(group);
+        if at_top == 0 { figures.over_time(group) } else { figures.lag(group) }
     }
     for section in sections(rows) {
         figures.stages(section);
@@ -77,6 +78,22 @@ pub(super) fn figures(rows: &[Row<'_>]) -> Vec<Figure> {
     figures.throughput_against_latency(rows);
     for group in &groups {
         figures.visible(group);
+    }
+    figures.0.split_off(at_top)
+}
+
+/// Whether the page opens with charts over time, as all cases had faults.
+pub(super) fn opens_with_time(rows: &[Row<'_>]) -> bool {
+    !rows.is_empty()
+        && rows.iter().all(|row| !row.typical().events.is_empty() && !row.case.is_only_for_its_fault())
+}
+
+/// The charts over time with which a page opens, if it does.
+pub(super) fn timeline(rows: &[Row<'_>]) -> Vec<Figure> {
+    let mut figures = Figures::default();
+    for group in groups(rows).into_iter().filter(|_| opens_with_time(rows)) {
+        figures.throughput(group);
+        figures.latency(group);
     }
     figures.0
 }

@@ -31,9 +31,7 @@ const SHORT_S: f64 = 3.0;
 const SAMPLED_S: f64 = 0.1;
 const GAP_S: f64 = 0.3;
 
-/// A report says how long writes stopped after a fault, but not when the stop began. Charts assume that a
-/// stop of at least this many seconds began with the fault. A shorter stop may be an unrelated delay that
-/// happened later.
+/// Charts show a stop of at least this many seconds.
 const STOP_MIN_S: f64 = 0.1;
 
 impl Figures {
@@ -44,16 +42,25 @@ impl Figures {
         self.lag(rows);
     }
 
-    fn throughput(&mut self, rows: &[Row<'_>]) {
+    pub(super) fn throughput(&mut self, rows: &[Row<'_>]) {
         let names = names(rows);
         let series = shown(rows).map(|(style, row)| {
             let run = row.typical();
             let is_old = lacks_answered(run);
             let writes = |second: &Second| if is_old { second.writes } else { second.answered };
             let lines = drawn(rows, lines(run, |second| Some(writes(second) as f64)));
-            let lines = lines.into_iter().map(|line| stop_times(run).iter().fold(line, with_stop)).collect();
+            // A slow cluster answers in batches, and the stops between them would hide its rate.
+            let stops = if row.case.has_slowness() { Vec::new() } else { stop_times(run) };
+            let lines = lines.into_iter().map(|line| stops.iter().fold(line, with_stop)).collect();
             Series { name: Some(names[style].clone()), style, kind: Kind::Line, lines }
         });
+        let due =
+            shown(rows).filter(|(_, row)| row.case.has_slowness() && !row.is_closed()).map(|(style, row)| {
+                let calls = |second: &Second| second.writes + second.reads + second.refused + second.unknown;
+                let writes = |second: &Second| Some(calls(second) as f64 * (1.0 - row.case.load.reads));
+                let name = Some(format!("{}, offered", names[style]));
+                Series { name, style, kind: Kind::Dashed, lines: drawn(rows, lines(row.typical(), writes)) }
+            });
         let when = match rows.iter().all(|row| lacks_answered(row.typical())) {
             true => "was due (this report does not have when it was answered)",
             false => "was answered",
@@ -63,7 +70,7 @@ impl Figures {
             "writes per second",
             Scale::Linear,
             rows,
-            series.collect(),
+            series.chain(due).collect(),
             format!(
                 "Acknowledged writes, each in the second in which it {when}. The runs were made one after another, so a dip \
                  in a single curve may come from another program on the machine. Each level counts a whole second, so it \
@@ -72,7 +79,7 @@ impl Figures {
         );
     }
 
-    fn latency(&mut self, rows: &[Row<'_>]) {
+    pub(super) fn latency(&mut self, rows: &[Row<'_>]) {
         let names = names(rows);
         let of = |figure: fn(&Second) -> u64, kind, named: bool| {
             shown(rows).map(move |(style, row)| {
@@ -117,15 +124,14 @@ impl Figures {
         let stops: Vec<_> = shown(rows).filter_map(|(style, row)| stops(style, row)).collect();
         if !stops.is_empty() {
             explanation += &format!(
-                " A bar is the longest time without an acknowledged write after a fault, if it was at least {}. It is \
-                 drawn from the fault on.",
+                " A bar is a time of at least {} in which calls waited or failed, and none succeeded.",
                 short_us(STOP_MIN_S * 1e6)
             );
         }
         self.add(Chart { title, description, x: time_axis(rows), y, series, marks, stops }, explanation);
     }
 
-    fn lag(&mut self, rows: &[Row<'_>]) {
+    pub(super) fn lag(&mut self, rows: &[Row<'_>]) {
         let names = names(rows);
         let lanes = shown(rows).map(|(case, row)| (case, names[case].clone(), band(row.typical())));
         let lanes = lanes.map(|(case, name, band)| Lane { name, case, band });
@@ -202,9 +208,15 @@ fn drawn(rows: &[Row<'_>], lines: Vec<Vec<(f64, f64)>>) -> Vec<Vec<(f64, f64)>> 
     if has_faults { lines.into_iter().map(steps).collect() } else { lines }
 }
 
-/// Returns the periods in which faults stopped the writes of a run. If a fault happens while writes are
-/// already stopped, the two periods overlap and are merged.
+/// Returns the periods in which the calls of a run stopped.
 fn stop_times(run: &Run) -> Vec<Range<f64>> {
+    if let Some(stops) = &run.stops {
+        // A lone call to distant replicas is no stop that a reader looks for.
+        let least_s = STOP_MIN_S.max(2.0 * run.calls().service_us.min / 1e6);
+        let long = stops.iter().filter(|stop| stop.duration_s >= least_s);
+        return long.map(|stop| stop.t_s..stop.t_s + stop.duration_s).collect();
+    }
+    // Reports before release 0.1.4 do not say when a stop began. It is drawn from its fault on.
     let mut times: Vec<Range<f64>> = Vec::new();
     for effect in &run.effects {
         let end = effect.without_writes_s.map_or(run.duration_s, |length_s| effect.t_s + length_s);
@@ -223,13 +235,12 @@ fn stops(style: usize, row: &Row<'_>) -> Option<Stops> {
     let (run, times_s) = (row.typical(), stop_times(row.typical()));
     let longest = without_writes(times_s.iter().map(|time| time.end - time.start).reduce(f64::max)?);
     let length = match times_s.len() {
-        _ if run.effects.iter().any(|effect| effect.without_writes_s.is_none()) => {
-            "until the run ended".to_owned()
-        }
+        _ if run.ends_stopped() => "until the run ended".to_owned(),
         1 => format!("for {longest}"),
         _ => format!("for up to {longest}"),
     };
-    Some(Stops { text: format!("n = {}: no write {length}", row.case.quorum), style, times_s })
+    let call = if run.case.load.reads < 1.0 { "write" } else { "read" };
+    Some(Stops { text: format!("n = {}: no {call} {length}", row.case.quorum), style, times_s })
 }
 
 /// Lowers a line of the throughput chart to 0 for the period `stop`, in which no write was acknowledged. The

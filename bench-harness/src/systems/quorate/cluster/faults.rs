@@ -10,7 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 
 use super::{Cluster, Links, Reservation, Settings};
-use crate::model::plan::{Capacity, LinkSettings};
+use crate::model::plan::{Capacity, LinkSettings, Volume};
+use crate::systems::quorate::node::volume_file;
 use crate::systems::quorate::proxy::{CLIENTS, Proxy};
 
 impl Cluster {
@@ -74,6 +75,17 @@ impl Cluster {
     /// ends this. The node reads the delay every [`SYNC_DELAY_POLL`](crate::systems::quorate::node::SYNC_DELAY_POLL), so a
     /// change can take that long.
     pub fn slow_sync(&self, node: u8, delay: Duration) -> anyhow::Result<()> {
+        self.tell_disk(node, &self.sync_delay_file(node), &delay.as_micros().to_string())
+    }
+
+    /// Changes the limits of a node that was started with `--volume`. None restores those. A change takes as long
+    /// as with [`Cluster::slow_sync`].
+    pub fn set_volume(&self, node: u8, volume: Option<Volume>) -> anyhow::Result<()> {
+        let text = volume.map(|volume| volume.to_string()).unwrap_or_default();
+        self.tell_disk(node, &volume_file(&self.sync_delay_file(node)), &text)
+    }
+
+    fn tell_disk(&self, node: u8, file: &Path, text: &str) -> anyhow::Result<()> {
         self.assert_known(node);
         if !self.settings.program.is_harness {
             bail!(
@@ -81,9 +93,7 @@ impl Cluster {
                  `Program::server`"
             );
         }
-        let file = self.sync_delay_file(node);
-        let slowed = write_whole(&file, &delay.as_micros().to_string());
-        slowed.with_context(|| {
+        write_whole(file, text).with_context(|| {
             format!("the disk of node {node} cannot be slowed, as {} cannot be written", file.display())
         })
     }

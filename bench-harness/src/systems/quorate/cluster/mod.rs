@@ -8,6 +8,7 @@
 //! DIRECTORY/node-1/       data of node 1
 //! DIRECTORY/node-1.log    everything that node 1 has printed, restarts included
 //! DIRECTORY/node-1.sync-delay    microseconds by which each sync is slowed, if any
+//! DIRECTORY/node-1.volume        the limits that a fault has given its disk, if any
 //! DIRECTORY/tls/          certificates, if the cluster uses TLS
 //! ```
 //!

@@ -25,7 +25,7 @@ pub use discovery::{ClusterInfo, shards};
 use super::keys::{Keys, TTL_MIN};
 use super::members::wait_applied;
 use super::nodes::Nodes;
-use super::verify::check_all;
+use super::verify::{Reading, at_one_index, check_all};
 use crate::model::failure::Failure;
 use crate::model::plan::{Case, Load};
 use crate::model::report::{Copies, Environment, Run, Verified};
@@ -142,6 +142,13 @@ impl Connected {
 
     /// Checks the members that have all writes by now, or soon.
     async fn verify_reachable(&self, record: &Record) -> anyhow::Result<Option<Verified>> {
+        let verified = at_one_index(async || self.read_reachable(record).await).await;
+        // Keys that have expired are not lost.
+        let is_in_time = self.nodes.keys.expiry.is_none_or(|expiry| Instant::now() + PATIENCE < expiry);
+        Ok(Some(verified?).filter(|verified| is_in_time || verified.is_clean()))
+    }
+
+    async fn read_reachable(&self, record: &Record) -> anyhow::Result<Reading> {
         let answering = self.nodes.statuses().await;
         let silent: Vec<_> = self.nodes.members.ids().filter(|node| !answering.contains_key(node)).collect();
         let (leader, commit) =
@@ -158,11 +165,10 @@ impl Connected {
             }
         }
         unchecked.sort_unstable();
-        let verified =
+        let mut reading =
             check_all(&self.nodes.members.clone().without(&unchecked), leader, record, false).await?;
-        // Keys that have expired are not lost.
-        let is_in_time = self.nodes.keys.expiry.is_none_or(|expiry| Instant::now() + PATIENCE < expiry);
-        Ok((is_in_time || verified.is_clean()).then_some(Verified { unchecked, ..verified }))
+        reading.verified.unchecked = unchecked;
+        Ok(reading)
     }
 }
 

@@ -7,15 +7,18 @@
 //! every sync. Without this file, syncs are not slowed. The node reads the file every [`SYNC_DELAY_POLL`], so
 //! it has to be replaced atomically.
 //!
-//! `--volume=LIMITS` among the server's arguments puts the node on an emulated [`Volume`].
+//! `--volume=LIMITS` among the server's arguments puts the node on an emulated [`Volume`]. While the file beside
+//! SYNC-DELAY with the extension `volume` holds other limits, those apply.
 
 mod budget;
 mod volume;
 
 use std::ffi::{OsStr, OsString};
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -59,16 +62,6 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         );
         return ExitCode::FAILURE;
     }
-    let delay = match follow_sync_delay(sync_delay.into()) {
-        Ok(delay) => delay,
-        Err(error) => {
-            message::say(
-                SUBCOMMAND,
-                format!("this node does not start, as the delay of its syncs cannot be set: {error}"),
-            );
-            return ExitCode::FAILURE;
-        }
-    };
     let (volume, arguments) = match split_volume(arguments) {
         Ok(split) => split,
         Err(error) => {
@@ -76,8 +69,19 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    let volume = volume.map(VolumeDisk::new);
+    let delay = match follow_faults(sync_delay.into(), volume.clone()) {
+        Ok(delay) => delay,
+        Err(error) => {
+            message::say(
+                SUBCOMMAND,
+                format!("this node does not start, as the speed of its disk cannot be set: {error}"),
+            );
+            return ExitCode::FAILURE;
+        }
+    };
     let disk: Arc<dyn Disk> = match volume {
-        Some(volume) => Arc::new(VolumeDisk::new(volume)),
+        Some(volume) => Arc::new(volume),
         None => Arc::new(RealDisk),
     };
     quorate_server::cli::run_with_disk(
@@ -114,25 +118,27 @@ pub(crate) fn end_with(parent: &OsStr, signal: Signal) -> Result<(), String> {
     }
 }
 
-/// Reads the sync delay from the file, and starts a thread that keeps the delay up to date until the process
-/// ends.
-fn follow_sync_delay(file: PathBuf) -> io::Result<SyncDelay> {
-    let delay = SyncDelay::new(read_sync_delay(&file)?);
+/// The file with the limits that a fault has given a node's volume.
+pub(super) fn volume_file(sync_delay_file: &Path) -> PathBuf {
+    sync_delay_file.with_extension("volume")
+}
+
+/// Reads the sync delay and the volume's limits, and starts a thread that keeps them up to date until the process ends.
+fn follow_faults(file: PathBuf, volume: Option<VolumeDisk>) -> io::Result<SyncDelay> {
+    let delay = SyncDelay::new(Duration::ZERO);
     let followed = delay.clone();
+    let update = move || -> io::Result<()> {
+        followed.set(read_sync_delay(&file)?);
+        volume.iter().try_for_each(|disk| read(&volume_file(&file)).map(|limits| disk.limit(limits)))
+    };
+    update()?;
     let follow = move || loop {
         thread::sleep(SYNC_DELAY_POLL);
-        match read_sync_delay(&file) {
-            Ok(delay) => followed.set(delay),
-            Err(error) => {
-                let file = file.display();
-                message::say(
-                    SUBCOMMAND,
-                    format!(
-                        "{file} cannot be read ({error}): the delay of this node's syncs no longer changes"
-                    ),
-                );
-                return;
-            }
+        if let Err(error) = update() {
+            return message::say(
+                SUBCOMMAND,
+                format!("the speed of this node's disk no longer changes: {error}"),
+            );
         }
     };
     thread::Builder::new().name("sync-delay".to_owned()).spawn(follow)?;
@@ -141,10 +147,18 @@ fn follow_sync_delay(file: PathBuf) -> io::Result<SyncDelay> {
 
 /// Reads the delay from the file. Zero if there is no file.
 fn read_sync_delay(file: &Path) -> io::Result<Duration> {
+    Ok(Duration::from_micros(read(file)?.unwrap_or(0)))
+}
+
+/// None if the file is empty or missing.
+fn read<T: FromStr<Err: Display>>(file: &Path) -> io::Result<Option<T>> {
+    let failed =
+        |error: &dyn Display| io::Error::other(format!("{} cannot be read ({error})", file.display()));
     match std::fs::read_to_string(file) {
-        Ok(text) => text.trim().parse().map(Duration::from_micros).map_err(io::Error::other),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Duration::ZERO),
-        Err(error) => Err(error),
+        Ok(text) if text.is_empty() => Ok(None),
+        Ok(text) => text.trim().parse().map(Some).map_err(|error| failed(&error)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed(&error)),
     }
 }
 

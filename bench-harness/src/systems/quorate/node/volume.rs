@@ -6,9 +6,9 @@
 //! Reads are free. So is the journal of the file system, except that the sync of a directory writes one block.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
-use std::{io, mem, thread};
+use std::{io, mem};
 
 use quorate_server::disk::{Disk, DiskFile, FileId, RealDisk};
 
@@ -20,14 +20,30 @@ const UNPOISONED: &str = "nothing panics while it holds this lock";
 /// The real disk, slowed to the limits of a volume.
 #[derive(Clone, Debug)]
 pub(super) struct VolumeDisk {
-    volume: Volume,
+    usual: Volume,
     start: Instant,
-    budget: Arc<Mutex<Budget>>,
+    /// The present limits, and what is spent of them.
+    state: Arc<Mutex<(Volume, Budget)>>,
+    changed: Arc<Condvar>,
 }
 
 impl VolumeDisk {
-    pub(super) fn new(volume: Volume) -> Self {
-        Self { volume, start: Instant::now(), budget: Arc::default() }
+    pub(super) fn new(usual: Volume) -> Self {
+        let state = Arc::new(Mutex::new((usual, Budget::default())));
+        Self { usual, start: Instant::now(), state, changed: Arc::default() }
+    }
+
+    /// Changes the limits, or restores the usual ones.
+    pub(super) fn limit(&self, volume: Option<Volume>) {
+        let (volume, mut state) = (volume.unwrap_or(self.usual), self.state.lock().expect(UNPOISONED));
+        if state.0 != volume {
+            *state = (volume, Budget::default());
+            self.changed.notify_all();
+        }
+    }
+
+    fn volume(&self) -> Volume {
+        self.state.lock().expect(UNPOISONED).0
     }
 
     fn file(&self, file: Arc<dyn DiskFile>, is_direct: bool) -> Arc<dyn DiskFile> {
@@ -36,10 +52,19 @@ impl VolumeDisk {
 
     /// Makes the real call, and returns when the blocks are paid for and the latency has passed.
     fn pay<T>(&self, blocks: &Blocks, latency: Duration, real: impl FnOnce() -> T) -> T {
-        let now = self.start.elapsed();
-        let end = self.budget.lock().expect(UNPOISONED).spend(blocks, self.volume, now).max(now + latency);
+        let (now, mut volume) = (self.start.elapsed(), self.volume());
+        let mut end = self.state.lock().expect(UNPOISONED).1.spend(blocks, volume, now).max(now + latency);
         let result = real();
-        thread::sleep(end.saturating_sub(self.start.elapsed()));
+        let mut state = self.state.lock().expect(UNPOISONED);
+        while let Some(left) = end.checked_sub(self.start.elapsed()) {
+            if state.0 == volume {
+                state = self.changed.wait_timeout(state, left).expect(UNPOISONED).0;
+            } else {
+                // Otherwise a large write would outlast the fault that has slowed it.
+                volume = state.0;
+                end = end.min(state.1.spend(blocks, volume, self.start.elapsed()));
+            }
+        }
         result
     }
 
@@ -101,7 +126,7 @@ impl Disk for VolumeDisk {
     }
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        self.pay(&Blocks::of(0, 1), self.volume.latency, || RealDisk.sync_directory(path))
+        self.pay(&Blocks::of(0, 1), self.volume().latency, || RealDisk.sync_directory(path))
     }
 }
 
@@ -120,7 +145,7 @@ impl VolumeFile {
 
 impl DiskFile for VolumeFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        let (volume, write) = (self.disk.volume, || self.file.write_at(bytes, offset));
+        let (volume, write) = (self.disk.volume(), || self.file.write_at(bytes, offset));
         if self.is_direct {
             return self.disk.pay(&Blocks::of(offset, bytes.len()), volume.latency, write);
         }
@@ -131,7 +156,7 @@ impl DiskFile for VolumeFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.disk.pay(&self.take_unwritten(), self.disk.volume.latency, || self.file.sync_data())
+        self.disk.pay(&self.take_unwritten(), self.disk.volume().latency, || self.file.sync_data())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -154,5 +179,18 @@ impl DiskFile for VolumeFile {
 impl Drop for VolumeFile {
     fn drop(&mut self) {
         self.disk.write_back(&self.take_unwritten());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_would_take_hours_ends_with_its_fault() {
+        let disk = VolumeDisk::new(Volume::FASTEST);
+        disk.limit(Some(Volume { bytes_per_second: 1, ..Volume::CLOUD }));
+        disk.pay(&Blocks::of(0, 1 << 20), Duration::ZERO, || disk.limit(None));
+        assert_eq!(disk.volume(), Volume::FASTEST);
     }
 }

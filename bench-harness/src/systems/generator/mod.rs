@@ -1,6 +1,10 @@
 //! Runs the load generator in a thread of its own, as it keeps a processor busy. Its connections stay open
 //! from one load to the next.
 
+mod journal;
+mod noted;
+
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -9,6 +13,9 @@ use quorate_client::load::{self, Clients, Control, KeyPrefix, Record, Target, Wo
 use smol::channel::{self, Receiver, Sender};
 
 use crate::model::plan::{Arrivals, Distribution, Load, Spacing};
+pub(crate) use journal::Journal;
+use noted::Noted;
+pub(crate) use noted::Notes;
 
 /// The clients of one system. Dropping this value stops their load.
 #[derive(Debug)]
@@ -16,6 +23,7 @@ pub struct Generator {
     prefix: KeyPrefix,
     /// The handle of the running load. None between two loads.
     control: Option<Control>,
+    notes: Arc<OnceLock<Notes>>,
     orders: Sender<(Workload, Control, Option<Record>)>,
     reports: Receiver<Result<load::Report, WorkloadError>>,
 }
@@ -24,16 +32,33 @@ impl Generator {
     /// Starts the thread. All keys that it writes begin with `prefix`.
     pub fn start(target: impl Target + Send + 'static, prefix: KeyPrefix) -> anyhow::Result<Self> {
         let ((orders, ordered), (report, reports)) = (channel::bounded(1), channel::bounded(1));
+        let notes = Arc::new(OnceLock::<Notes>::new());
+        let given = notes.clone();
         let serve = move || {
+            let noted = OnceLock::new();
+            let mut noted_clients = None;
             let mut clients = Clients::new(&target);
             while let Ok((workload, control, record)) = ordered.recv_blocking() {
+                let ended = match given.get() {
+                    None => clients.run(&workload, &control, record),
+                    Some(notes) => noted_clients
+                        .get_or_insert_with(|| {
+                            Clients::new(noted.get_or_init(|| Noted(&target, notes.clone())))
+                        })
+                        .run(&workload, &control, record),
+                };
                 // If nobody waits for the report, no further order comes either.
-                let _ = report.send_blocking(clients.run(&workload, &control, record));
+                let _ = report.send_blocking(ended);
             }
         };
         let thread = thread::Builder::new().name("load".to_owned()).spawn(serve);
         thread.context("the harness cannot start the thread that sends the load")?;
-        Ok(Self { prefix, control: None, orders, reports })
+        Ok(Self { prefix, control: None, notes, orders, reports })
+    }
+
+    /// Notes the calls of all further loads, and returns where. The first notes that it was given stay.
+    pub(crate) fn note(&self, notes: Notes) -> Notes {
+        self.notes.get_or_init(|| notes).clone()
     }
 
     /// Begins a load that lasts for `duration`. `record` has the writes of all earlier ones.

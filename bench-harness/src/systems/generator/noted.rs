@@ -1,0 +1,77 @@
+//! A target whose calls are noted in a [`Journal`]. That costs time, so loads without faults do not use it.
+
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Instant;
+
+use quorate_client::load::{CallError, Connection, Target};
+use smol::LocalExecutor;
+
+use super::Journal;
+
+/// Where a load notes its calls. Clones share the journal.
+#[derive(Clone, Debug)]
+pub(crate) struct Notes {
+    journal: Arc<Mutex<Journal>>,
+    write_prefix: Vec<u8>,
+}
+
+impl Notes {
+    pub(crate) fn new(journal: Journal) -> Self {
+        Self { journal: Arc::new(Mutex::new(journal)), write_prefix: Vec::new() }
+    }
+
+    /// For a further load. It reads the keys of the first, but writes behind this prefix, so that the first can still
+    /// be verified.
+    pub(crate) fn beside(&self, write_prefix: Vec<u8>) -> Self {
+        Self { journal: self.journal.clone(), write_prefix }
+    }
+
+    pub(crate) fn journal(&self) -> MutexGuard<'_, Journal> {
+        self.journal.lock().expect("a panic in any thread ends the harness")
+    }
+}
+
+/// A target, or one of its connections.
+pub(super) struct Noted<T>(pub(super) T, pub(super) Notes);
+
+impl<T: Target> Target for Noted<&T> {
+    type Connection = Noted<T::Connection>;
+
+    async fn connect(
+        &self,
+        number: u32,
+        executor: &Rc<LocalExecutor<'static>>,
+    ) -> Result<Self::Connection, CallError> {
+        Ok(Noted(self.0.connect(number, executor).await?, self.1.clone()))
+    }
+}
+
+impl<C: Connection> Connection for Noted<C> {
+    async fn write(&self, key: &[u8], value: &[u8]) -> Result<Option<u64>, CallError> {
+        self.write_due(key, value, Instant::now()).await
+    }
+
+    async fn write_due(&self, key: &[u8], value: &[u8], due: Instant) -> Result<Option<u64>, CallError> {
+        self.1.journal().begin_call(true, Instant::now());
+        let result = self.0.write_due(&[&self.1.write_prefix, key].concat(), value, due).await;
+        self.1.journal().end_call(true, due, result.is_ok(), Instant::now());
+        result
+    }
+
+    async fn read(&self, key: &[u8]) -> Result<(), CallError> {
+        self.find(key).await.map(drop)
+    }
+
+    async fn find(&self, key: &[u8]) -> Result<bool, CallError> {
+        let sent = Instant::now();
+        self.1.journal().begin_call(false, sent);
+        let result = self.0.find(key).await;
+        self.1.journal().end_call(false, sent, result.is_ok(), Instant::now());
+        result
+    }
+
+    async fn finish(&self) {
+        self.0.finish().await;
+    }
+}
