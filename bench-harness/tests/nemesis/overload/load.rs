@@ -15,9 +15,10 @@ use crate::support::DEADLINE;
 const READ_KEY: &str = "read";
 
 /// The closed loop keeps this many seconds of work in flight, so the narrow part is never idle.
-const IN_FLIGHT_SECONDS: f64 = 0.3;
+const IN_FLIGHT_SECONDS: f64 = 0.5;
 
 const CLOSED_LOOP_TIME: Duration = Duration::from_secs(2);
+const CLOSED_LOOPS_MAX: u8 = 4;
 
 pub(super) struct Call {
     pub(super) began: Instant,
@@ -54,8 +55,16 @@ impl Load {
         Self { setup, executor, clients, value, calls: RefCell::default() }
     }
 
-    /// Measures the calls per second of a closed loop in which no call times out.
+    /// Measures the capacity in calls per second. A busy moment of the machine would lower it, and make the run
+    /// too easy. So a measurement well below the estimate is repeated.
     pub(super) fn capacity(&self) -> f64 {
+        let enough = 0.8 * self.setup.calls_per_second();
+        (0..CLOSED_LOOPS_MAX)
+            .fold(0.0, |best, _| if best < enough { self.closed_loop().max(best) } else { best })
+    }
+
+    /// The calls per second of a closed loop in which no call times out.
+    fn closed_loop(&self) -> f64 {
         let began = Instant::now();
         let caller = |client: &Client| {
             let (client, value, limit) =

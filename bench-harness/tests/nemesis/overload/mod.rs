@@ -41,7 +41,7 @@ fn search<T: Display + Send>(mut runs: Vec<T>, is_requested: bool, passes: fn(&T
     }
     assert!(!runs.is_empty(), "the variables QUORATE_OVERLOAD_… leave no run");
     let count = runs.len();
-    let failed = failing(runs.into_iter(), setting("QUORATE_OVERLOAD_AT_ONCE").unwrap_or(4), passes);
+    let failed = failing(runs.into_iter(), setting("QUORATE_OVERLOAD_AT_ONCE").unwrap_or(5), passes);
     assert!(failed.is_empty(), "{} of {count} runs have failed", failed.len());
 }
 

@@ -46,8 +46,8 @@ impl Run {
         let mut random = Rng::with_seed(seed);
         let limit = random.choice([Limit::Links, Limit::Links, Limit::Disks, Limit::ClientLink]).unwrap();
         let sizes: &[u64] = match limit {
-            // Sizes between these make small batches. The log then prepares files, which stalls so slow a volume.
-            Limit::Disks => &[256, 16 << 10, 32 << 10],
+            // After small batches the log fills its next file with zeros, which stalls so slow a volume.
+            Limit::Disks => &[16 << 10, 32 << 10],
             _ => &[256, 1 << 10, 4 << 10, 32 << 10],
         };
         let setup = Setup {

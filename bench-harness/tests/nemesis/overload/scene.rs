@@ -1,4 +1,4 @@
-//! A cluster of three with default settings and one narrow part.
+//! A cluster of three with default timeouts and one narrow part.
 
 use std::fmt::{self, Display};
 use std::path::Path;
@@ -45,7 +45,7 @@ impl Setup {
     /// The rate of the narrow part.
     pub(super) fn bytes_per_second(&self) -> u64 {
         let least = if self.limit == Limit::Disks { 100_000 } else { 0 };
-        (100 * (self.value_bytes + OVERHEAD_BYTES)).clamp(least, 2_000_000)
+        (100 * (self.value_bytes + OVERHEAD_BYTES)).clamp(least, 800_000)
     }
 
     /// An estimate of the capacity.
@@ -59,7 +59,8 @@ impl Setup {
         let path = workspace.join(std::env::var_os("QUORATE_OVERLOAD_PROGRAM").unwrap_or(PROGRAM.into()));
         let volume = Volume { bytes_per_second: self.bytes_per_second(), ..Volume::CLOUD };
         let volume = (self.limit == Limit::Disks).then(|| format!("--volume={volume}"));
-        Program::harness(path).with_front(true).with_options(volume)
+        // Many nodes share the processors.
+        Program::harness(path).with_front(true).with_options(["--busy-poll-us=0"]).with_options(volume)
     }
 }
 
