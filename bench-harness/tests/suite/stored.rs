@@ -22,7 +22,9 @@ fn keeps(now: &Value, then: &Value) -> bool {
 
 #[test]
 fn reports_and_plans_of_each_release_open_whole() {
-    for (release, shown) in [("0.1.0", "caught up"), ("0.1.1", "caught up"), ("0.1.2", "n = 3")] {
+    for (release, shown) in
+        [("0.1.0", "caught up"), ("0.1.1", "caught up"), ("0.1.2", "n = 3"), ("0.1.3", "n = 3")]
+    {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(release);
         let output = tempfile::tempdir().unwrap();
         for (file, before, after) in [
@@ -41,35 +43,37 @@ fn reports_and_plans_of_each_release_open_whole() {
     }
 }
 
-/// The flags of each command in release 0.1.2.
-const FLAGS: [(&str, &str); 10] = [
+/// The flags of each command up to release 0.1.3.
+const FLAGS: [(&str, &str); 11] = [
     (
         "",
         "arrivals backlog busy-poll capacity change-quorum clients connect data-dir deadline dry-run \
          durability duration election-timeout fail-if fault format heartbeat in-flight in-order \
-         key-distribution keys leader lease link live output plan probes quorum rate read-from reads \
-         repeats replicas resume scenario seed shards slo target tls token-file value-size verbose version \
-         warmup",
+         key-distribution key-size keys leader lease link live output plan probes quorum rate read-from \
+         reads repeats replicas resume scenario seed shards slo target timeout tls token-file value-size \
+         verbose version volume warmup",
     ),
     (
         "quorums",
-        "data-dir dry-run durability duration fail-if format link live output place quorum rate repeats \
-         replicas value-size verbose",
+        "connect data-dir dry-run durability duration fail-if format key-distribution key-size keys link \
+         live output place quorum rate read-from reads repeats replicas slo tls token-file topology \
+         value-size verbose volume",
     ),
     ("scale", "capacity data-dir dry-run duration fail-if format keys live output replicas shards verbose"),
     ("styles", "clock-skew cut data-dir dry-run duration fail-if format keys link live output rate verbose"),
+    ("models", "clock-skew cut data-dir dry-run duration fail-if format keys link live output rate verbose"),
     ("predict", "data-dir format from leader link quorum replicas sync"),
     (
         "compare",
-        "against all alpha arrivals clients data-dir deadline durability duration figure format in-flight \
-         key-distribution keys output probes quorum rate read-from reads repeats replicas seed tolerance \
-         value-size warmup",
+        "against all alpha arrivals clients connect data-dir deadline durability duration figure format \
+         in-flight key-distribution key-size keys metric output probes quorum rate read-from reads repeats \
+         replicas seed timeout tolerance value-size volume warmup",
     ),
     (
         "versus",
-        "arrivals clients data-dir deadline dry-run durability duration fail-if figures format in-flight \
-         key-distribution keys live output probes quorum rate read-from reads repeats replicas seed target \
-         update value-size verbose warmup",
+        "arrivals clients connect data-dir deadline dry-run durability duration fail-if figures format \
+         in-flight key-distribution key-size keys live output probes quorum rate read-from reads repeats \
+         replicas results seed target timeout update value-size verbose warmup",
     ),
     ("report", "format output update verbose"),
     ("completions", ""),

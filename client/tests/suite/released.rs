@@ -384,29 +384,30 @@ fn a_load_is_described_as_before() {
     }
 }
 
-/// The flags of each command up to release 0.1.2, beside those that every command takes.
-const FLAGS: [(&str, &str); 23] = [
+/// The flags of each command up to release 0.1.3, beside those that every command takes.
+const FLAGS: [(&str, &str); 24] = [
     ("", "read version"),
     ("set", "acks if-absent if-present if-revision if-value keep-ttl progress ttl"),
-    ("get", "raw read token"),
+    ("get", "position raw read token"),
     ("delete", "acks if-absent if-present if-revision if-value prefix"),
     ("ttl", ""),
     ("increment", "ttl"),
     ("cas", "acks revision"),
-    ("scan", "keys-only limit read reverse token"),
+    ("scan", "keys-only limit position read reverse token"),
     ("watch", "after count key with-current"),
     ("lock", "no-wait ttl wait"),
-    ("export", "read token"),
-    ("import", "from-redis redis-cluster-node redis-password-file redis-user skip-bad"),
+    ("export", "database position read token"),
+    ("import", "database from-redis redis-cluster-node redis-password-file redis-user skip-bad"),
     ("status", "verbose"),
     ("admit", ""),
     ("hand-over", "to"),
-    ("members", ""),
-    ("quorum", ""),
-    ("users", ""),
+    ("transfer-leader", "to"),
+    ("members", "dry-run"),
+    ("quorum", "dry-run"),
+    ("users", "dry-run"),
     ("shards", ""),
     ("regions", ""),
-    ("redis", "allow-flush certificate http key listen no-scripts trust-network"),
+    ("redis", "allow-flush certificate http key listen no-scripts order split-across-slots trust-network"),
     ("completions", ""),
     ("man", ""),
 ];
@@ -418,7 +419,8 @@ fn the_command_line_takes_every_flag_of_the_release() {
         let help = quorate("127.0.0.1:1", &arguments).printed();
         let words: BTreeSet<&str> = help.split([' ', '\n', ',', '=', '[', ']']).collect();
         let everywhere =
-            "servers timeout format tls token-file shard leaderless rounds credentials help".split(' ');
+            "servers timeout format tls token-file shard leaderless rounds credentials escaped help"
+                .split(' ');
         let gone: Vec<&str> = flags
             .split_whitespace()
             .chain(everywhere)

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 /// Each release, and the revision of the key `counter` in the cluster of three nodes whose data this release
 /// has written.
-const RELEASES: [(&str, u64); 3] = [("0.1.0", 83), ("0.1.1", 83), ("0.1.2", 83)];
+const RELEASES: [(&str, u64); 4] = [("0.1.0", 83), ("0.1.1", 83), ("0.1.2", 83), ("0.1.3", 464)];
 
 /// Keys with their values.
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -257,6 +257,9 @@ fn shards_keep_their_keys_deadlines_and_kinds_and_can_move_them() {
             (0..2000).map(|key| (format!("key/{key:05}").into(), value(key).into())).collect();
         expected.insert("lasting".into(), "1".into());
         expected.insert("user:7".into(), "\x01\x04name\x03ann\x04city\x07Zürich".into());
+        if *release != "0.1.2" {
+            expected.insert(b"\xffredis/3/g&third".into(), "database".into());
+        }
         for count in 1..=2 {
             let command = local::local(stored.path(), "--port 0 --data sharded");
             let (mut server, _, client) = local::start(command, stored.path());
