@@ -573,7 +573,11 @@ impl Run {
 
     /// The most frequent reason for which calls were not acknowledged.
     pub fn main_failure(&self) -> Option<&str> {
-        let unsent = ("they were never sent, as all clients still waited for answers", self.unsent());
+        let why = match self.generator.fell_behind && self.generator.waited_for_slot == 0 {
+            true => "they were never sent, as the load generator was too slow",
+            false => "they were never sent, as all clients still waited for answers",
+        };
+        let unsent = (why, self.unsent());
         let reasons =
             self.all_calls().flat_map(|calls| &calls.reasons).map(|(why, calls)| (why.as_str(), *calls));
         reasons
