@@ -41,8 +41,10 @@ impl Running {
     #[cold]
     pub(super) fn resume_queued(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         self.resume_held(base, now, effects); // These have arrived earlier.
-        while let Some((held, verdict)) =
-            self.writes.queue.next(&Turn { now, replica: &mut self.replica, base })
+        // A hold takes no room in the log. It would drain the queue, and append all of it when it ends.
+        while self.moves.hold.is_empty()
+            && let Some((held, verdict)) =
+                self.writes.queue.next(&Turn { now, replica: &mut self.replica, base })
         {
             self.resume(base, now, &held, verdict, effects);
         }

@@ -102,11 +102,7 @@ impl Running {
     pub(super) fn cancel(&mut self, client: ClientId, request: u64, effects: &mut impl Effects) {
         self.reads.watches.cancel(client, request);
         self.writes.acknowledgements.cancel_tracked(&self.replica, client, request, effects);
-        self.writes.queue.end_retries(
-            &self.replica,
-            |its| (its.client, its.request) == (client, request),
-            effects,
-        );
+        self.writes.queue.cancel(&self.replica, client, request, effects);
     }
 
     /// Drops the requests of a client that has disconnected.

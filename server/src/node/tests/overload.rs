@@ -13,6 +13,11 @@ fn large() -> String {
     "v".repeat(8 << 10)
 }
 
+fn renewal() -> extension::Operation<'static> {
+    let condition = Some(Condition::Value(b"0123456789abcdef0123456789abcdef mine"));
+    steps([Step { key: b"lock", condition, action: Action::Retime(Expiry::After(10_000)) }])
+}
+
 impl World {
     fn last_entry(&mut self, node: u8) -> Index {
         self.machine(node).node.replica().unwrap().last()
@@ -84,14 +89,39 @@ fn the_waiting_writes_of_a_client_that_has_gone_are_dropped() {
 #[test]
 fn renewals_of_locks_and_new_sessions_pass_waiting_writes() {
     let mut world = World::formed(3, 2);
-    let (condition, action) = (Some(Condition::Value(b"mine")), Action::Retime(Expiry::After(10_000)));
-    let renewal = || steps([Step { key: b"lock", condition, action }]);
     world.ask_extension(1, 1, renewal());
     let last = world.congest(1, set("a", &large()));
     world.request(1, FLOODER, 2, set("a", "waits"));
     world.request_extension(1, FLOODER, renewal());
     world.request(1, FLOODER, 3, Operation::OpenSession);
     assert_eq!(world.last_entry(1), last + 2);
+}
+
+#[test]
+fn entries_with_priority_do_not_keep_a_large_write_out() {
+    let mut world = World::formed(3, 2);
+    let last = world.congest(1, Operation::OpenSession);
+    world.request(1, 8, 1, set("a", &large()));
+    assert_eq!(world.last_entry(1), last + 1);
+}
+
+#[test]
+fn a_flood_leaves_memory_for_the_writes_of_other_connections() {
+    let mut world = World::formed(3, 2);
+    world.congest(1, set("a", &large()));
+    (0..90).for_each(|id| world.request(1, FLOODER, id, set("a", &large().repeat(2))));
+    assert!(matches!(world.answers(1)[0].refusal(), Refusal::Overloaded(_)));
+    world.request(1, 8, 1, set("b", "1"));
+    world.drain(1).iter().find(|its| its.client == 8).unwrap().receipt();
+}
+
+#[test]
+fn a_waiting_write_that_is_cancelled_is_not_appended() {
+    let mut world = World::formed(3, 2);
+    let last = world.congest(1, set("a", &large()));
+    world.request(1, 8, 1, set("b", "1"));
+    world.request(1, 8, 2, Operation::Cancel { request: 1 });
+    assert_eq!((world.drain(1).len(), world.last_entry(1)), (3, last));
 }
 
 #[test]

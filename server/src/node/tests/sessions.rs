@@ -59,20 +59,32 @@ fn a_write_that_is_sent_again_is_answered_at_once_with_its_first_result() {
 
 #[test]
 fn a_write_that_is_sent_again_before_the_first_is_committed_is_done_once_and_both_are_answered() {
+    let mut world = World::formed(3, 2);
+    let session = open_session(&mut world, 1);
+    for (id, value) in [(1, "one"), (2, "one"), (3, "other"), (4, "one")] {
+        world.request(1, 7, id, write_in(session, 1, value));
+    }
+    world.settle();
+    let answers = world.answers(1);
+    assert_eq!(answers.iter().map(Answer::id).collect::<Vec<_>>(), [1, 2, 3, 4]);
+    let first = written(&answers[0]);
+    assert_eq!((written(&answers[1]), written(&answers[3])), (first, first));
+    assert_eq!(session_error(&answers[2]), SessionError::SequenceReused);
+    let (_, value) = value(&world.ask(1, get(Consistency::Linearizable, "key")));
+    assert_eq!(value, Some((first.0.index, "one".to_owned())));
+}
+
+#[test]
+fn a_write_that_is_in_the_log_twice_is_done_once() {
     shows(Mutant::DoneAgain, || {
         let mut world = World::formed(3, 2);
         let session = open_session(&mut world, 1);
-        for (id, value) in [(1, "one"), (2, "one"), (3, "other"), (4, "one")] {
-            world.request(1, 7, id, write_in(session, 1, value));
-        }
+        world.isolate(3);
+        let first = world.ask(1, write_in(session, 1, "one")).receipt().index;
+        world.request(1, 7, 1, with_acks(Acks::All, write_in(session, 1, "one")));
         world.settle();
-        let answers = world.answers(1);
-        assert_eq!(answers.iter().map(Answer::id).collect::<Vec<_>>(), [1, 2, 3, 4]);
-        let first = written(&answers[0]);
-        assert_eq!((written(&answers[1]), written(&answers[3])), (first, first));
-        assert_eq!(session_error(&answers[2]), SessionError::SequenceReused);
-        let (_, value) = value(&world.ask(1, get(Consistency::Linearizable, "key")));
-        assert_eq!(value, Some((first.0.index, "one".to_owned())));
+        let (seen, value) = value(&world.ask(1, get(Consistency::Linearizable, "key")));
+        assert_eq!((seen.index, value), (first + 1, Some((first, "one".to_owned()))));
     });
 }
 

@@ -98,12 +98,13 @@ fn a_leader_that_ignores_the_versions_is_found() {
 fn a_write_of_an_older_client_is_recognised_although_its_second_entry_has_a_time() {
     let mut world = World::formed(3, 2);
     let session = sessions::open_session(&mut world, 1);
-    world.request(1, 1, 1, sessions::write_in(session, 1, "once"));
-    world.request_extension(1, 2, steps([add(b"n")]));
-    world.request(1, 1, 2, sessions::write_in(session, 1, "once"));
-    world.settle();
-    let answers = world.answers(1);
-    assert_eq!(answers[0].receipt().index, answers[2].receipt().index);
+    let write = || sessions::write_in(session, 1, "once");
+    world.isolate(3);
+    let first = world.ask(1, write()).receipt().index;
+    world.ask_extension(1, 2, steps([add(b"n")])).result();
+    world.request(1, 1, 2, sessions::with_acks(Acks::All, write()));
+    world.meet_all();
+    assert_eq!((world.only_answer(1).receipt().index, world.status(1).status().last), (first, first + 2));
 }
 
 #[test]

@@ -24,6 +24,9 @@ const ALLOWANCE: Allowance = Allowance { floor: 4 << 10, burst: 1 << 20, is_shar
 /// acknowledgement travels.
 const BATCHES: usize = 4;
 
+/// A connection with this many waiting writes cannot take the last of the memory.
+const FEW: usize = 8;
+
 /// Why a write leaves the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
@@ -45,26 +48,20 @@ pub(crate) struct WriteQueue {
     bytes: usize,
     /// The timeout of the first write of this turn, and the window's limit for it.
     limit: Option<(Time, usize)>,
+    /// The end of the last batch for which a write has needed room, or [`Index::MAX`] if that is the batch of this turn.
+    admitted: Index,
     /// Whether this turn has taken a write from the queue.
     has_waited: bool,
-    /// Whether the last turn has taken one, or has made room.
-    has_moved: bool,
+    /// Whether the last turn has left work for the next.
+    has_more_to_do: bool,
 }
 
 impl WriteQueue {
     pub(super) fn new() -> Self {
-        let (waiting, next, retries, count, bytes, limit, has_waited, has_moved) = Default::default();
-        Self {
-            window: Window::new(ALLOWANCE, Time::ZERO),
-            waiting,
-            next,
-            retries,
-            count,
-            bytes,
-            limit,
-            has_waited,
-            has_moved,
-        }
+        let (waiting, next, retries, count, bytes, limit, admitted, has_waited, has_more_to_do) =
+            Default::default();
+        let window = Window::new(ALLOWANCE, Time::ZERO);
+        Self { window, waiting, next, retries, count, bytes, limit, admitted, has_waited, has_more_to_do }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -82,7 +79,12 @@ impl WriteQueue {
         let measure = || (requester.timeout(), self.window.limit(turn.now, requester.timeout()));
         let (_, limit) = *self.limit.get_or_insert_with(measure);
         let load = self.window.load() + turn.replica.batch_bytes();
-        load == 0 || load + bytes <= limit
+        // Entries with priority may never leave the log idle. A large write must get in all the same.
+        let fits = load + bytes <= limit || self.admitted <= turn.replica.applied();
+        if fits {
+            self.admitted = Index::MAX;
+        }
+        fits
     }
 
     /// Lets a new write wait for room in the log.
@@ -109,10 +111,13 @@ impl WriteQueue {
         }
     }
 
-    /// Counts a write if there is memory for it. Waiting writes share the limit of uncommitted entries.
+    /// Counts a write if there is memory for it. Waiting writes share the limit of uncommitted entries. Its last
+    /// eighth is for connections with few of them, so that one flood does not shut out the others.
     fn reserve(&mut self, turn: &Turn<'_>, write: &HeldWrite) -> bool {
         let memory = self.count * size_of::<HeldWrite>() + self.bytes + turn.replica.pending_bytes();
-        let has_memory = memory < turn.base.settings.uncommitted_bytes_max;
+        let is_flood = self.waiting.get(&write.requester.client).is_some_and(|writes| writes.len() >= FEW);
+        let bytes_max = turn.base.settings.uncommitted_bytes_max;
+        let has_memory = memory < bytes_max - if is_flood { bytes_max / 8 } else { 0 };
         if has_memory {
             (self.count, self.bytes) = (self.count + 1, self.bytes + write.bytes.len());
         }
@@ -154,7 +159,7 @@ impl WriteQueue {
 
     /// Whether another turn could take a write, even if no event comes.
     pub(crate) fn has_more_to_do(&self) -> bool {
-        self.has_moved && !self.waiting.is_empty()
+        self.has_more_to_do
     }
 
     /// Takes the writes that are hopeless before it is their turn.
@@ -179,11 +184,12 @@ impl WriteQueue {
         let (index, retries) =
             self.retries.first_entry().filter(|first| *first.key() <= applied)?.remove_entry();
         retries.iter().for_each(|write| self.release(write));
+        self.has_more_to_do = true; // One that needs more copies becomes a new entry.
         Some((index, retries))
     }
 
     /// Answers the retries that cannot wait for their entries any longer.
-    pub(crate) fn end_retries(
+    pub(super) fn end_retries(
         &mut self,
         replica: &Replica,
         is_over: impl Fn(&Requester) -> bool,
@@ -205,6 +211,23 @@ impl WriteQueue {
         taken
     }
 
+    /// Ends the wait of a write that its client has given up.
+    pub(crate) fn cancel(
+        &mut self,
+        replica: &Replica,
+        client: ClientId,
+        request: u64,
+        effects: &mut impl Effects,
+    ) {
+        let is_its = |its: &Requester| (its.client, its.request) == (client, request);
+        if let Some(write) =
+            self.waiting.get_mut(&client).into_iter().flatten().find(|write| is_its(&write.requester))
+        {
+            write.requester.deadline = Some(Time::ZERO);
+        }
+        self.end_retries(replica, is_its, effects);
+    }
+
     /// Drops the writes of a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
         self.waiting.remove(&client).iter().flatten().for_each(|write| self.release(write));
@@ -215,7 +238,7 @@ impl WriteQueue {
     pub(crate) fn note_applied(&mut self, now: Time, replica: &Replica) {
         while self.window.ids().next().is_some_and(|last| last <= replica.applied()) {
             self.window.finish(now);
-            self.has_moved = true;
+            self.has_more_to_do |= !self.waiting.is_empty();
         }
     }
 
@@ -224,7 +247,8 @@ impl WriteQueue {
         let (size, timeout) =
             (replica.batch_bytes(), self.limit.take().map_or(Time::MAX, |(timeout, _)| timeout));
         let has_waited = std::mem::take(&mut self.has_waited);
-        self.has_moved = has_waited;
+        self.has_more_to_do = has_waited && !self.waiting.is_empty();
+        self.admitted = self.admitted.min(replica.last());
         if size > 0 && replica.is_leader() {
             let work = Work { size, timeout, is_single: replica.batch_entries() == 1, has_waited };
             self.window.enter(now, replica.last(), work);
@@ -233,7 +257,7 @@ impl WriteQueue {
 
     /// Forgets what was measured, because a leadership has ended.
     pub(crate) fn reset_window(&mut self) {
-        self.window = Window::new(ALLOWANCE, Time::ZERO);
+        (self.window, self.admitted) = (Window::new(ALLOWANCE, Time::ZERO), 0);
     }
 }
 
