@@ -338,14 +338,14 @@ impl Client {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         let ask = |deadline| self.ask(deadline, operation.clone());
         let reply = match self.handle.shared.settings.discovers {
-            true => self.until_leader(open_call.deadline, false, ask).await?.1,
+            true => self.until_leader(open_call.deadline, false, ask).await.1,
             false => ask(open_call.deadline).await,
         };
         reply.map_err(of_older_server)
     }
 
     async fn leader_status(&self, deadline: Deadline, histograms: bool) -> Result<NodeStatus, Error> {
-        Ok(self.until_leader(deadline, histograms, |_| async {}).await?.0)
+        self.until_leader(deadline, histograms, |_| async {}).await.0
     }
 
     /// Asks one server after the other for its status, until the leader answers. If none does, returns the last
@@ -355,22 +355,22 @@ impl Client {
         mut deadline: Deadline,
         histograms: bool,
         beside: impl Fn(Deadline) -> F,
-    ) -> Result<(NodeStatus, F::Output), Error> {
+    ) -> (Result<NodeStatus, Error>, F::Output) {
         let shared = &self.handle.shared;
         let (mut asked, mut other) = (0, None);
         loop {
-            let answers =
+            let (status, more) =
                 match zip(self.ask(deadline, Operation::Status { histograms }), beside(deadline)).await {
                     (Ok(Reply::Status(status)), more) => (status, more),
-                    (Ok(_), _) => return Err(Error::BadAnswer),
-                    (Err(error), _) => return other.ok_or(error),
+                    (Ok(_), more) => return (Err(Error::BadAnswer), more),
+                    (Err(error), more) => return other.unwrap_or((Err(error), more)),
                 };
             asked += 1;
             let is_last = !shared.settings.discovers || asked > shared.servers_known();
-            if is_last || answers.0.view().role == Role::Leader {
-                return Ok(answers);
+            if is_last || status.view().role == Role::Leader {
+                return (Ok(status), more);
             }
-            other = Some(answers);
+            other = Some((Ok(status), more));
             deadline.refresh();
         }
     }

@@ -235,7 +235,7 @@ impl Outgoing for WriteTry<'_> {
     #[inline]
     fn traffic(&self) -> Traffic {
         match self.steps.all() {
-            [Step { condition: Some(Condition::Value(_)), action: Action::Retime(_), .. }] => {
+            [step @ Step { action: Action::Retime(_), .. }] if step.borrowed().renews_lock() => {
                 Traffic::Renewal
             }
             _ => Traffic::Write,

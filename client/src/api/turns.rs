@@ -29,6 +29,8 @@ struct Queue<T> {
     called: u64,
     /// When the last successful read or write was sent, and what the key held after it.
     known: Option<(Instant, T)>,
+    /// How long the last two writes have taken.
+    write_times: [Duration; 2],
 }
 
 impl<T> Queue<T> {
@@ -88,6 +90,15 @@ impl<T: Clone> Ticket<'_, T> {
     /// linearizable read.
     pub(super) fn known_since(&self, began: Instant) -> Option<T> {
         self.queue(|queue| queue.known.clone()).filter(|(sent, _)| *sent > began).map(|(_, value)| value)
+    }
+
+    /// How long a write is likely to take. A single stall does not count.
+    pub(super) fn write_time(&self) -> Duration {
+        self.queue(|queue| queue.write_times[0].min(queue.write_times[1]))
+    }
+
+    pub(super) fn note_write_time(&self, time: Duration) {
+        self.queue(|queue| queue.write_times = [queue.write_times[1], time]);
     }
 
     /// Tells later updates what this one has read or written. Those that change nothing, or have no time left, then

@@ -64,10 +64,12 @@ impl Client {
     ) -> Result<Option<V>, E> {
         let began = Instant::now();
         let left = || self.deadline.saturating_sub(began.elapsed());
-        // A write that the deadline cuts short has an unknown outcome, so none begins just before it.
-        let check_time = |pause| (left() > pause + self.deadline / 10).then_some(()).ok_or(Error::Deadline);
-        let patience = PATIENCE_MAX.min(self.deadline / 2);
         let ticket = self.handle.updates.join(key);
+        // A write that the deadline cuts short has an unknown outcome, so none begins just before it.
+        let check_time = |pause| {
+            (left() > pause + ticket.write_time() + self.deadline / 10).then_some(()).ok_or(Error::Deadline)
+        };
+        let patience = PATIENCE_MAX.min(self.deadline / 2);
         while !ticket.wait(left().min(patience / 2)).await {
             check_time(Duration::ZERO)?;
         }
@@ -97,6 +99,7 @@ impl Client {
                 Ok(written) => {
                     let value = |new: &V| Value { revision: written.revision(), value: new.as_ref().into() };
                     ticket.hand_on(sent, new.as_ref().map(value));
+                    ticket.note_write_time(sent.elapsed());
                     return Ok(new);
                 }
                 Err(unmet) => unmet,

@@ -19,6 +19,7 @@ use super::{CallFuture, Data, expiry};
 use crate::cluster::call::{Call, FirstTry, Policy, ProgressCall, Target};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::in_flight::OpenCall;
+use crate::cluster::link::{Outgoing, Traffic};
 use crate::cluster::session::AckLevel;
 use crate::cluster::shared::Shared;
 use crate::cluster::trace;
@@ -277,6 +278,8 @@ impl WriteParameters<'_> {
             None => {
                 let policy = match Policy::of_write_now(shared, &deadline, self.ack_level()) {
                     Some(policy) => policy,
+                    // It must not wait behind other writes for a number, and does no harm if it happens twice.
+                    None if self.operation(false, None).traffic() == Traffic::Renewal => Policy::Idempotent,
                     None => Box::pin(Policy::of_write(shared, &mut deadline, self.ack_level()))
                         .await
                         .inspect_err(|error| trace::call_ended(shared, Target::Leader, Some(error)))?,

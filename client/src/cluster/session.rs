@@ -31,9 +31,9 @@ pub(crate) enum AckLevel {
 #[derive(Default)]
 pub(crate) struct Sessions {
     state: Mutex<State>,
-    /// Tells waiting writes that the opening of a session has ended, or that a session has free numbers
-    /// again.
+    /// Tells waiting writes that the opening of a session has ended, or that a session has expired.
     pub(crate) changed: Changes,
+    freed: [Changes; 2],
 }
 
 #[derive(Default)]
@@ -84,8 +84,14 @@ pub(crate) struct Opening {
 }
 
 impl Sessions {
+    /// Tells one waiting write that its session has free numbers again, and that write tells the next. Waking all for
+    /// each number would take the CPU when it is needed most.
+    pub(crate) fn freed(&self, ack_level: AckLevel) -> &Changes {
+        &self.freed[ack_level as usize]
+    }
+
     /// Gives a sequence number to a write that begins at the time `now`. If no number is available, the write
-    /// has to wait for [`Sessions::changed`].
+    /// has to wait for [`Sessions::changed`] or [`Sessions::freed`].
     pub(crate) fn begin_write(
         &self,
         ack_level: AckLevel,
@@ -210,7 +216,7 @@ impl Drop for SessionSlot<'_> {
         let others_may_begin = state.by_ack_level[self.ack_level as usize].sequences.end(self.write_id);
         drop(state);
         if others_may_begin {
-            self.sessions.changed.tell_all();
+            self.sessions.freed(self.ack_level).tell_one();
         }
     }
 }

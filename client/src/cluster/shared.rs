@@ -252,8 +252,7 @@ impl Shared {
         });
     }
 
-    /// Sends a request to a server, and returns the answer. If there is no connection to the server, opens
-    /// one just for this request. That connection is closed afterwards. Otherwise every client that only
+    /// Sends a request over a connection of its own, which is closed afterwards. Otherwise every client that only
     /// watches would permanently take one of the leader's limited connections.
     pub(crate) async fn ask_briefly(
         self: &Arc<Self>,
@@ -261,9 +260,6 @@ impl Shared {
         question: &impl Outgoing,
         mut deadline: Deadline,
     ) -> Result<Answer, Error> {
-        if server.why_unreachable().is_none() {
-            return server.exchange(question, deadline).await;
-        }
         let brief = Arc::new(Link::new(server.address.clone(), server.at, self.settings.clone()));
         let listener = Listener { shared: self.clone(), link: server.clone() };
         let driven = async {

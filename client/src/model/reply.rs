@@ -312,6 +312,8 @@ pub(crate) enum Answer {
     LateSent { silent: bool },
     /// The server is silent, while another one answers. The request stays open, so a further answer follows.
     Silent,
+    /// The request was not sent, as it has waited too long behind others to be answered in time.
+    Hopeless,
     /// The task that runs the connection is gone. Nothing was sent.
     Closed,
 }

@@ -172,7 +172,9 @@ fn a_write_that_gets_the_answer_to_another_request_has_an_unknown_outcome() {
     let server = Fake::start();
     let client = client([&server.address]);
     let script = server.script(move |mut peer| {
-        (0..5).for_each(|_| peer.pong()); // `hand_over` makes two requests: it first asks who leads.
+        (0..2).for_each(|_| peer.pong());
+        peer.answer_next(crate::fake::status()); // `hand_over` first asks who leads.
+        (0..2).for_each(|_| peer.pong());
     });
     let unknown = Error::OutcomeUnknown(Unknown { why: Why::BadAnswer, appended: None });
     block_on(async {

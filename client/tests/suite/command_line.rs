@@ -139,7 +139,9 @@ fn the_errors_of_a_hand_over_tell_what_to_do() {
     let (alone, _refused) = always(Refusal::NotReady("no other replica became leader".into()));
     assert!(error(&ends_with(4, &alone, &["hand-over"])).contains("no other replica became leader"));
     let silent = Fake::start();
-    let unknown = error(&ends_with(5, &silent.address, &["hand-over"]));
+    let hanging = crate::fake::cluster::cluster(3, 2);
+    hanging.lock().hangs_at_change = true;
+    let unknown = error(&ends_with(5, &hanging.address, &["hand-over"]));
     assert!(
         unknown.contains("`quorate status` shows which node leads") && !unknown.contains("read the key"),
         "{unknown}"

@@ -4,11 +4,12 @@ use std::thread;
 use std::time::Duration;
 
 use crate::fake::calls::SteppedDriver;
-use crate::fake::{Fake, Peer, store, written};
+use crate::fake::{Fake, Peer, always, changes, written};
 use futures_lite::future::{block_on, poll_once};
 use quorate_client::{Client, Error, ErrorKind, WriteCall};
 use quorate_protocol::parse;
-use quorate_protocol::request::Request;
+use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::response::Refusal;
 
 /// The deadline of the calls that must run out of time.
 const SHORT: Duration = Duration::from_millis(200);
@@ -71,18 +72,22 @@ fn a_write_that_is_polled_too_late_to_take_the_room_says_that_too_much_is_in_fli
 }
 
 #[test]
-fn a_watch_that_finds_no_room_says_that_too_much_is_in_flight() {
-    let (client, driver, _silent) = connected(&[]);
-    let patient = client.with_deadline(Duration::from_secs(3600));
-    let _writes = fill_socket_and_output(&patient, &driver);
-    let mut watch = client.with_deadline(SHORT).watch_key(b"b");
-    assert_eq!(driver.run(watch.next()).unwrap().unwrap_err(), Error::InFlight);
+fn a_watch_passes_the_writes_that_find_no_room() {
+    let (client, driver, mut slow) = connected(&[]);
+    let _writes = fill_socket_and_output(&client, &driver);
+    thread::spawn(move || {
+        while let Some(body) = slow.frame() {
+            if let Ok(Request { id, operation: Operation::Watch { .. }, .. }) = parse(&body) {
+                slow.answer(id, changes(10, &[]));
+            }
+        }
+    });
+    driver.run(client.watch_key(b"b").begin()).unwrap();
 }
 
 #[test]
 fn a_server_that_reads_slowly_gets_the_next_call_although_one_has_found_no_room() {
-    let (client, driver, mut slow) = connected(&[store()]);
-    // These writes have a long deadline. Otherwise the client would soon send them to another server.
+    let (client, driver, mut slow) = connected(&[always(Refusal::NotLeader { leader: None }).0]);
     let patient = client.with_deadline(Duration::from_secs(3600));
     let _writes = fill_socket_and_output(&patient, &driver);
     assert_eq!(driver.run(client.set("b", "1").deadline(SHORT)), Err(Error::InFlight));
@@ -91,5 +96,5 @@ fn a_server_that_reads_slowly_gets_the_next_call_although_one_has_found_no_room(
             slow.answer(parse::<Request<'_>>(&body).unwrap().id, written(7));
         }
     });
-    assert_eq!(driver.run(client.set("c", "1")).unwrap().revision(), 7, "the other server got it");
+    assert_eq!(driver.run(client.set("c", "1")).unwrap().revision(), 7);
 }

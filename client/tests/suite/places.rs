@@ -58,19 +58,11 @@ fn a_call_that_is_not_polled_keeps_no_free_place_from_the_next() {
 
 #[test]
 fn who_waits_for_a_place_at_a_server_that_says_nothing_goes_elsewhere() {
-    given_time(|deadline| {
-        let hung = Fake::with_in_flight_max(1);
-        let client = client([hung.address.clone(), store()]);
-        let script = hung.script(move |mut peer| {
-            peer.pong();
-            peer
-        });
-        block_on(client.ping()).unwrap();
-        let _silent = script.join().unwrap();
-        let client = client.with_deadline(deadline);
-        let (first, second) = block_on(zip(client.get("a"), client.get("b")));
-        first.and(second).ok()
-    });
+    let hung = Fake::hung_with_in_flight_max(1);
+    let client = client([hung.address.clone(), store()]);
+    let _silent = hung.connected(&client);
+    let (first, second) = block_on(zip(client.get("a"), client.get("b")));
+    first.and(second).unwrap();
 }
 
 #[test]

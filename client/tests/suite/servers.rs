@@ -175,7 +175,7 @@ fn a_connection_that_says_nothing_is_replaced() {
     let script = thread::spawn(move || {
         let mut silent = server.peer();
         silent.pong(); // From here on, this server says nothing.
-        let mut peer = server.peer();
+        let mut peer = server.used_peer();
         peer.answer_next(value(4, b"v"));
     });
     block_on(client.ping()).unwrap();
@@ -231,7 +231,7 @@ fn a_server_that_hung_gets_no_read_before_it_has_shown_that_it_is_back() {
             let request: Request<'_> = parse(&body).unwrap();
             assert_eq!(request.operation, Operation::Ping, "a read is no probe");
         }
-        let mut peer = hung.peer(); // The welcome shows that the server is back.
+        let mut peer = hung.used_peer(); // The welcome shows that the server is back.
         let is_read = |operation: &Operation<'_>| matches!(operation, Operation::Get { .. });
         let id = (0..2).find_map(|_| Some(peer.request(is_read)).filter(|(_, is_read)| *is_read)).unwrap().0;
         peer.answer(id, value(1, b"v"));

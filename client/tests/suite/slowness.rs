@@ -44,7 +44,7 @@ fn each_kind_of_call_may_take_most_of_its_timeout_and_is_sent_once() {
     let delayed_by = |(tenths, proxy): (u32, Proxy)| {
         let client = Client::connect(proxy.addresses()).unwrap().with_deadline(TIMEOUT);
         let all = |tenths| join_all(KINDS.map(|kind| call(&client, kind, key_of(kind, tenths))).into());
-        in_time(all(0));
+        in_time(all(tenths - 1)); // This opens the sessions.
         proxy.set(Network::AnswersPaused);
         let delay = async {
             async_io::Timer::after(TIMEOUT * tenths / 10).await;
@@ -86,5 +86,5 @@ fn calls_at_a_silent_leader_go_on_at_the_next_one_whatever_their_timeout() {
     in_time(join_all((0..10).map(|_| async { client.increment("count", 1).await.unwrap() }).collect()));
     cluster.resume(leader).unwrap();
     cluster.wait_until_ready().unwrap();
-    assert_eq!(in_time(client.get("count")).unwrap().value.unwrap(), b"11");
+    assert_eq!(in_time(client.get("count")).unwrap().value.unwrap().value, b"11");
 }

@@ -315,7 +315,7 @@ fn a_silent_watch_does_not_ask_again_at_once_if_the_leader_has_too_many_connecti
         })
     });
     let [first, others @ ..] = while_silent(&client, deadlines);
-    assert_eq!(others, [first; 2], "a question that is repeated has less time than a new one");
+    assert!(others.iter().all(|ms| *ms >= first), "a question that is repeated has less time than a new one");
 }
 
 /// Passes connections on to a server, each after a delay, like a slow line. Returns the address to connect to.

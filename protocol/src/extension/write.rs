@@ -198,7 +198,11 @@ impl Step<'_> {
     /// Whether the step renews a lock: it only sets the expiry of a key that still has the holder's value.
     #[doc(hidden)]
     pub fn renews_lock(&self) -> bool {
-        matches!((self.condition, self.action), (Some(Condition::Value(_)), Action::Retime(_)))
+        let (Some(Condition::Value(value)), Action::Retime(_)) = (self.condition, self.action) else {
+            return false;
+        };
+        // A holder's value begins with its random id.
+        matches!(value.split_at_checked(32), Some((id, [b' ', ..])) if id.iter().all(u8::is_ascii_hexdigit))
     }
 
     /// The sizes of the value in the condition and of that in the action.

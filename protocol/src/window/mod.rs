@@ -86,6 +86,8 @@ pub struct Window {
     flights: VecDeque<Flight>,
     load: usize,
     latency: Seconds,
+    /// The delay of the smallest work, as far as it is known beforehand.
+    distance: Seconds,
     /// The size that the path finishes in a second, at least.
     rate: f64,
     /// The size and the delay of the last work that was alone on the path.
@@ -94,13 +96,15 @@ pub struct Window {
 }
 
 impl Window {
-    /// Creates the window of an empty path, with a first guess of its latency.
-    pub fn new(allowance: Allowance, latency: Duration) -> Self {
+    /// Creates the window of an empty path, on which no work takes less than `distance`.
+    pub fn new(allowance: Allowance, distance: Duration) -> Self {
+        let distance = distance.as_secs_f64();
         Self {
             allowance,
             flights: VecDeque::new(),
             load: 0,
-            latency: latency.as_secs_f64(),
+            latency: distance,
+            distance,
             rate: 0.0,
             lone: None,
             congestion: None,
@@ -135,13 +139,24 @@ impl Window {
         if self.is_overdue(now) || self.latency > timeout.as_secs_f64() {
             return self.allowance.floor;
         }
-        let least = if self.is_congested(now) { self.allowance.floor } else { self.allowance.burst };
+        let least = if self.is_congested(now) { self.allowance.floor } else { self.burst(timeout) };
         least.max((self.rate * self.target(timeout)) as usize)
+    }
+
+    /// The fewer round trips a timeout allows, the less a window can grow in time. So it begins larger.
+    fn burst(&self, timeout: Duration) -> usize {
+        let share = self.distance / timeout.as_secs_f64();
+        (self.allowance.burst as f64 * (1.0 + 100.0 * share * share)) as usize
     }
 
     #[inline]
     fn is_congested(&self, now: Duration) -> bool {
         self.congestion.as_ref().is_some_and(|its| its.is_proven && !its.is_over(now))
+    }
+
+    /// How long the oldest work has been on the path.
+    pub fn age(&self, now: Duration) -> Duration {
+        self.flights.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.entered))
     }
 
     /// Whether the oldest work has clearly missed its target.
@@ -175,7 +190,7 @@ impl Window {
         if waiting as f64 > self.rate * timeout {
             needed = needed.max((8.0 * delay).min(timeout.midpoint(delay)));
         }
-        left.as_secs_f64() < needed
+        left.as_secs_f64() <= needed.max(self.distance)
     }
 
     /// Adds work to the path, whether there is room or not.
@@ -207,8 +222,15 @@ impl Window {
                 self.latency = delay;
             }
             self.lone = Some((*load, delay));
+        } else if was_late
+            && !self.allowance.is_shared
+            && work.is_single
+            && load - work.size <= self.allowance.floor
+        {
+            // A trickle of other work may never leave the path empty. It costs one more round at most.
+            self.latency = self.latency.max(delay / 2.0);
         }
-        self.latency = self.latency.min(delay);
+        (self.latency, self.distance) = (self.latency.min(delay), self.distance.min(delay));
         let rate = *load as f64 / delay;
         self.rate = match was_late {
             true if delay > self.target(work.timeout) => rate,

@@ -108,7 +108,7 @@ fn an_overloaded_path_does_most_of_what_it_can() {
         let ends = run(senders, size, |now| (path, path.bytes_per_ms * if now < 2000 { 0.3 } else { load }));
         let goodput = ends.count(8000..18_000, End::Done) * size as f64 / 10_000.0 / path.bytes_per_ms;
         assert!(goodput > 0.8, "{case:?} at {load}: {goodput}");
-        assert!(senders > 1 || ends.count(0..20_000, End::Late) == 0.0, "{case:?} at {load}");
+        assert!(senders > 1 || ends.count(4000..20_000, End::Late) == 0.0, "{case:?} at {load}");
     }
 }
 
@@ -138,6 +138,9 @@ fn distance_is_no_overload() {
     for latency_ms in [600.0, 1200.0, 1800.0] {
         let ends = run(2, 1000, |_| (Path { latency_ms, ..LINK }, 100.0));
         assert_eq!(ends.last_failure(), None, "{latency_ms}");
+        let wide = Path { latency_ms, bytes_per_ms: 1e6, ..LINK };
+        let burst = run(1, 100_000, |now| (wide, if now == 0 { 20e6 } else { 0.0 }));
+        assert_eq!(burst.last_failure(), None, "{latency_ms}");
     }
 }
 

@@ -31,11 +31,12 @@ impl Call<'_> {
             }
             _ => {}
         }
+        let is_overloaded = matches!(answer, Answer::Refused(Refusal::Overloaded(_)) | Answer::Hopeless);
         let failed = match answer {
             Answer::Refused(refusal) => TryFailure::Refused(refusal),
             Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
             Answer::Unsent(how) => TryFailure::Unsent(how),
-            Answer::Full => TryFailure::Full,
+            Answer::Full | Answer::Hopeless => TryFailure::Full,
             Answer::Lost(how) => TryFailure::Lost(how),
             Answer::Silent => TryFailure::Late,
             Answer::LateSent { silent } => {
@@ -100,7 +101,6 @@ impl Call<'_> {
             _ => false,
         };
         let is_disconnected = matches!(failed, TryFailure::Unsent(_) | TryFailure::Lost(_));
-        let is_overloaded = matches!(failed, TryFailure::Refused(Refusal::Overloaded(_)));
         let is_answered = matches!(failed, TryFailure::Refused(_) | TryFailure::Uncommitted(_));
         self.trace.failed(&failed);
         let next = self.attempts.failed(failed);

@@ -191,7 +191,7 @@ impl<'a> Call<'a> {
             let began = (self.target == Target::Any).then(Instant::now);
             // What is rare is boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
-                Policy::Brief => {
+                Policy::Brief if link.why_unreachable().is_some() => {
                     Box::pin(self.shared.ask_briefly(&link, operation.borrow(), self.deadline)).await
                 }
                 _ => self.ask(&mut link, operation.borrow()).await,

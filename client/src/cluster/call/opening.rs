@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_io::Timer;
+use futures_lite::future;
 use quorate_protocol::SessionId;
 use quorate_protocol::request::Operation;
 use quorate_protocol::response::Refusal;
@@ -25,6 +26,9 @@ use crate::model::settings::WhenFull;
 /// takes longer than each write may, and a write with hours makes no other wait that long. Writes that still wait
 /// afterwards start a new task.
 const OPENING_MAX: Duration = Duration::from_secs(10);
+
+/// A write that waits for a number looks for one this often, even if it is not told.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 impl<'a> Policy<'a> {
     /// The policy of a write that need not wait. Nearly all writes get it here, without the cost of a future.
@@ -79,17 +83,24 @@ async fn wait_for_slot<'a>(
     let mut why = None;
     loop {
         // Listen for changes before looking for a session, so that no change in between is missed.
-        let changed = sessions.changed.listen();
+        let (changed, freed) = (sessions.changed.listen(), sessions.freed(ack_level).listen());
         match sessions.begin_write(ack_level, deadline.looked_at()) {
-            Ok(session_slot) => return Ok(session_slot),
+            Ok(session_slot) => {
+                sessions.freed(ack_level).tell_one();
+                return Ok(session_slot);
+            }
             Err(SequenceError::WindowFull) => {
+                // The application may no longer poll the write whose turn it is.
+                let look_at = deadline.at.min(deadline.looked_at() + LOOK_AGAIN);
+                within(Timer::at(look_at), future::or(changed, freed)).await;
                 // A write that is polled after its deadline cannot use a free number any more.
-                if !wait_for(changed, deadline).await || deadline.is_over() {
+                if deadline.refresh().is_zero() {
+                    sessions.freed(ack_level).tell_one();
                     return Err(Error::InFlight);
                 }
                 continue;
             }
-            Err(SequenceError::NoSession) => {}
+            Err(SequenceError::NoSession) => drop(freed),
         }
         let Some((opening, is_new)) = sessions.opening(ack_level) else { continue };
         if is_new {

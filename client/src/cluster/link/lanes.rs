@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use quorate_protocol::response::Refusal;
 use quorate_protocol::window::{Allowance, Window, Work};
 use quorate_protocol::{frame, limits};
 
@@ -25,6 +24,9 @@ const WRITE_BYTES: Allowance = Allowance { floor: 512, burst: 1 << 20, is_shared
 
 /// Reads are counted, as the size of an answer is not known beforehand.
 const READS: Allowance = Allowance { floor: 1, burst: 128, is_shared: true };
+
+/// A ping asks where requests wait once they have taken this much longer than a round trip, and hold up others.
+const PING_AFTER: Duration = Duration::from_millis(150);
 
 /// A request and its call.
 #[derive(Clone, Copy)]
@@ -94,13 +96,6 @@ fn lane_of(traffic: Traffic) -> Option<usize> {
     }
 }
 
-/// What a held call gets if it cannot be sent in time.
-pub(super) fn too_late() -> Answer {
-    let why = "the request was not sent, as the server or the connection is too slow for the requests before it: \
-               send less, or try again later";
-    Answer::Refused(Refusal::Overloaded(why.into()))
-}
-
 impl State {
     /// Queues a call's frame, or holds it. If there is no memory for either, the call stays waiting. One that
     /// `has_waited` for its slot is always held first, as it may be too late already.
@@ -162,7 +157,7 @@ impl State {
         let is_hopeless =
             lane.window.is_hopeless(deadline.at.saturating_duration_since(now), timeout, lane.held_size);
         if is_wanted && !is_hopeless && !lane.window.has_room(time, size, timeout) {
-            if lane.window.is_overdue(time) {
+            if lane.window.is_overdue(time) || lane.window.age(time) > self.liveness.round_trip + PING_AFTER {
                 self.ping(now);
             }
             return false;
@@ -170,7 +165,7 @@ impl State {
         let (_, frame) = lane.held.pop_front().expect("it was just looked at");
         (lane.held_bytes, lane.held_size) = (lane.held_bytes - frame.len(), lane.held_size - size);
         if is_wanted && is_hopeless {
-            self.slots.end(id, too_late(), wakers);
+            self.slots.end(id, Answer::Hopeless, wakers);
         } else if is_wanted {
             lane.window.enter(time, id, Work { size, timeout, is_single: true, has_waited: true });
             let before = self.output.len();

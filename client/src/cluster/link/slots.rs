@@ -205,6 +205,13 @@ impl Slots {
         self.open() > 0 || self.slots.iter().any(Slot::is_awaited)
     }
 
+    /// The ids of the watches that have had their first answer.
+    pub(super) fn begun_watches(&self) -> Vec<u64> {
+        let has_begun = |slot: &Slot| matches!(slot.phase, Phase::Queued { .. }) && !slot.is_awaited();
+        let watches = (0..).zip(&self.slots).filter(|(_, slot)| has_begun(slot));
+        watches.map(|(index, slot)| u64::from(slot.generation) << 32 | index).collect()
+    }
+
     pub(super) fn tell_of_silence(&mut self, wakers: &mut Vec<Waker>) {
         for slot in self.slots.iter_mut().filter(|slot| slot.is_awaited()) {
             slot.is_told_of_silence = true;

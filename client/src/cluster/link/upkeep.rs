@@ -8,7 +8,7 @@ use quorate_protocol::limits;
 use quorate_protocol::request::Operation;
 
 use super::handshake::ConnectError;
-use super::lanes::{Lanes, too_late};
+use super::lanes::Lanes;
 use super::liveness::{LOOK, Liveness, Ping, ServerState};
 use super::slots::Phase;
 use super::{DEADLINE_GRAIN, Link, Outgoing, State};
@@ -29,10 +29,17 @@ impl Link {
         state.is_open && state.heard == heard
     }
 
-    /// Gives each waiting call an [`Answer::Silent`].
+    /// Gives each waiting call an [`Answer::Silent`]. Watches lose nothing by going on elsewhere, so they end here.
     pub(crate) fn tell_of_silence(&self) {
         let mut wakers = Vec::new();
-        lock(&self.state).slots.tell_of_silence(&mut wakers);
+        let mut state = lock(&self.state);
+        state.slots.tell_of_silence(&mut wakers);
+        for id in state.slots.begun_watches() {
+            state.slots.end(id, Answer::Lost(failure_at(&self.address, "the server is silent")), &mut wakers);
+            state.cancel(id);
+            wakers.extend(state.notify());
+        }
+        drop(state);
         wakers.into_iter().for_each(Waker::wake);
     }
 
@@ -166,7 +173,7 @@ impl State {
             _ if deadline.is_none_or(|deadline| now < deadline) => None,
             // There is a connection, so the call waited for room in the output.
             Phase::Waiting if is_open => Some(Answer::Full),
-            Phase::Held => Some(too_late()),
+            Phase::Held => Some(Answer::Hopeless),
             Phase::Waiting => Some(Answer::Unconnected(reason.clone())),
             Phase::Queued { heard: then, .. } => Some(Answer::LateSent { silent: *then == heard }),
             Phase::Free | Phase::Done(_) => None,

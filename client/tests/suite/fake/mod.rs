@@ -237,7 +237,11 @@ impl Fake {
 
     /// Starts a server that does not answer liveness pings by itself.
     pub(crate) fn hung() -> Self {
-        Self::serving(|stream| Peer::accept(stream, None, 1024))
+        Self::hung_with_in_flight_max(1023)
+    }
+
+    pub(crate) fn hung_with_in_flight_max(calls: u32) -> Self {
+        Self::serving(move |stream| Peer::accept(stream, None, calls + 1))
     }
 
     /// Starts a server that accepts one connection and refuses all further ones.
@@ -286,6 +290,13 @@ impl Fake {
             peer.pong();
             peer
         })
+    }
+
+    /// Returns the next connection that gets a request. Others only check whether the server is there.
+    pub(crate) fn used_peer(&self) -> Peer {
+        std::iter::repeat_with(|| self.peer())
+            .find(|peer| peer.stream.peek(&mut [0]).is_ok_and(|bytes| bytes > 0))
+            .unwrap()
     }
 
     /// Returns the next connection.
