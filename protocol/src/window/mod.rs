@@ -7,11 +7,13 @@
 //! - The *latency* is the delay of work that was alone on the path. Distance and slow syncs are latency, and no
 //!   reason to wait.
 //! - The *target* for the delay is twice the latency, as group commit needs, plus [`QUEUE`]. A short timeout lowers it.
+//!   On a shared path only the distance counts twice, or each sender would double the queue of the others.
 //!   A path that works in large batches, as a disk does, gets up to a third of the timeout, so that few syncs are needed.
-//! - The path takes what it has been seen to finish within the target, as in BBR. Until work has waited behind late
-//!   work, it also takes a burst of any speed.
+//! - The path takes what it has been seen to finish within the target, as in BBR. Until there is a sign of a queue, it
+//!   also takes a burst of any speed.
 //! - Nothing is added behind work that is overdue, as in CoDel. That bounds the harm of a sudden slowdown.
-//! - Waiting work is hopeless once it has less time left than the work before it has needed.
+//! - Waiting work is hopeless once it has less time left than the work before it has needed. While work is being
+//!   refused, the rest waits for only a part of its time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -77,6 +79,8 @@ struct Congestion {
     /// Until when the path counts as one that works in large batches, as a disk does.
     batches_until: Duration,
     is_batching: bool,
+    /// Until when work counts as being refused, and up to which timeout.
+    refusing: (Duration, Duration),
 }
 
 /// The work on one path, and what the path has been seen to carry. Times count from any fixed moment.
@@ -139,14 +143,24 @@ impl Window {
         if self.is_overdue(now) || self.latency > timeout.as_secs_f64() {
             return self.allowance.floor;
         }
-        let least = if self.is_congested(now) { self.allowance.floor } else { self.burst(timeout) };
+        let least = self.allowance.floor.max(self.burst(now, timeout));
         least.max((self.rate * self.target(timeout)) as usize)
     }
 
-    /// The fewer round trips a timeout allows, the less a window can grow in time. So it begins larger.
-    fn burst(&self, timeout: Duration) -> usize {
-        let share = self.distance / timeout.as_secs_f64();
+    /// What may enter without a measurement. It ends at the first sign of a queue.
+    fn burst(&self, now: Duration, timeout: Duration) -> usize {
+        let age = self.age(now).as_secs_f64();
+        if self.is_congested(now) || age > self.round() + QUEUE / 2.0 {
+            return 0;
+        }
+        // The fewer round trips a timeout allows, the less a window can grow in time for work that comes at once.
+        let share = if age < QUEUE / 2.0 { self.distance / timeout.as_secs_f64() } else { 0.0 };
         (self.allowance.burst as f64 * (1.0 + 100.0 * share * share)) as usize
+    }
+
+    /// The part of the latency that is surely no queue of other senders.
+    fn round(&self) -> Seconds {
+        if self.allowance.is_shared { self.distance } else { self.latency }
     }
 
     #[inline]
@@ -160,7 +174,7 @@ impl Window {
     }
 
     /// Whether the oldest work has clearly missed its target.
-    pub fn is_overdue(&self, now: Duration) -> bool {
+    fn is_overdue(&self, now: Duration) -> bool {
         self.flights.front().is_some_and(|oldest| {
             let age = oldest.age(now);
             age > QUEUE / 2.0 && age > self.target(oldest.work.timeout) + QUEUE / 2.0
@@ -172,7 +186,7 @@ impl Window {
         let queue = QUEUE.min(timeout / 4.0);
         match self.congestion.as_ref().is_some_and(|its| its.is_batching) {
             true => queue + (BATCH_LATENCIES * latency).min(timeout / 3.0).max(2.0 * latency),
-            false => queue + latency + latency.min(0.7 * timeout - latency).max(0.0),
+            false => queue + latency + self.round().min(0.7 * timeout - latency).max(0.0),
         }
     }
 
@@ -182,15 +196,23 @@ impl Window {
         self.congestion.get_or_insert_default().last_wait = now;
     }
 
-    /// Whether waiting work should be refused, as it has only this time `left`. `waiting` is the size of all that waits.
-    pub fn is_hopeless(&self, left: Duration, timeout: Duration, waiting: usize) -> bool {
-        let (delay, timeout) = (self.congestion.as_ref().map_or(0.0, |its| its.delay), timeout.as_secs_f64());
-        let mut needed = 1.25 * delay + timeout / 32.0;
-        // If some work must be refused in any case, the path need not take risks with the oldest.
-        if waiting as f64 > self.rate * timeout {
-            needed = needed.max((8.0 * delay).min(timeout.midpoint(delay)));
+    /// Decides whether to refuse waiting work that has only this time `left`.
+    pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration) -> bool {
+        let congestion = self.congestion.get_or_insert_default();
+        let (delay, whole) = (congestion.delay, timeout.as_secs_f64());
+        let mut needed = self.distance.max(1.25 * delay + whole / 32.0);
+        // Once such work is being refused anyway, the path takes no risks with the oldest: CoDel's dropping state.
+        let (until, timeout_max) = congestion.refusing;
+        if now < until && timeout <= timeout_max {
+            let patience = if self.allowance.is_shared { 0.25 } else { 0.5 };
+            needed = needed.max(whole - patience * (whole - delay));
         }
-        left.as_secs_f64() <= needed.max(self.distance)
+        let is_hopeless = left.as_secs_f64() <= needed;
+        if is_hopeless && delay > 0.0 && (now >= until || timeout >= timeout_max / 2) {
+            congestion.refusing =
+                (now + Duration::from_secs_f64(MEMORY / 2.0), timeout.saturating_add(timeout / 4));
+        }
+        is_hopeless
     }
 
     /// Adds work to the path, whether there is room or not.
@@ -214,6 +236,7 @@ impl Window {
         if let Some(congestion) = &mut self.congestion {
             congestion.is_proven |= was_late;
             congestion.measured(now, &flight, delay);
+            congestion.is_batching &= !self.allowance.is_shared; // Answers also arrive together for other reasons.
         }
         if *load == work.size && (work.is_single || *load <= self.allowance.floor) {
             // A queue of other senders grows or drains, while latency stays the same.
@@ -225,7 +248,7 @@ impl Window {
         } else if was_late
             && !self.allowance.is_shared
             && work.is_single
-            && load - work.size <= self.allowance.floor
+            && self.load.max(*load) - work.size <= self.allowance.floor
         {
             // A trickle of other work may never leave the path empty. It costs one more round at most.
             self.latency = self.latency.max(delay / 2.0);
@@ -236,19 +259,23 @@ impl Window {
             true if delay > self.target(work.timeout) => rate,
             // The latency has risen. That says little of the rate, but the path has carried no more than its load.
             true => self.rate.min(self.load as f64 / delay).max(rate),
-            false if self.has_spare_capacity(*load, delay) => self.rate.max(2.0 * rate),
-            false => self.rate.max(rate),
+            false => self.rate.max(self.gain(*load, delay) * rate),
         };
         self.load -= work.size;
     }
 
-    /// Whether a load was so light, or has added so little delay, that twice as much may be tried: TCP's slow start.
-    fn has_spare_capacity(&self, load: usize, delay: Seconds) -> bool {
-        let Some(congestion) = &self.congestion else { return false };
+    /// How many times a load may be tried next. That is more than once if it has added hardly any delay: TCP's slow start.
+    fn gain(&self, load: usize, delay: Seconds) -> f64 {
+        let Some(congestion) = &self.congestion else { return 1.0 };
         let rounds = if congestion.is_batching { 2.0 } else { 1.0 };
         let is_telling =
             load <= 4 * self.allowance.floor || self.lone.is_some_and(|(size, _)| load >= 4 * size);
-        is_telling && delay < 1.1 * rounds * self.latency
+        match delay / rounds / self.latency {
+            // The target of a shared path leaves no room to grow after its latency has risen.
+            ..1.02 if is_telling && self.round() < self.latency / 2.0 => 4.0,
+            ..1.1 if is_telling => 2.0,
+            _ => 1.0,
+        }
     }
 
     /// Forgets the `count` oldest pieces of work, because they wait for something else than the path.

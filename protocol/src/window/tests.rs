@@ -74,7 +74,7 @@ fn run(senders: usize, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Ends {
         for (sender, (window, waiting)) in senders.iter_mut().enumerate() {
             while let Some(&began) = waiting.front() {
                 let (left, has_waited) = (timeout.saturating_sub(ms(now - began)), began < now);
-                if has_waited && window.is_hopeless(left, timeout, waiting.len() * size) {
+                if has_waited && window.refuses(ms(now), left, timeout) {
                     ends.push((began, End::Refused));
                     waiting.pop_front();
                     continue;

@@ -26,7 +26,7 @@ const WRITE_BYTES: Allowance = Allowance { floor: 512, burst: 1 << 20, is_shared
 const READS: Allowance = Allowance { floor: 1, burst: 128, is_shared: true };
 
 /// A ping asks where requests wait once they have taken this much longer than a round trip, and hold up others.
-const PING_AFTER: Duration = Duration::from_millis(150);
+const PING_AFTER: Duration = Duration::from_millis(50);
 
 /// A request and its call.
 #[derive(Clone, Copy)]
@@ -42,7 +42,6 @@ struct Lane {
     window: Window,
     held: VecDeque<(Request, Vec<u8>)>,
     held_bytes: usize,
-    held_size: usize,
 }
 
 pub(super) struct Lanes {
@@ -57,7 +56,6 @@ impl Lanes {
             window: Window::new(allowance, round_trip),
             held: VecDeque::new(),
             held_bytes: 0,
-            held_size: 0,
         };
         Self { lanes: [WRITE_BYTES, READS].map(lane), began: Instant::now() }
     }
@@ -126,7 +124,7 @@ impl State {
                     Request { id, deadline, waits_for_copies, size },
                     self.output[before..].into(),
                 ));
-                (lane.held_bytes, lane.held_size) = (lane.held_bytes + bytes, lane.held_size + size);
+                lane.held_bytes += bytes;
                 self.output.truncate(before);
                 self.slots.hold(id);
                 return Ok(());
@@ -155,16 +153,16 @@ impl State {
         lane.window.note_waiting(time);
         let is_wanted = self.slots.is_held(id);
         let is_hopeless =
-            lane.window.is_hopeless(deadline.at.saturating_duration_since(now), timeout, lane.held_size);
+            is_wanted && lane.window.refuses(time, deadline.at.saturating_duration_since(now), timeout);
         if is_wanted && !is_hopeless && !lane.window.has_room(time, size, timeout) {
-            if lane.window.is_overdue(time) || lane.window.age(time) > self.liveness.round_trip + PING_AFTER {
+            if lane.window.age(time) > self.liveness.round_trip + PING_AFTER {
                 self.ping(now);
             }
             return false;
         }
         let (_, frame) = lane.held.pop_front().expect("it was just looked at");
-        (lane.held_bytes, lane.held_size) = (lane.held_bytes - frame.len(), lane.held_size - size);
-        if is_wanted && is_hopeless {
+        lane.held_bytes -= frame.len();
+        if is_hopeless {
             self.slots.end(id, Answer::Hopeless, wakers);
         } else if is_wanted {
             lane.window.enter(time, id, Work { size, timeout, is_single: true, has_waited: true });

@@ -37,10 +37,11 @@ impl Running {
         }
     }
 
-    /// Takes up the writes that have waited for room in the log, as far as it has some.
+    /// Takes up the writes that have waited for their entries, or for room in the log.
     #[cold]
     pub(super) fn resume_queued(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         self.resume_held(base, now, effects); // These have arrived earlier.
+        self.writes.answer_retries(&mut Turn { now, replica: &mut self.replica, base }, effects);
         // A hold takes no room in the log. It would drain the queue, and append all of it when it ends.
         while self.moves.hold.is_empty()
             && let Some((held, verdict)) =

@@ -75,7 +75,6 @@ impl Running {
     /// Answers the requests that are due at the end of a turn.
     pub(super) fn answer_due(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         let turn = &mut Turn { now, replica: &mut self.replica, base };
-        self.writes.answer_retries(turn, effects);
         self.writes.acknowledgements.answer_tracked(turn.replica, turn.goes_on_leading(), effects);
         self.administration.admissions.answer_due(turn, effects);
         self.administration.changes.answer_due(turn, effects);

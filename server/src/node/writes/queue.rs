@@ -134,13 +134,12 @@ impl WriteQueue {
         let (requester, bytes) = (writes[0].requester, writes[0].bytes.len());
         let (now, timeout, batch) = (turn.now, requester.timeout(), turn.replica.batch_bytes());
         self.window.note_waiting(now);
-        let is_hopeless = |at: Time| self.window.is_hopeless(at.saturating_sub(now), timeout, self.bytes);
         // An idle log gets a single write first, which shows the window its latency.
         let is_batch_full =
             batch > 0 && (self.window.load() == 0 || batch >= self.window.limit(now, timeout) / BATCHES);
         let verdict = if !takes_writes(turn) {
             Verdict::Proceed // It gets the refusal that names the cause.
-        } else if requester.deadline.is_some_and(is_hopeless) {
+        } else if is_hopeless(&mut self.window, now, &requester) {
             Verdict::TooLate
         } else if !is_batch_full && self.fits(turn, &requester, bytes) {
             (self.next, self.has_waited) = (client + 1, true);
@@ -167,8 +166,7 @@ impl WriteQueue {
         let mut hopeless = Vec::new();
         self.waiting.retain(|_, writes| {
             for write in std::mem::take(writes) {
-                let left = write.requester.deadline.map_or(Time::MAX, |at| at.saturating_sub(now));
-                match self.window.is_hopeless(left, write.requester.timeout(), 0) {
+                match is_hopeless(&mut self.window, now, &write.requester) {
                     true => hopeless.push(write),
                     false => writes.push_back(write),
                 }
@@ -184,7 +182,6 @@ impl WriteQueue {
         let (index, retries) =
             self.retries.first_entry().filter(|first| *first.key() <= applied)?.remove_entry();
         retries.iter().for_each(|write| self.release(write));
-        self.has_more_to_do = true; // One that needs more copies becomes a new entry.
         Some((index, retries))
     }
 
@@ -240,6 +237,8 @@ impl WriteQueue {
             self.window.finish(now);
             self.has_more_to_do |= !self.waiting.is_empty();
         }
+        self.has_more_to_do |=
+            self.retries.first_key_value().is_some_and(|(index, _)| *index <= replica.applied());
     }
 
     /// Tells the window of the entries of this turn, before the replica passes them on.
@@ -259,6 +258,10 @@ impl WriteQueue {
     pub(crate) fn reset_window(&mut self) {
         (self.window, self.admitted) = (Window::new(ALLOWANCE, Time::ZERO), 0);
     }
+}
+
+fn is_hopeless(window: &mut Window, now: Time, requester: &Requester) -> bool {
+    requester.deadline.is_some_and(|at| window.refuses(now, at.saturating_sub(now), requester.timeout()))
 }
 
 /// Whether this node would append a write if its log had room.
