@@ -22,7 +22,7 @@ const CHUNK_BYTES_LOW: usize = 1460;
 /// If the rate is limited, the size of a chunk is chosen so that this many chunks are sent per second.
 const CHUNKS_PER_SECOND: u64 = 1000;
 
-/// The same for the links of clients. They are always full, and each chunk wakes all their connections.
+/// The same for the links of clients. They are always full, so small chunks would take much CPU time.
 const CLIENT_CHUNKS_PER_SECOND: u64 = 200;
 
 /// With a rate limit, the next chunk may be read this long before the previous one is completely sent. So the
@@ -48,6 +48,8 @@ pub(super) struct Direction {
     state: Mutex<State>,
     /// Notified when the settings change, and when the direction is cut or healed.
     changed: Event,
+    /// Held by the connection whose turn is next. Otherwise a busy one could take the whole rate.
+    next: smol::lock::Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -109,7 +111,7 @@ impl State {
 impl Direction {
     /// A direction that is not cut and has no delay or rate limit.
     pub(super) fn new(seed: u64) -> Self {
-        Self { state: Mutex::new(State::new(seed)), changed: Event::new() }
+        Self { state: Mutex::new(State::new(seed)), changed: Event::new(), next: ().into() }
     }
 
     /// Like [`Direction::new`], between a node and its clients.
@@ -150,6 +152,7 @@ impl Direction {
 
     /// Waits until the rate limit allows reading more bytes.
     pub(super) async fn wait_for_turn(&self) {
+        let _next = self.next.lock().await;
         loop {
             let change = self.change();
             let turn = self.state().turn(Instant::now());
