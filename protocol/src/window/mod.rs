@@ -94,6 +94,8 @@ pub struct Window {
     distance: Seconds,
     /// The size that the path finishes in a second, at least.
     rate: f64,
+    /// A higher rate that may be tried, until the delay rises.
+    trial_rate: f64,
     /// The size and the delay of the last work that was alone on the path.
     lone: Option<(usize, Seconds)>,
     congestion: Option<Congestion>,
@@ -110,6 +112,7 @@ impl Window {
             latency: distance,
             distance,
             rate: 0.0,
+            trial_rate: 0.0,
             lone: None,
             congestion: None,
         }
@@ -144,7 +147,7 @@ impl Window {
             return self.allowance.floor;
         }
         let least = self.allowance.floor.max(self.burst(now, timeout));
-        least.max((self.rate * self.target(timeout)) as usize)
+        least.max((self.rate.max(self.trial_rate) * self.target(timeout)) as usize)
     }
 
     /// What may enter without a measurement. It ends at the first sign of a queue.
@@ -259,22 +262,24 @@ impl Window {
             true if delay > self.target(work.timeout) => rate,
             // The latency has risen. That says little of the rate, but the path has carried no more than its load.
             true => self.rate.min(self.load as f64 / delay).max(rate),
-            false => self.rate.max(self.gain(*load, delay) * rate),
+            false => self.rate.max(rate),
         };
+        let gain = self.gain(*load, delay).filter(|_| !was_late);
+        self.trial_rate = gain.map_or(0.0, |gain| self.trial_rate.max(gain * rate));
         self.load -= work.size;
     }
 
-    /// How many times a load may be tried next. That is more than once if it has added hardly any delay: TCP's slow start.
-    fn gain(&self, load: usize, delay: Seconds) -> f64 {
-        let Some(congestion) = &self.congestion else { return 1.0 };
+    /// How many times a load may be tried next, if it has added hardly any delay: TCP's slow start.
+    fn gain(&self, load: usize, delay: Seconds) -> Option<f64> {
+        let congestion = self.congestion.as_ref()?;
         let rounds = if congestion.is_batching { 2.0 } else { 1.0 };
         let is_telling =
             load <= 4 * self.allowance.floor || self.lone.is_some_and(|(size, _)| load >= 4 * size);
         match delay / rounds / self.latency {
             // The target of a shared path leaves no room to grow after its latency has risen.
-            ..1.02 if is_telling && self.round() < self.latency / 2.0 => 4.0,
-            ..1.1 if is_telling => 2.0,
-            _ => 1.0,
+            ..1.02 if is_telling && self.round() < self.latency / 2.0 => Some(4.0),
+            ..1.1 if is_telling => Some(2.0),
+            _ => None,
         }
     }
 
@@ -283,7 +288,7 @@ impl Window {
         let size: usize = self.flights.drain(..count).map(|flight| flight.work.size).sum();
         self.load -= size;
         // Without a measurement, the window could never grow again.
-        self.rate = self.rate.max(2.0 * size as f64 / self.target(Duration::MAX));
+        self.trial_rate = self.trial_rate.max(2.0 * size as f64 / self.target(Duration::MAX));
     }
 }
 

@@ -41,7 +41,7 @@ impl Call<'_> {
             Answer::Silent => TryFailure::Late,
             Answer::LateSent { silent } => {
                 if silent {
-                    self.shared.mark(link, Route::avoid);
+                    self.shared.mark(link, Route::mark_silent);
                 } else if self.policy.target() == Target::Any {
                     // The replica is alive, but has not answered in time. Perhaps it lacks an entry that the
                     // read needs, and its refusal is still on the way. So send reads to other replicas.

@@ -65,6 +65,7 @@ fn a_write_that_is_sent_again_before_the_first_is_committed_is_done_once_and_bot
         world.request(1, 7, id, write_in(session, 1, value));
     }
     world.settle();
+    world.finish(1);
     let answers = world.answers(1);
     assert_eq!(answers.iter().map(Answer::id).collect::<Vec<_>>(), [1, 2, 3, 4]);
     let first = written(&answers[0]);
