@@ -63,6 +63,8 @@ struct Flight {
     entered: Duration,
     /// The size of this work, and of all that was before it when it entered.
     load: usize,
+    /// Since when the path had been working on that load.
+    since: Duration,
     /// Whether it has entered while bursts were allowed.
     is_burst: bool,
 }
@@ -94,8 +96,10 @@ pub struct Window {
     distance: Seconds,
     /// The size that the path finishes in a second, at least.
     rate: f64,
-    /// A higher rate that may be tried, until the delay rises.
-    trial_rate: f64,
+    /// A load that may be tried whatever the rate, until the delay rises.
+    trial: usize,
+    /// When work was last done, or has entered the empty path.
+    progressed: Duration,
     /// The size and the delay of the last work that was alone on the path.
     lone: Option<(usize, Seconds)>,
     congestion: Option<Congestion>,
@@ -112,7 +116,8 @@ impl Window {
             latency: distance,
             distance,
             rate: 0.0,
-            trial_rate: 0.0,
+            trial: 0,
+            progressed: Duration::ZERO,
             lone: None,
             congestion: None,
         }
@@ -147,7 +152,7 @@ impl Window {
             return self.allowance.floor;
         }
         let least = self.allowance.floor.max(self.burst(now, timeout));
-        least.max((self.rate.max(self.trial_rate) * self.target(timeout)) as usize)
+        least.max(self.trial).max((self.rate * self.target(timeout)) as usize)
     }
 
     /// What may enter without a measurement. It ends at the first sign of a queue.
@@ -188,7 +193,11 @@ impl Window {
         let (timeout, latency) = (timeout.as_secs_f64(), self.latency);
         let queue = QUEUE.min(timeout / 4.0);
         match self.congestion.as_ref().is_some_and(|its| its.is_batching) {
-            true => queue + (BATCH_LATENCIES * latency).min(timeout / 3.0).max(2.0 * latency),
+            true => {
+                // Larger batches do not save the time that the bytes themselves take.
+                let overhead = latency - self.lone.map_or(0.0, |(size, _)| size as f64 / self.rate);
+                queue + (BATCH_LATENCIES * overhead).min(timeout / 3.0).max(2.0 * latency)
+            }
             false => queue + latency + self.round().min(0.7 * timeout - latency).max(0.0),
         }
     }
@@ -221,11 +230,15 @@ impl Window {
     /// Adds work to the path, whether there is room or not.
     #[inline]
     pub fn enter(&mut self, now: Duration, id: u64, work: Work) {
+        if self.load == 0 {
+            self.progressed = now;
+        }
         self.load += work.size;
         self.flights.push_back(Flight {
             id,
             work,
             entered: now,
+            since: self.progressed,
             load: self.load,
             is_burst: !self.is_congested(now),
         });
@@ -257,7 +270,7 @@ impl Window {
             self.latency = self.latency.max(delay / 2.0);
         }
         (self.latency, self.distance) = (self.latency.min(delay), self.distance.min(delay));
-        let rate = *load as f64 / delay;
+        let rate = *load as f64 / now.saturating_sub(flight.since).as_secs_f64().max(delay);
         self.rate = match was_late {
             true if delay > self.target(work.timeout) => rate,
             // The latency has risen. That says little of the rate, but the path has carried no more than its load.
@@ -265,20 +278,20 @@ impl Window {
             false => self.rate.max(rate),
         };
         let gain = self.gain(*load, delay).filter(|_| !was_late);
-        self.trial_rate = gain.map_or(0.0, |gain| self.trial_rate.max(gain * rate));
+        self.trial = gain.map_or(0, |gain| self.trial.max(gain * load));
+        self.progressed = now;
         self.load -= work.size;
     }
 
     /// How many times a load may be tried next, if it has added hardly any delay: TCP's slow start.
-    fn gain(&self, load: usize, delay: Seconds) -> Option<f64> {
+    fn gain(&self, load: usize, delay: Seconds) -> Option<usize> {
         let congestion = self.congestion.as_ref()?;
         let rounds = if congestion.is_batching { 2.0 } else { 1.0 };
         let is_telling =
             load <= 4 * self.allowance.floor || self.lone.is_some_and(|(size, _)| load >= 4 * size);
         match delay / rounds / self.latency {
-            // The target of a shared path leaves no room to grow after its latency has risen.
-            ..1.02 if is_telling && self.round() < self.latency / 2.0 => Some(4.0),
-            ..1.1 if is_telling => Some(2.0),
+            ..1.02 if is_telling => Some(4),
+            ..1.1 if is_telling => Some(2),
             _ => None,
         }
     }
@@ -288,7 +301,7 @@ impl Window {
         let size: usize = self.flights.drain(..count).map(|flight| flight.work.size).sum();
         self.load -= size;
         // Without a measurement, the window could never grow again.
-        self.trial_rate = self.trial_rate.max(2.0 * size as f64 / self.target(Duration::MAX));
+        self.trial = self.trial.max(2 * size);
     }
 }
 
