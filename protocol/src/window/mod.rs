@@ -30,6 +30,9 @@ const DELAY_MIN: Seconds = 1e-5;
 /// The target of a path that works in batches, in latencies. Work waits for two batches, and each pays the latency once.
 const BATCH_LATENCIES: f64 = 20.0;
 
+/// Work that enters this soon after other work may get into the same batch, and so spoil its measurement.
+const HEAD_START: Duration = Duration::from_millis(120);
+
 type Seconds = f64;
 
 /// The amounts that a window allows without a measurement, in the unit of [`Work::size`].
@@ -65,6 +68,8 @@ struct Flight {
     load: usize,
     /// Since when the path had been working on that load.
     since: Duration,
+    /// How long that load has taken to enter. Answers that come bunched up show no higher rate than this allows.
+    entering: Duration,
     /// Whether it has entered while bursts were allowed.
     is_burst: bool,
 }
@@ -100,6 +105,10 @@ pub struct Window {
     trial: usize,
     /// When work was last done, or has entered the empty path.
     progressed: Duration,
+    /// When that work had entered.
+    last_entered: Duration,
+    /// Whether the newest work measures the latency.
+    is_probing: bool,
     /// The size and the delay of the last work that was alone on the path.
     lone: Option<(usize, Seconds)>,
     congestion: Option<Congestion>,
@@ -118,6 +127,8 @@ impl Window {
             rate: 0.0,
             trial: 0,
             progressed: Duration::ZERO,
+            last_entered: Duration::ZERO,
+            is_probing: false,
             lone: None,
             congestion: None,
         }
@@ -148,6 +159,9 @@ impl Window {
 
     /// The load up to which work with this timeout may enter now.
     pub fn limit(&self, now: Duration, timeout: Duration) -> usize {
+        if self.is_probing && self.load > 0 && self.age(now) < HEAD_START {
+            return 0;
+        }
         if self.is_overdue(now) || self.latency > timeout.as_secs_f64() {
             return self.allowance.floor;
         }
@@ -174,6 +188,15 @@ impl Window {
     #[inline]
     fn is_congested(&self, now: Duration) -> bool {
         self.congestion.as_ref().is_some_and(|its| its.is_proven && !its.is_over(now))
+    }
+
+    /// Whether waiting work should enter as a single piece now, to show the latency.
+    #[inline]
+    pub fn wants_probe(&self) -> bool {
+        self.load == 0
+            && !self.is_probing
+            && !self.allowance.is_shared
+            && self.congestion.as_ref().is_some_and(|its| its.is_proven)
     }
 
     /// How long the oldest work has been on the path.
@@ -230,8 +253,9 @@ impl Window {
     /// Adds work to the path, whether there is room or not.
     #[inline]
     pub fn enter(&mut self, now: Duration, id: u64, work: Work) {
+        self.is_probing = self.wants_probe() && work.has_waited && work.is_single;
         if self.load == 0 {
-            self.progressed = now;
+            (self.progressed, self.last_entered) = (now, now);
         }
         self.load += work.size;
         self.flights.push_back(Flight {
@@ -239,6 +263,7 @@ impl Window {
             work,
             entered: now,
             since: self.progressed,
+            entering: now.saturating_sub(self.last_entered),
             load: self.load,
             is_burst: !self.is_congested(now),
         });
@@ -254,23 +279,9 @@ impl Window {
             congestion.measured(now, &flight, delay);
             congestion.is_batching &= !self.allowance.is_shared; // Answers also arrive together for other reasons.
         }
-        if *load == work.size && (work.is_single || *load <= self.allowance.floor) {
-            // A queue of other senders grows or drains, while latency stays the same.
-            let is_steady = self.lone.is_none_or(|(_, before)| (delay - before).abs() < delay / 8.0);
-            if is_steady || !self.allowance.is_shared {
-                self.latency = delay;
-            }
-            self.lone = Some((*load, delay));
-        } else if was_late
-            && !self.allowance.is_shared
-            && work.is_single
-            && self.load.max(*load) - work.size <= self.allowance.floor
-        {
-            // A trickle of other work may never leave the path empty. It costs one more round at most.
-            self.latency = self.latency.max(delay / 2.0);
-        }
-        (self.latency, self.distance) = (self.latency.min(delay), self.distance.min(delay));
-        let rate = *load as f64 / now.saturating_sub(flight.since).as_secs_f64().max(delay);
+        self.measure_latency(&flight, delay, was_late);
+        let rate =
+            *load as f64 / now.saturating_sub(flight.since).max(flight.entering).as_secs_f64().max(delay);
         self.rate = match was_late {
             true if delay > self.target(work.timeout) => rate,
             // The latency has risen. That says little of the rate, but the path has carried no more than its load.
@@ -279,8 +290,30 @@ impl Window {
         };
         let gain = self.gain(*load, delay).filter(|_| !was_late);
         self.trial = gain.map_or(0, |gain| self.trial.max(gain * load));
-        self.progressed = now;
+        (self.progressed, self.last_entered) = (now, flight.entered);
         self.load -= work.size;
+    }
+
+    fn measure_latency(&mut self, flight: &Flight, delay: Seconds, was_late: bool) {
+        let (Allowance { floor, is_shared, .. }, Work { size, is_single, .. }) =
+            (self.allowance, flight.work);
+        if flight.load == size && (is_single || size <= floor) {
+            let close_behind =
+                self.flights.iter().take_while(|its| its.entered < flight.entered + HEAD_START);
+            let is_telling = match is_shared {
+                // A queue of other senders grows or drains, while latency stays the same.
+                true => self.lone.is_none_or(|(_, before)| (delay - before).abs() < delay / 8.0),
+                false => close_behind.map(|its| its.work.size).sum::<usize>() <= floor,
+            };
+            if is_telling {
+                self.latency = delay;
+            }
+            self.lone = Some((size, delay));
+        } else if was_late && !is_shared && is_single && self.load.max(flight.load) - size <= floor {
+            // A trickle of other work may never leave the path empty. It costs one more round at most.
+            self.latency = self.latency.max(delay / 2.0);
+        }
+        (self.latency, self.distance) = (self.latency.min(delay), self.distance.min(delay));
     }
 
     /// How many times a load may be tried next, if it has added hardly any delay: TCP's slow start.

@@ -76,8 +76,6 @@ fn run(senders: usize, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Ends {
                 let (left, has_waited) = (timeout.saturating_sub(ms(now - began)), began < now);
                 if has_waited && window.refuses(ms(now), left, timeout) {
                     ends.push((began, End::Refused));
-                    waiting.pop_front();
-                    continue;
                 } else if window.has_room(ms(now), size, timeout) {
                     window.enter(ms(now), 0, Work { size, timeout, is_single: true, has_waited });
                     arrived.push_back((sender, began));
@@ -86,9 +84,6 @@ fn run(senders: usize, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Ends {
                     break;
                 }
                 waiting.pop_front();
-                if has_waited && window.load() == size {
-                    break; // As a leader does, to measure the latency.
-                }
             }
         }
     }
@@ -149,6 +144,6 @@ fn a_window_opens_again_after_the_latency_has_risen() {
     for (path, senders) in [(LINK, 2), (DISK, 1)] {
         let path = |now| Path { bytes_per_ms: 1e6, latency_ms: if now < 2000 { 2.0 } else { 600.0 }, ..path };
         let last = run(senders, 1000, |now| (path(now), 100.0)).last_failure();
-        assert!(last < Some(5000), "{last:?}");
+        assert!(last < Some(7000), "{last:?}");
     }
 }

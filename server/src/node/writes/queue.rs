@@ -134,9 +134,8 @@ impl WriteQueue {
         let (requester, bytes) = (writes[0].requester, writes[0].bytes.len());
         let (now, timeout, batch) = (turn.now, requester.timeout(), turn.replica.batch_bytes());
         self.window.note_waiting(now);
-        // An idle log gets a single write first, which shows the window its latency.
         let is_batch_full =
-            batch > 0 && (self.window.load() == 0 || batch >= self.window.limit(now, timeout) / BATCHES);
+            batch > 0 && (self.window.wants_probe() || batch >= self.window.limit(now, timeout) / BATCHES);
         let verdict = if !takes_writes(turn) {
             Verdict::Proceed // It gets the refusal that names the cause.
         } else if is_hopeless(&mut self.window, now, &requester) {
