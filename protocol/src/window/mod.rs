@@ -97,6 +97,8 @@ pub struct Window {
     flights: VecDeque<Flight>,
     load: usize,
     latency: Seconds,
+    /// The lower of its last two measurements, which a single stall does not raise.
+    steady_latency: Seconds,
     /// The delay of the smallest work, as far as it is known beforehand.
     distance: Seconds,
     /// The size that the path finishes in a second, at least.
@@ -123,6 +125,7 @@ impl Window {
             flights: VecDeque::new(),
             load: 0,
             latency: distance,
+            steady_latency: distance,
             distance,
             rate: 0.0,
             trial: 0,
@@ -172,7 +175,7 @@ impl Window {
     /// What may enter without a measurement. It ends at the first sign of a queue.
     fn burst(&self, now: Duration, timeout: Duration) -> usize {
         let age = self.age(now).as_secs_f64();
-        if self.is_congested(now) || age > self.round() + QUEUE / 2.0 {
+        if self.is_congested(now) || age > self.round().min(self.steady_latency) + QUEUE / 2.0 {
             return 0;
         }
         // The fewer round trips a timeout allows, the less a window can grow in time for work that comes at once.
@@ -288,7 +291,7 @@ impl Window {
             true => self.rate.min(self.load as f64 / delay).max(rate),
             false => self.rate.max(rate),
         };
-        let gain = self.gain(*load, delay).filter(|_| !was_late);
+        let gain = self.gain(&flight, delay).filter(|_| !was_late);
         self.trial = gain.map_or(0, |gain| self.trial.max(gain * load));
         (self.progressed, self.last_entered) = (now, flight.entered);
         self.load -= work.size;
@@ -306,7 +309,7 @@ impl Window {
                 false => close_behind.map(|its| its.work.size).sum::<usize>() <= floor,
             };
             if is_telling {
-                self.latency = delay;
+                (self.latency, self.steady_latency) = (delay, delay.min(self.latency));
             }
             self.lone = Some((size, delay));
         } else if was_late && !is_shared && is_single && self.load.max(flight.load) - size <= floor {
@@ -317,7 +320,7 @@ impl Window {
     }
 
     /// How many times a load may be tried next, if it has added hardly any delay: TCP's slow start.
-    fn gain(&self, load: usize, delay: Seconds) -> Option<usize> {
+    fn gain(&self, &Flight { load, work, .. }: &Flight, delay: Seconds) -> Option<usize> {
         let congestion = self.congestion.as_ref()?;
         let rounds = if congestion.is_batching { 2.0 } else { 1.0 };
         let is_telling =
@@ -325,6 +328,15 @@ impl Window {
         match delay / rounds / self.latency {
             ..1.02 if is_telling => Some(4),
             ..1.1 if is_telling => Some(2),
+            // The target of a shared path has no room for a second piece after the latency has risen.
+            ..1.02
+                if self.allowance.is_shared
+                    && (load > work.size
+                        || delay < work.timeout.as_secs_f64() / 3.0
+                        || load <= 16 * self.allowance.floor) =>
+            {
+                Some(2)
+            }
             _ => None,
         }
     }

@@ -141,9 +141,9 @@ fn distance_is_no_overload() {
 
 #[test]
 fn a_window_opens_again_after_the_latency_has_risen() {
-    for (path, senders) in [(LINK, 2), (DISK, 1)] {
+    for (path, senders, size) in [(LINK, 2, 1000), (LINK, 2, 100_000), (DISK, 1, 1000)] {
         let path = |now| Path { bytes_per_ms: 1e6, latency_ms: if now < 2000 { 2.0 } else { 600.0 }, ..path };
-        let last = run(senders, 1000, |now| (path(now), 100.0)).last_failure();
+        let last = run(senders, size, |now| (path(now), size as f64 / 10.0)).last_failure();
         assert!(last < Some(7000), "{last:?}");
     }
 }

@@ -307,7 +307,7 @@ impl<'a> Connection<'a> {
             used += frame.bytes;
             match parse::<Response<'_>>(frame.body) {
                 Ok(response) => {
-                    state.lanes.answered(response.id, time);
+                    state.lanes.answered(response.id, frame.bytes, time);
                     answer(&mut state, response, frame.body, &mut self.wakers)?;
                 }
                 Err(error) => {
@@ -315,7 +315,7 @@ impl<'a> Connection<'a> {
                         .ok()
                         .filter(|response: &extension::Response<'_>| state.slots.is_known(response.id))
                         .ok_or_else(|| format!("the server's answer cannot be read: {error}"))?;
-                    state.lanes.answered(id, time);
+                    state.lanes.answered(id, frame.bytes, time);
                     let is_last = outcome.is_last();
                     let reply =
                         Reply::of_extension(outcome).ok_or("the server's answer is of an unknown kind")?;

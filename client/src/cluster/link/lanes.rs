@@ -20,10 +20,13 @@ use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Awaited};
 
-const WRITE_BYTES: Allowance = Allowance { floor: 512, burst: 1 << 20, is_shared: true };
+const WRITES: usize = 0;
+const READS: usize = 1;
 
-/// Reads are counted, as the size of an answer is not known beforehand.
-const READS: Allowance = Allowance { floor: 1, burst: 128, is_shared: true };
+const ALLOWANCE: Allowance = Allowance { floor: 512, burst: 1 << 20, is_shared: true };
+
+/// The size of an answer is not known beforehand. A read counts as much as the recent ones, and at first as this.
+const FIRST_READ_BYTES: usize = 8 << 10;
 
 /// A ping asks where requests wait once they have taken this much longer than a round trip, and hold up others.
 const PING_AFTER: Duration = Duration::from_millis(50);
@@ -34,8 +37,6 @@ struct Request {
     id: u64,
     deadline: Deadline,
     waits_for_copies: bool,
-    /// What it takes of its window.
-    size: usize,
 }
 
 struct Lane {
@@ -46,6 +47,7 @@ struct Lane {
 
 pub(super) struct Lanes {
     lanes: [Lane; 2],
+    read_bytes: usize,
     /// The origin of the windows' times.
     began: Instant,
 }
@@ -57,7 +59,7 @@ impl Lanes {
             held: VecDeque::new(),
             held_bytes: 0,
         };
-        Self { lanes: [WRITE_BYTES, READS].map(lane), began: Instant::now() }
+        Self { lanes: [ALLOWANCE; 2].map(lane), read_bytes: FIRST_READ_BYTES, began: Instant::now() }
     }
 
     /// The time as the windows count it.
@@ -66,17 +68,25 @@ impl Lanes {
     }
 
     /// Notes an answer, even if its call has ended. Earlier requests that it has overtaken wait at the server.
-    pub(super) fn answered(&mut self, id: u64, time: Duration) {
-        if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.window.ids().next() == Some(id)) {
-            return lane.window.finish(time);
+    pub(super) fn answered(&mut self, id: u64, bytes: usize, time: Duration) {
+        let find = |among| {
+            let position =
+                |at: usize| Some((at, self.lanes[at].window.ids().take(among).position(|its| its == id)?));
+            position(WRITES).or_else(|| position(READS))
+        };
+        let Some((at, overtaken)) = find(1).or_else(|| find(usize::MAX)) else { return };
+        if overtaken > 0 {
+            self.lanes[at].window.pass(overtaken);
         }
-        for Lane { window, .. } in &mut self.lanes {
-            let overtaken = window.ids().position(|its| its == id);
-            if let Some(count) = overtaken {
-                window.pass(count);
-                return window.finish(time);
-            }
+        self.lanes[at].window.finish(time);
+        if at == READS {
+            self.read_bytes = self.read_bytes.midpoint(bytes);
         }
+    }
+
+    /// What a request of this size takes of its window.
+    fn size(&self, at: usize, bytes: usize) -> usize {
+        if at == READS { bytes.max(self.read_bytes) } else { bytes }
     }
 
     /// Notes that the connection was free at this time.
@@ -88,8 +98,8 @@ impl Lanes {
 
 fn lane_of(traffic: Traffic) -> Option<usize> {
     match traffic {
-        Traffic::Write => Some(0),
-        Traffic::Read => Some(1),
+        Traffic::Write => Some(WRITES),
+        Traffic::Read => Some(READS),
         Traffic::Renewal | Traffic::Other => None,
     }
 }
@@ -118,12 +128,10 @@ impl State {
         }
         if let Some(at) = at {
             let (time, timeout) = (self.lanes.time(deadline.looked_at()), deadline.timeout);
-            let (lane, size) = (&mut self.lanes.lanes[at], if traffic == Traffic::Write { bytes } else { 1 });
+            let (size, lane) = (self.lanes.size(at, bytes), &mut self.lanes.lanes[at]);
             if has_waited || !lane.held.is_empty() || !lane.window.has_room(time, size, timeout) {
-                lane.held.push_back((
-                    Request { id, deadline, waits_for_copies, size },
-                    self.output[before..].into(),
-                ));
+                lane.held
+                    .push_back((Request { id, deadline, waits_for_copies }, self.output[before..].into()));
                 lane.held_bytes += bytes;
                 self.output.truncate(before);
                 self.slots.hold(id);
@@ -147,8 +155,9 @@ impl State {
     }
 
     fn release_first(&mut self, at: usize, now: Instant, wakers: &mut Vec<Waker>) -> bool {
-        let Some((request, _)) = self.lanes.lanes[at].held.front() else { return false };
-        let (Request { id, deadline, waits_for_copies, size }, time) = (*request, self.lanes.time(now));
+        let Some((request, frame)) = self.lanes.lanes[at].held.front() else { return false };
+        let (Request { id, deadline, waits_for_copies }, time) = (*request, self.lanes.time(now));
+        let size = self.lanes.size(at, frame.len());
         let (lane, timeout) = (&mut self.lanes.lanes[at], deadline.timeout);
         lane.window.note_waiting(time);
         let is_wanted = self.slots.is_held(id);
