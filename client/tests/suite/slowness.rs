@@ -31,8 +31,17 @@ async fn call(client: &Client, kind: &str, key: String) {
         "copies" => _ = client.set(key, "v").acks(Acks::All).await.expect(kind),
         "progress" => _ = client.set(key, "v").progress().next().await.unwrap().expect(kind),
         "increment" => _ = client.increment(key, 1).await.expect(kind),
-        // Dropping the guard would send the key again.
-        "lock" => std::mem::forget(client.lock(key).ttl(60 * TIMEOUT).try_once().await.expect(kind).unwrap()),
+        // The guard watches the name, and would send the value again if it were dropped.
+        "lock" => std::mem::forget(
+            client
+                .lock(key.to_uppercase())
+                .value(key)
+                .ttl(60 * TIMEOUT)
+                .try_once()
+                .await
+                .expect(kind)
+                .unwrap(),
+        ),
         "watch" => client.watch_key(key.as_bytes()).begin().await.expect(kind),
         _ => unreachable!(),
     }

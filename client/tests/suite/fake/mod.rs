@@ -24,7 +24,9 @@ use quorate_protocol::response::{
     Change as Changed, DiskStatus, ElectionStatus, FollowerStatus, Item, MessageCounts, NewValue, Outcome,
     Receipt, Refusal, Response, Role, Status, Versioned, WriteResult,
 };
-use quorate_protocol::{Durability, Leadership, NodeId, Quorums, VERSION, extension, frame, limits, parse};
+use quorate_protocol::{
+    Durability, Leadership, NodeId, Quorums, VERSION, extension, frame, limits, parse, shard,
+};
 use rustix::net::{self, AddressFamily, SocketType};
 
 /// One accepted connection after the handshake.
@@ -82,20 +84,20 @@ impl Peer {
     }
 
     /// Lets another thread answer the client's liveness pings, as a real server does even when it is busy.
-    /// Such pings have no deadline, because no call waits for their answers.
+    /// Such pings have no deadline, because no call waits for their answers. It also refuses the regular
+    /// question for the map of shards.
     fn attended(mut self) -> Self {
         let (sender, relayed) = channel();
         let stream = self.stream.try_clone().unwrap();
         thread::spawn(move || {
             while let Some(body) = self.frame() {
-                let id = match parse::<Request<'_>>(&body) {
-                    Ok(Request { id, deadline_ms: 0, operation: Operation::Ping }) => Some(id),
-                    _ => None,
-                };
-                match id {
-                    Some(id) => self.answer(id, Outcome::Pong),
-                    // This fails if the test is over.
-                    None => drop(sender.send(body)),
+                let extension = parse::<extension::Request<'_>>(&body).map(|request| request.operation);
+                if let Ok(Request { id, deadline_ms: 0, operation: Operation::Ping }) = parse(&body) {
+                    self.answer(id, Outcome::Pong);
+                } else if let Ok(extension::Operation::Shard(shard::Request::Report)) = extension {
+                    self.answer(extension_id(&body), unsupported());
+                } else {
+                    _ = sender.send(body.clone()); // This fails if the test is over.
                 }
             }
         });
