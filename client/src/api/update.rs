@@ -67,7 +67,9 @@ impl Client {
         let ticket = self.handle.updates.join(key);
         // A write that the deadline cuts short has an unknown outcome, so none begins just before it.
         let check_time = |pause| {
-            (left() > pause + ticket.write_time() + self.deadline / 10).then_some(()).ok_or(Error::Deadline)
+            (left() > pause + ticket.write_time().min(self.deadline / 2) + self.deadline / 10)
+                .then_some(())
+                .ok_or(Error::Deadline)
         };
         let patience = PATIENCE_MAX.min(self.deadline / 2);
         while !ticket.wait(left().min(patience / 2)).await {

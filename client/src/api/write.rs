@@ -279,7 +279,11 @@ impl WriteParameters<'_> {
                 let policy = match Policy::of_write_now(shared, &deadline, self.ack_level()) {
                     Some(policy) => policy,
                     // It must not wait behind other writes for a number, and does no harm if it happens twice.
-                    None if self.operation(false, None).traffic() == Traffic::Renewal => Policy::Idempotent,
+                    None if self.operation(false, None).traffic() == Traffic::Renewal
+                        && shared.sessions.is_open(self.ack_level()) =>
+                    {
+                        Policy::Idempotent
+                    }
                     None => Box::pin(Policy::of_write(shared, &mut deadline, self.ack_level()))
                         .await
                         .inspect_err(|error| trace::call_ended(shared, Target::Leader, Some(error)))?,

@@ -90,10 +90,16 @@ impl InFlight {
     /// Runs an operation, even if the client is being closed. It counts as an open call whose deadline is `patience`
     /// after its last poll.
     pub(crate) async fn finish<T>(&self, patience: Duration, operation: impl Future<Output = T>) -> T {
-        let (mut operation, mut _open_call) = (pin!(operation), None);
+        let (mut operation, mut open_call) = (pin!(operation), None);
         poll_fn(|cx| {
             let _restore = Restore(OPERATING.replace(self));
-            _open_call = self.enter(patience).ok();
+            if open_call.is_none() {
+                open_call = self.enter(patience).ok();
+            } else {
+                // Ending a call would wake a `close` in the same task, which would poll this again.
+                let mut state = lock(&self.state);
+                state.latest_deadline = state.latest_deadline.max(Deadline::after(patience).at);
+            }
             operation.as_mut().poll(cx)
         })
         .await

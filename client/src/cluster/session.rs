@@ -109,6 +109,10 @@ impl Sessions {
         Ok(SessionSlot { sessions: self, write_id, stamp, ack_level, seen: Token::default() })
     }
 
+    pub(crate) fn is_open(&self, ack_level: AckLevel) -> bool {
+        lock(&self.state).by_ack_level[ack_level as usize].sequences.session().is_some()
+    }
+
     /// Returns the progress of opening the session, and whether the caller has to start the task that opens
     /// it. Returns none if there is a session by now.
     pub(crate) fn opening(&self, ack_level: AckLevel) -> Option<(Arc<Opening>, bool)> {

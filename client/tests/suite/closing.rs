@@ -115,3 +115,16 @@ fn closing_finishes_a_move_of_slots() {
     let client = connect(&shards[0]);
     assert_eq!(in_time(zip(client.shards().move_slots(&(0..1).into(), 2), client.close())).0, Ok(()));
 }
+
+#[test]
+fn a_task_that_closes_beside_its_own_update_sleeps_while_it_waits() {
+    let server = Fake::start();
+    let client = brief(&client([&server.address]));
+    let update = client.update("a", |_| Some("1"));
+    let (mut both, mut polls) = (std::pin::pin!(zip(update, client.close())), 0);
+    let (updated, ()) = in_time(std::future::poll_fn(|cx| {
+        polls += 1;
+        both.as_mut().poll(cx)
+    }));
+    assert!(updated.is_err() && polls < 100, "{polls} polls");
+}

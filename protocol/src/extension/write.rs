@@ -198,7 +198,8 @@ impl Step<'_> {
     /// Whether the step renews a lock: it only sets the expiry of a key that still has the holder's value.
     #[doc(hidden)]
     pub fn renews_lock(&self) -> bool {
-        let (Some(Condition::Value(value)), Action::Retime(_)) = (self.condition, self.action) else {
+        let (Some(Condition::Value(value)), Action::Retime(Expiry::After(_))) = (self.condition, self.action)
+        else {
             return false;
         };
         // A holder's value begins with its random id.

@@ -6,7 +6,7 @@
 //!
 //! - The *latency* is the delay of work that was alone on the path. Distance and slow syncs are latency, and no
 //!   reason to wait.
-//! - The *target* for the delay is twice the latency, as group commit needs, plus [`QUEUE`]. A short timeout lowers it.
+//! - The *target* for the delay is twice the latency, as group commit needs, plus 100 ms. A short timeout lowers it.
 //!   On a shared path only the distance counts twice, or each sender would double the queue of the others.
 //!   A path that works in large batches, as a disk does, gets up to a third of the timeout, so that few syncs are needed.
 //! - The path takes what it has been seen to finish within the target, as in BBR. Until there is a sign of a queue, it
@@ -325,18 +325,12 @@ impl Window {
         let rounds = if congestion.is_batching { 2.0 } else { 1.0 };
         let is_telling =
             load <= 4 * self.allowance.floor || self.lone.is_some_and(|(size, _)| load >= 4 * size);
+        let is_harmless = delay < work.timeout.as_secs_f64() / 3.0 || load <= 16 * self.allowance.floor;
         match delay / rounds / self.latency {
             ..1.02 if is_telling => Some(4),
             ..1.1 if is_telling => Some(2),
             // The target of a shared path has no room for a second piece after the latency has risen.
-            ..1.02
-                if self.allowance.is_shared
-                    && (load > work.size
-                        || delay < work.timeout.as_secs_f64() / 3.0
-                        || load <= 16 * self.allowance.floor) =>
-            {
-                Some(2)
-            }
+            ..1.02 if self.allowance.is_shared && (load > work.size || is_harmless) => Some(2),
             _ => None,
         }
     }

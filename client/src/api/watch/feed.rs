@@ -87,6 +87,10 @@ struct WatchState {
     committed_in_silence: Option<Index>,
     /// Whether the replica's last page has said that it is stale.
     is_stale: bool,
+    /// Whether the watch has advanced since the last such page.
+    has_advanced: bool,
+    /// Whether a stale replica advances, but behind the leader. Its pages would cut each wait for the leader short.
+    is_lagging: bool,
     /// The pauses before the watch looks for a leader. They grow while it finds only stale replicas.
     pauses: Backoff,
 }
@@ -120,6 +124,8 @@ impl Feed {
         };
         let state = WatchState {
             is_stale: false,
+            has_advanced: false,
+            is_lagging: false,
             pauses: Backoff::new(shared.settings.nodes_pause / CHECKS),
             subject,
             shared,
@@ -199,7 +205,9 @@ impl WatchState {
     async fn more(&mut self) -> Result<(), Error> {
         let Some(parts) = &mut self.parts else { return self.begin(None).await };
         let leader_found = async {
-            if !self.is_stale {
+            if std::mem::take(&mut self.is_lagging) {
+                return None;
+            } else if !self.is_stale {
                 return future::pending().await;
             }
             loop {
@@ -209,7 +217,7 @@ impl WatchState {
                 }
             }
         };
-        let next = future::or(async { Some(parts.next().await) }, leader_found);
+        let next = future::or(leader_found, async { Some(parts.next().await) });
         match within(&mut self.next_check, next).await {
             Some(Some(part)) => self.receive(part),
             Some(None) => match self.leave().await {
@@ -228,9 +236,12 @@ impl WatchState {
                 if through == self.through && changes.is_empty() =>
             {
                 self.is_stale = true;
+                self.is_lagging = std::mem::take(&mut self.has_advanced)
+                    && position::committed(&self.shared) > through.index;
             }
             Part::Reply(Reply::Changes { through, changes }) => {
                 self.pauses.reset();
+                self.has_advanced = true;
                 self.take(through, changes);
             }
             Part::Reply(_) => return Err(Error::BadAnswer),

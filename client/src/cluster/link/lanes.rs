@@ -25,8 +25,8 @@ const READS: usize = 1;
 
 const ALLOWANCE: Allowance = Allowance { floor: 512, burst: 1 << 20, is_shared: true };
 
-/// The size of an answer is not known beforehand. A read counts as much as the recent ones, and at first as this.
-const FIRST_READ_BYTES: usize = 8 << 10;
+/// The size of an answer is not known beforehand. A read counts as much as the recent ones, and at least as this.
+const READ_BYTES_MIN: usize = 8 << 10;
 
 /// A ping asks where requests wait once they have taken this much longer than a round trip, and hold up others.
 const PING_AFTER: Duration = Duration::from_millis(50);
@@ -59,7 +59,11 @@ impl Lanes {
             held: VecDeque::new(),
             held_bytes: 0,
         };
-        Self { lanes: [ALLOWANCE; 2].map(lane), read_bytes: FIRST_READ_BYTES, began: Instant::now() }
+        Self {
+            lanes: [ALLOWANCE, Allowance { floor: READ_BYTES_MIN, ..ALLOWANCE }].map(lane),
+            read_bytes: READ_BYTES_MIN,
+            began: Instant::now(),
+        }
     }
 
     /// The time as the windows count it.
@@ -80,7 +84,7 @@ impl Lanes {
         }
         self.lanes[at].window.finish(time);
         if at == READS {
-            self.read_bytes = self.read_bytes.midpoint(bytes);
+            self.read_bytes = self.read_bytes.midpoint(bytes).max(READ_BYTES_MIN);
         }
     }
 
@@ -116,7 +120,9 @@ impl State {
     ) -> Result<(), Error> {
         let (traffic, before) = (operation.traffic(), self.output.len());
         let at = lane_of(traffic);
-        if before + at.map_or(0, |at| self.lanes.lanes[at].held_bytes) >= OUTPUT_BYTES_MAX {
+        if before + at.map_or(0, |at| self.lanes.lanes[at].held_bytes) >= OUTPUT_BYTES_MAX
+            && traffic != Traffic::Renewal
+        {
             return Ok(());
         }
         let waits_for_copies = operation.waits_for_copies();

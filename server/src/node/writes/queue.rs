@@ -27,6 +27,9 @@ const BATCHES: usize = 4;
 /// A connection with this many waiting writes cannot take the last of the memory.
 const FEW: usize = 8;
 
+/// The deadline of a write that its client has given up. Its refusal is no sign of overload.
+const CANCELLED: Time = Time::ZERO;
+
 /// Why a write leaves the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
@@ -219,7 +222,7 @@ impl WriteQueue {
         if let Some(write) =
             self.waiting.get_mut(&client).into_iter().flatten().find(|write| is_its(&write.requester))
         {
-            write.requester.deadline = Some(Time::ZERO);
+            write.requester.deadline = Some(CANCELLED);
         }
         self.end_retries(replica, is_its, effects);
     }
@@ -260,7 +263,9 @@ impl WriteQueue {
 }
 
 fn is_hopeless(window: &mut Window, now: Time, requester: &Requester) -> bool {
-    requester.deadline.is_some_and(|at| window.refuses(now, at.saturating_sub(now), requester.timeout()))
+    requester
+        .deadline
+        .is_some_and(|at| at == CANCELLED || window.refuses(now, at.saturating_sub(now), requester.timeout()))
 }
 
 /// Whether this node would append a write if its log had room.
