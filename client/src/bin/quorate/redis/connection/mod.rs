@@ -1,6 +1,7 @@
 //! One connection: it takes the commands that have come, has them answered in order, and then takes the next.
 
 mod about;
+mod backlog;
 mod key_space;
 mod login;
 mod outages;
@@ -133,7 +134,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn advance(&mut self) {
         // Without a user, all units have their answers already.
         if let Some(user) = &self.session.user {
-            self.pipeline.run_round(self.session.face, user, &mut self.session.copies).await;
+            if self.wire.is_late {
+                self.pipeline.refuse_waiting(self.session.face);
+            }
+            let round = self.pipeline.run_round(self.session.face, user, &mut self.session.copies);
+            future::or(round, self.wire.read_ahead(user.client.deadline())).await;
         }
         while let Some(reply) = self.pipeline.pop() {
             self.wire.reply(&reply, self.session.version);

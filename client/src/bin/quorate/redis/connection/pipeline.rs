@@ -8,6 +8,7 @@ use std::mem;
 use std::ops::Range;
 use std::rc::Rc;
 
+use quorate_client::Error;
 use quorate_client::internal::join_all;
 
 use super::outages::Outages;
@@ -86,6 +87,13 @@ impl Pipeline {
             self.waiting.shrink_to(KEPT_UNITS);
         }
         Some(reply)
+    }
+
+    /// Refuses the units that have not run, as they have waited too long.
+    pub(super) fn refuse_waiting(&mut self, face: &Face) {
+        while let Some((position, _)) = self.waiting.pop_front() {
+            self.answer(position.own, face.counts.failed(&Error::InFlight));
+        }
     }
 
     pub(super) async fn run_round(&mut self, face: &Face, user: &Rc<User>, copies: &mut Copies) {
