@@ -67,11 +67,10 @@ pub enum Error {
     /// a more specific reason. Nothing was done. Holds the error of the last attempt.
     #[error("{}{}", if after_leader(.0).or(after_place(.0)).is_some() { "" } else { NO_SERVER }, .0)]
     Unreachable(Arc<str>),
-    /// A limit was reached: on requests in flight, on the open writes of a session, or on what the connection
+    /// A limit was reached: on [requests in flight](crate::Builder::in_flight_max), on the open writes of a session, or on what the connection
     /// carries in time. If the call was allowed to wait, it has waited as long as it could. Nothing was sent.
     #[error(
-        "this client has too many unanswered requests: send fewer at once. If neither the network nor the \
-         server is too slow for them, raise `Builder::in_flight_max`"
+        "this client has too many unanswered requests for the network, the cluster or its own limit: send fewer at once"
     )]
     InFlight,
     /// Every replica that may serve the watch already has [`limits::WATCHES_MAX`] watches of this client, or

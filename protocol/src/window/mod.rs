@@ -33,6 +33,9 @@ const BATCH_LATENCIES: f64 = 20.0;
 /// Work that enters this soon after other work may get into the same batch, and so spoil its measurement.
 const HEAD_START: Duration = Duration::from_millis(120);
 
+/// Work that takes less than this shows no congestion.
+const QUICK: Duration = Duration::from_millis(25);
+
 type Seconds = f64;
 
 /// The amounts that a window allows without a measurement, in the unit of [`Work::size`].
@@ -99,7 +102,7 @@ pub struct Window {
     latency: Seconds,
     /// The lower of its last two measurements, which a single stall does not raise.
     steady_latency: Seconds,
-    /// The delay of the smallest work, as far as it is known beforehand.
+    /// The delay of the smallest work. On a shared path it never rises, as a queue of others would look the same.
     distance: Seconds,
     /// The size that the path finishes in a second, at least.
     rate: f64,
@@ -157,7 +160,16 @@ impl Window {
     /// Whether work may enter now. An empty path takes any size.
     #[inline]
     pub fn has_room(&self, now: Duration, size: usize, timeout: Duration) -> bool {
-        self.load == 0 || self.load + size <= self.limit(now, timeout)
+        self.load == 0 || self.is_calm(now, size) || self.load + size <= self.limit(now, timeout)
+    }
+
+    /// Whether the path is so quick, and its load with this size so light, that nothing needs to be computed.
+    #[inline]
+    fn is_calm(&self, now: Duration, size: usize) -> bool {
+        self.congestion.is_none()
+            && self.load + size <= self.allowance.burst / 2
+            && self.latency < QUICK.as_secs_f64()
+            && self.age(now) < QUICK
     }
 
     /// The load up to which work with this timeout may enter now.
@@ -203,6 +215,7 @@ impl Window {
     }
 
     /// How long the oldest work has been on the path.
+    #[inline]
     pub fn age(&self, now: Duration) -> Duration {
         self.flights.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.entered))
     }
@@ -273,16 +286,28 @@ impl Window {
     }
 
     /// Notes that the oldest work is done, and learns from its delay.
+    #[inline]
     pub fn finish(&mut self, now: Duration) {
+        // Lone work shows the latency, and a first rate.
+        let has_news =
+            !self.is_calm(now, 0) || self.flights.front().is_some_and(|its| its.load == its.work.size);
         let Some(flight) = self.flights.pop_front() else { return };
-        let (Flight { work, load, .. }, delay) = (&flight, flight.age(now).max(DELAY_MIN));
+        if has_news {
+            self.learn(now, &flight);
+        }
+        (self.progressed, self.last_entered) = (now, flight.entered);
+        self.load -= flight.work.size;
+    }
+
+    fn learn(&mut self, now: Duration, flight: &Flight) {
+        let (Flight { work, load, .. }, delay) = (flight, flight.age(now).max(DELAY_MIN));
         let was_late = delay > self.target(work.timeout);
         if let Some(congestion) = &mut self.congestion {
             congestion.is_proven |= was_late;
-            congestion.measured(now, &flight, delay);
+            congestion.measured(now, flight, delay);
             congestion.is_batching &= !self.allowance.is_shared; // Answers also arrive together for other reasons.
         }
-        self.measure_latency(&flight, delay, was_late);
+        self.measure_latency(flight, delay, was_late);
         let rate =
             *load as f64 / now.saturating_sub(flight.since).max(flight.entering).as_secs_f64().max(delay);
         self.rate = match was_late {
@@ -291,10 +316,9 @@ impl Window {
             true => self.rate.min(self.load as f64 / delay).max(rate),
             false => self.rate.max(rate),
         };
-        let gain = self.gain(&flight, delay).filter(|_| !was_late);
+        let gain = self.gain(flight, delay).filter(|_| !was_late);
         self.trial = gain.map_or(0, |gain| self.trial.max(gain * load));
-        (self.progressed, self.last_entered) = (now, flight.entered);
-        self.load -= work.size;
+        self.congestion.take_if(|its| its.is_over(now));
     }
 
     fn measure_latency(&mut self, flight: &Flight, delay: Seconds, was_late: bool) {
@@ -310,6 +334,9 @@ impl Window {
             };
             if is_telling {
                 (self.latency, self.steady_latency) = (delay, delay.min(self.latency));
+                if !is_shared && size <= floor {
+                    self.distance = self.steady_latency;
+                }
             }
             self.lone = Some((size, delay));
         } else if was_late && !is_shared && is_single && self.load.max(flight.load) - size <= floor {

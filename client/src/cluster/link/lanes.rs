@@ -23,7 +23,7 @@ use crate::model::reply::{Answer, Awaited};
 const WRITES: usize = 0;
 const READS: usize = 1;
 
-const ALLOWANCE: Allowance = Allowance { floor: 512, burst: 1 << 20, is_shared: true };
+const ALLOWANCE: Allowance = Allowance { floor: 512, burst: 256 << 10, is_shared: true };
 
 /// The size of an answer is not known beforehand. A read counts as much as the recent ones, and at least as this.
 const READ_BYTES_MIN: usize = 8 << 10;
@@ -60,7 +60,8 @@ impl Lanes {
             held_bytes: 0,
         };
         Self {
-            lanes: [ALLOWANCE, Allowance { floor: READ_BYTES_MIN, ..ALLOWANCE }].map(lane),
+            lanes: [ALLOWANCE, Allowance { floor: READ_BYTES_MIN, burst: 128 * READ_BYTES_MIN, ..ALLOWANCE }]
+                .map(lane),
             read_bytes: READ_BYTES_MIN,
             began: Instant::now(),
         }

@@ -93,7 +93,7 @@ impl Writes {
     }
 
     /// Whether a new write has to wait in the [`queue`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn must_wait(
         &mut self,
         turn: &Turn<'_>,

@@ -18,7 +18,7 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{Replica, Time};
 
-const ALLOWANCE: Allowance = Allowance { floor: 4 << 10, burst: 1 << 20, is_shared: false };
+const ALLOWANCE: Allowance = Allowance { floor: 4 << 10, burst: 256 << 10, is_shared: false };
 
 /// Writes that have waited fill the window in this many batches. One batch would leave the links idle while its
 /// acknowledgement travels.
