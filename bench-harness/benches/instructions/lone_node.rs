@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::extension;
 use quorate_protocol::peer::{PeerMessage, Postscript};
-use quorate_protocol::request::Request;
+use quorate_protocol::request::{Operation, Request, SessionSequence};
 use quorate_protocol::response::{Outcome, Response};
 use quorate_protocol::{Durability, Incarnation, Index, Leadership, NodeId, Quorums, Term};
 use quorate_server::checkpoint::{Block, BlockPace, CheckpointHeader};
@@ -50,10 +50,23 @@ impl LoneNode {
         lone
     }
 
+    /// Opens a session for this write.
+    pub(crate) fn open_session(&mut self, request: &mut Request<'_>) {
+        self.write(&mut Request { operation: Operation::OpenSession, ..*request }, 1);
+        let Operation::Write { options, .. } = &mut request.operation else { panic!("it is no write") };
+        let session = 2; // Its entry follows the first one of the leader.
+        options.session = Some(SessionSequence { session, sequence: 0, lowest_open: 1 });
+    }
+
     /// Takes this many writes in one turn, and answers them.
-    pub(crate) fn write(&mut self, request: &Request<'_>, count: u64) {
-        for _ in 0..count {
-            let event = Event::Request { client: 1, request: black_box(request).clone().into() };
+    pub(crate) fn write(&mut self, request: &mut Request<'_>, count: u64) {
+        for open in 0..count {
+            if let Operation::Write { options, .. } = &mut request.operation
+                && let Some(at) = &mut options.session
+            {
+                (at.sequence, at.lowest_open) = (at.sequence + 1, at.sequence + 1 - open);
+            }
+            let event = Event::Request { client: 1, request: black_box(&*request).clone().into() };
             self.node.handle(Time::ZERO, event, &mut self.world);
         }
         self.finish();

@@ -30,7 +30,7 @@ use tempfile::TempDir;
 /// creation of another segment.
 const OPERATIONS: u64 = 64;
 
-const PATHS: [(&str, fn()); 11] = [
+const PATHS: [(&str, fn()); 12] = [
     ("set-request/encode", encode_set_request),
     ("set-request/decode", decode_set_request),
     ("append-of-64-entries/encode", encode_append),
@@ -42,6 +42,7 @@ const PATHS: [(&str, fn()); 11] = [
     ("nth-highest/5", || find_nth_highest(5)),
     ("store-apply/set", apply_set),
     ("node/64-writes", write_to_node),
+    ("node/64-writes-in-session", write_in_session),
 ];
 
 fn main() -> ExitCode {
@@ -165,7 +166,13 @@ fn apply_set() {
 }
 
 /// Measures a node from the decoded requests to their answers: checks, replica, store and checksum.
+fn write_in_session() {
+    let (mut node, mut request) = (lone_node::LoneNode::start(), set_request());
+    node.open_session(&mut request);
+    repeat(|| node.write(&mut request, ENTRIES));
+}
+
 fn write_to_node() {
-    let (mut node, request) = (lone_node::LoneNode::start(), set_request());
-    repeat(|| node.write(&request, ENTRIES));
+    let (mut node, mut request) = (lone_node::LoneNode::start(), set_request());
+    repeat(|| node.write(&mut request, ENTRIES));
 }
