@@ -35,6 +35,7 @@ pub struct Deadline {
     pub(crate) at: Instant,
     /// The time that was left when the clock was last read.
     left: Duration,
+    looked_at: Instant,
     /// The whole time that the caller allows.
     pub(crate) timeout: Duration,
     /// Whether the server should refuse after half of the time, so that another one can be asked.
@@ -45,12 +46,14 @@ impl Deadline {
     /// The deadline that is this far from now.
     pub fn after(left: Duration) -> Self {
         let left = left.clamp(DEADLINE_MIN, DEADLINE_MAX);
-        Self { at: Instant::now() + left, left, timeout: left, is_brief: false }
+        let looked_at = Instant::now();
+        Self { at: looked_at + left, left, looked_at, timeout: left, is_brief: false }
     }
 
     /// Reads the clock again, and returns how much time is left.
     pub fn refresh(&mut self) -> Duration {
-        self.left = self.at.saturating_duration_since(Instant::now());
+        self.looked_at = Instant::now().min(self.at);
+        self.left = self.at - self.looked_at;
         self.left
     }
 
@@ -67,7 +70,7 @@ impl Deadline {
 
     /// When the clock was last read.
     pub(crate) fn looked_at(&self) -> Instant {
-        self.at - self.left
+        self.looked_at
     }
 
     /// Until when the call waits for a connection. The attempt to connect goes on afterwards, so nothing is lost.

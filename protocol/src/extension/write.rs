@@ -178,7 +178,6 @@ impl<'a> Write<'a> {
     }
 
     /// The size of all keys and values in bytes. The encoded write is larger.
-    #[inline]
     pub fn data_bytes(&self) -> usize {
         self.steps().map(|step| step.key.len() + step.values().iter().sum::<usize>()).sum()
     }

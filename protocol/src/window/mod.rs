@@ -164,7 +164,7 @@ impl Window {
     }
 
     /// Whether the path is so quick, and its load with this size so light, that nothing needs to be computed.
-    #[inline]
+    #[inline(always)]
     fn is_calm(&self, now: Duration, size: usize) -> bool {
         self.congestion.is_none()
             && self.load + size <= self.allowance.burst / 2
@@ -267,7 +267,7 @@ impl Window {
     }
 
     /// Adds work to the path, whether there is room or not.
-    #[inline]
+    #[inline(always)]
     pub fn enter(&mut self, now: Duration, id: u64, work: Work) {
         self.is_probing = self.wants_probe() && work.has_waited && work.is_single;
         if self.load == 0 {

@@ -28,6 +28,7 @@ pub(super) struct Requester {
 
 impl Requester {
     /// The client that has sent `request`, which arrives now.
+    #[inline(always)]
     pub(super) fn new(now: Time, client: ClientId, request: &Request<'_>) -> Self {
         let Request { id, deadline_ms, is_extension, may_span_slots, operation } = request;
         Self {

@@ -361,7 +361,7 @@ pub(super) fn answer(
 }
 
 /// Gives a call one of its answers, which had `bytes` on the wire.
-#[inline]
+#[inline(always)]
 fn deliver(state: &mut State, id: u64, answer: Answer, is_last: bool, bytes: usize, wakers: &mut Vec<Waker>) {
     match answer {
         Answer::Reply(reply) if !is_last => {

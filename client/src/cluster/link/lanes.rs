@@ -73,20 +73,23 @@ impl Lanes {
     }
 
     /// Notes an answer, even if its call has ended. Earlier requests that it has overtaken wait at the server.
+    #[inline(always)]
     pub(super) fn answered(&mut self, id: u64, bytes: usize, time: Duration) {
-        let find = |among| {
-            let position =
-                |at: usize| Some((at, self.lanes[at].window.ids().take(among).position(|its| its == id)?));
-            position(WRITES).or_else(|| position(READS))
-        };
-        let Some((at, overtaken)) = find(1).or_else(|| find(usize::MAX)) else { return };
-        if overtaken > 0 {
-            self.lanes[at].window.pass(overtaken);
-        }
+        let next = self.lanes.iter().position(|lane| lane.window.ids().next() == Some(id));
+        let Some(at) = next.or_else(|| self.pass_before(id)) else { return };
         self.lanes[at].window.finish(time);
         if at == READS {
             self.read_bytes = self.read_bytes.midpoint(bytes).max(READ_BYTES_MIN);
         }
+    }
+
+    /// Forgets the requests that this one has overtaken, and returns its lane.
+    #[cold]
+    fn pass_before(&mut self, id: u64) -> Option<usize> {
+        self.lanes.iter_mut().position(|Lane { window, .. }| {
+            let overtaken = window.ids().position(|its| its == id);
+            overtaken.map(|count| window.pass(count)).is_some()
+        })
     }
 
     /// What a request of this size takes of its window.

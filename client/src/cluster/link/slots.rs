@@ -235,7 +235,7 @@ impl Slots {
     }
 
     /// Puts a call into a phase in which it no longer counts as open.
-    #[inline]
+    #[inline(always)]
     fn close(&mut self, index: usize, phase: Phase) -> &mut Slot {
         let slot = &mut self.slots[index];
         let count = match slot.phase {

@@ -100,6 +100,7 @@ fn renewals_of_locks_and_new_sessions_pass_waiting_writes() {
 #[test]
 fn entries_with_priority_do_not_keep_a_large_write_out() {
     let mut world = World::formed(3, 2);
+    (0..200).for_each(|client| world.request(1, client, 1, Operation::OpenSession));
     let last = world.congest(1, Operation::OpenSession);
     world.request(1, 8, 1, set("a", &large()));
     assert_eq!(world.last_entry(1), last + 1);

@@ -302,6 +302,7 @@ impl Acknowledgements {
         Ok((self.receipt(replica, (term, index), replica.holders(index), true), result))
     }
 
+    #[inline(always)]
     fn receipt(
         &self,
         replica: &Replica,

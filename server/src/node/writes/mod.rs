@@ -81,7 +81,7 @@ impl Writes {
         for entries in replica.unapplied() {
             for entry in entry::iterate(&entries).flatten() {
                 if let Some((_, Some(at), _)) = entry.any_write() {
-                    self.unapplied.insert(&at, entry.index, replica.applied());
+                    self.unapplied.insert(&at, entry.index);
                 }
                 // An entry that cannot be read stops the node when it is applied.
                 if let Some(Ok(payload)) = entry.extension() {
@@ -101,7 +101,7 @@ impl Writes {
         options: &WriteOptions,
         write: &Write<'_>,
     ) -> bool {
-        !self.queue.has_room(turn, requester, write.data_bytes()) && self.needs_room(turn, options, write)
+        !self.queue.has_room(turn, requester) && self.needs_room(turn, options, write)
     }
 
     /// Whether a write would become a new entry, and has no priority. Renewals of locks and changes of users have: they
@@ -116,7 +116,7 @@ impl Writes {
     }
 
     /// The unapplied entry of an earlier try of a write, if this node leads.
-    #[inline]
+    #[inline(always)]
     fn entry_of(&mut self, replica: &Replica, options: &WriteOptions) -> Option<Index> {
         let at = options.session.as_ref().filter(|_| replica.is_leader())?;
         self.begin_to_lead(replica);
@@ -241,7 +241,7 @@ impl Writes {
         let index = self.extension.propose(turn, options.session, write, effects)?;
         turn.base.storage.memory.appended(index, growth);
         if let Some(at) = &options.session {
-            self.unapplied.insert(at, index, turn.replica.applied());
+            self.unapplied.insert(at, index);
         }
         Ok((index, ack_level))
     }
@@ -288,7 +288,7 @@ fn check_renewals(store: &Store, write: &Write<'_>) -> Result<(), Refusal> {
 }
 
 /// Refuses a write that no node would take.
-#[inline]
+#[inline(always)]
 pub(super) fn check(options: &WriteOptions, write: &Write<'_>) -> Result<(), Refusal> {
     write.check().map_err(|error| Refusal::BadRequest(error.to_string()))?;
     match &options.session {

@@ -71,10 +71,10 @@ impl WriteQueue {
         self.count == 0
     }
 
-    /// Whether a new write of this size may be appended at once.
+    /// Whether a new write may be appended at once. It may overfill the window, which saves counting its bytes.
     #[inline]
-    pub(super) fn has_room(&mut self, turn: &Turn<'_>, requester: &Requester, bytes: usize) -> bool {
-        self.waiting.is_empty() && self.fits(turn, requester, bytes)
+    pub(super) fn has_room(&mut self, turn: &Turn<'_>, requester: &Requester) -> bool {
+        self.waiting.is_empty() && self.fits(turn, requester, 1)
     }
 
     #[inline]
