@@ -249,14 +249,16 @@ impl Window {
 
     /// Decides whether to refuse waiting work that has only this time `left`.
     pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration) -> bool {
+        let target = self.target(timeout);
         let congestion = self.congestion.get_or_insert_default();
         let (delay, whole) = (congestion.delay, timeout.as_secs_f64());
-        let mut needed = self.distance.max(1.25 * delay + whole / 32.0);
+        // A delay above the target may come from a stall that is over.
+        let mut needed = self.distance.max(1.25 * delay.min(target) + whole / 32.0);
         // Once such work is being refused anyway, the path takes no risks with the oldest: CoDel's dropping state.
         let (until, timeout_max) = congestion.refusing;
         if now < until && timeout <= timeout_max {
             let patience = if self.allowance.is_shared { 0.25 } else { 0.5 };
-            needed = needed.max(whole - patience * (whole - delay));
+            needed = needed.max(1.25 * delay).max(whole - patience * (whole - delay));
         }
         let is_hopeless = left.as_secs_f64() <= needed;
         if is_hopeless && delay > 0.0 && (now >= until || timeout >= timeout_max / 2) {
