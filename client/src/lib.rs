@@ -229,10 +229,9 @@
 //!   means, whether the write survives a failover, and how many lost replicas it survives.
 //! - **Reads are as fresh as their [`Consistency`] says.** A session reads its own committed writes and never
 //!   goes backwards, also across replicas and failovers.
-//! - **The client leaves a hanging replica** after about two seconds, whatever the deadline, or after up to
-//!   20 seconds if much data is on its way to the replica. A replica hangs if it owes answers and does not
-//!   even answer a ping. Its calls and watches continue at another replica. The client waits for a replica
-//!   that is only slow.
+//! - **The client waits for a replica that is only slow**, and sends it each request once. If a replica answers not even a
+//!   ping for 300 ms, the client asks the others who leads, whatever the deadline. Calls and watches go on at one that can
+//!   serve them. A client that only watches notices the silence after about two seconds.
 //! - **Everything is bounded**: keys (1 byte to 4 KiB), values (1 MiB), requests (2 MiB; see [`limits`]),
 //!   calls in flight ([`Builder::in_flight_max`]), the data queued for a connection, the watches of one
 //!   client at one replica (10,000, clones included), and the changes that a watch buffers.

@@ -32,8 +32,7 @@ fn the_requests_that_show_the_members_share_the_time_limit() {
     let shown = start(&server.address, &["members"]);
     let members = crate::fake::cluster::members(cluster(3, 2).lock().configuration.clone());
     let mut peer = server.peer();
-    peer.refuse_extension(); // The command asks whether the cluster is a shard.
-    // The next request only finds the leader, in a part of the time.
+    // The first request only finds the leader.
     let allowed = answer_slowly(&mut peer, [crate::fake::status(), members, crate::fake::status()]);
     assert!(allowed[1] > allowed[2], "{allowed:?}");
     let (code, _, stderr) = end(shown);

@@ -34,6 +34,8 @@ pub(crate) struct Peer {
     stream: TcpStream,
     input: Vec<u8>,
     used: usize,
+    /// Whether questions for the map of shards are skipped. A script cannot know when they come.
+    is_scripted: bool,
     /// The frames that another thread has read from the connection; none if no other thread reads it.
     relayed: Option<Receiver<Vec<u8>>>,
 }
@@ -55,8 +57,13 @@ impl Peer {
         let node = node_at(stream.local_addr().unwrap().port());
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        let mut peer =
-            Self { stream: stream.try_clone().unwrap(), input: Vec::new(), used: 0, relayed: None };
+        let mut peer = Self {
+            stream: stream.try_clone().unwrap(),
+            input: Vec::new(),
+            used: 0,
+            is_scripted: false,
+            relayed: None,
+        };
         let body = peer.frame()?;
         Hello::parse(&body).expect("a hello");
         let reply = match refusal {
@@ -91,17 +98,16 @@ impl Peer {
         let stream = self.stream.try_clone().unwrap();
         thread::spawn(move || {
             while let Some(body) = self.frame() {
-                let extension = parse::<extension::Request<'_>>(&body).map(|request| request.operation);
                 if let Ok(Request { id, deadline_ms: 0, operation: Operation::Ping }) = parse(&body) {
                     self.answer(id, Outcome::Pong);
-                } else if let Ok(extension::Operation::Shard(shard::Request::Report)) = extension {
+                } else if asks_for_map(&body) {
                     self.answer(extension_id(&body), unsupported());
                 } else {
                     _ = sender.send(body.clone()); // This fails if the test is over.
                 }
             }
         });
-        Self { stream, input: Vec::new(), used: 0, relayed: Some(relayed) }
+        Self { stream, input: Vec::new(), used: 0, is_scripted: false, relayed: Some(relayed) }
     }
 
     /// Returns the body of the next frame; none if the client is gone.
@@ -112,6 +118,9 @@ impl Peer {
         loop {
             if let Some(frame) = frame::decode(&self.input[self.used..], limits::REQUEST_BYTES_MAX).unwrap() {
                 self.used += frame.bytes;
+                if self.is_scripted && asks_for_map(frame.body) {
+                    continue;
+                }
                 return Some(frame.body.to_vec());
             }
             self.input.drain(..mem::take(&mut self.used));
@@ -303,7 +312,7 @@ impl Fake {
 
     /// Returns the next connection.
     pub(crate) fn peer(&self) -> Peer {
-        self.peers.recv_timeout(Duration::from_secs(20)).expect("a connection")
+        Peer { is_scripted: true, ..self.peers.recv_timeout(Duration::from_secs(20)).expect("a connection") }
     }
 }
 
@@ -357,6 +366,7 @@ pub(crate) fn stalling(nth: u64, pause: Duration) -> (String, Arc<AtomicU64>) {
     let mut writes = 0;
     let address = listen(move |stream| {
         let Some(mut peer) = Peer::accept(stream, None, 1024) else { return };
+        peer.is_scripted = true;
         while let Some(body) = peer.frame() {
             let id = parse::<Request<'_>>(&body).unwrap().id;
             writes += 1;
@@ -434,6 +444,11 @@ fn carry_out<'a>(operation: &Operation<'_>, last: &mut u64, data: &'a mut Data) 
 /// The fake is like a server of an older release, which does not know some requests.
 fn extension_id(body: &[u8]) -> u64 {
     parse::<extension::Request<'_>>(body).unwrap().id
+}
+
+fn asks_for_map(body: &[u8]) -> bool {
+    let operation = parse::<extension::Request<'_>>(body).map(|request| request.operation);
+    matches!(operation, Ok(extension::Operation::Shard(shard::Request::Report)))
 }
 
 fn unsupported() -> Outcome<'static> {
