@@ -176,11 +176,15 @@ fn a_connection_that_says_nothing_is_replaced() {
         let mut silent = server.peer();
         silent.pong(); // From here on, this server says nothing.
         let mut peer = server.used_peer();
-        peer.answer_next(value(4, b"v"));
+        // A probe may come before the read, or after it.
+        while let Some(body) = peer.frame() {
+            peer.answer(parse::<Request<'_>>(&body).unwrap().id, value(4, b"v"));
+        }
     });
     block_on(client.ping()).unwrap();
     assert_eq!(block_on(brief(&client).get("a")), Err(Error::Deadline));
     in_time(client.get("a")).unwrap();
+    drop(client);
     script.join().unwrap();
 }
 

@@ -303,11 +303,18 @@ impl Fake {
         })
     }
 
-    /// Returns the next connection that gets a request. Others only check whether the server is there.
+    /// Returns the next connection that gets a request. Others only check that the server is there, or ask for the map.
     pub(crate) fn used_peer(&self) -> Peer {
-        std::iter::repeat_with(|| self.peer())
-            .find(|peer| peer.stream.peek(&mut [0]).is_ok_and(|bytes| bytes > 0))
-            .unwrap()
+        loop {
+            let mut peer = Peer { is_scripted: false, ..self.peer() };
+            if let Some(body) = peer.frame().filter(|body| !asks_for_map(body)) {
+                return Peer {
+                    used: peer.used - frame::HEADER_BYTES - body.len(),
+                    is_scripted: true,
+                    ..peer
+                };
+            }
+        }
     }
 
     /// Returns the next connection.
