@@ -68,6 +68,12 @@ pub enum ProblemKind {
     RegionFills = 15,
     /// Changes do not get from another region to that of the node, or back.
     RegionLags = 16,
+    /// The node's disk has been slow for a while.
+    SlowDisk = 17,
+    /// Another member has answered the node slowly, unevenly or not at all for a while. Either end may be the cause.
+    SlowLink = 18,
+    /// The node leads, and writes have been late or refused for lack of time for a while.
+    SlowWrites = 19,
     /// A kind of a later release.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]

@@ -49,6 +49,7 @@ mod settings;
 pub mod shard;
 mod status;
 pub mod user;
+pub mod vitals;
 #[doc(hidden)]
 pub mod window;
 

@@ -1,0 +1,100 @@
+//! What a node measures about its disk, its links and its writes, and the rank that follows from that (R44).
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::message::bounded;
+use crate::{NodeId, NodeSet, limits};
+
+/// How well a node would lead. A higher rank is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Rank {
+    /// The node could not be elected, or could not commit.
+    Unable,
+    /// The node needs a slow disk or a slow link to commit.
+    Late,
+    /// The node would commit in time, but something is wrong with its disk, clock, certificate or memory.
+    Handicapped,
+    /// The node would commit in time.
+    #[default]
+    Fit,
+}
+
+impl fmt::Display for Rank {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Unable => "unable",
+            Self::Late => "late",
+            Self::Handicapped => "handicapped",
+            Self::Fit => "fit",
+        })
+    }
+}
+
+/// What a replica tells the others, so that they can rank it. The default says that nothing is wrong.
+///
+/// A replica that names itself in a set speaks of its own disk or log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Vitals {
+    /// The highest rank that the sender's own state allows.
+    pub ceiling: Rank,
+    /// The nodes that could not vote for the sender.
+    pub not_voting: NodeSet,
+    /// The nodes that would not store its entries.
+    pub not_storing: NodeSet,
+    /// The nodes that would store them late.
+    pub slow: NodeSet,
+    /// The nodes to which it has sent clearly faster than its leader does.
+    pub tested: NodeSet,
+    /// The leader whose messages take far too long to reach it.
+    pub clogged_leader: Option<NodeId>,
+    /// The bytes per second that it gets from its leader, if it knows them.
+    pub load: Option<u64>,
+    /// The rank with which it may go on leading, and the load at which it got that excuse.
+    pub excuse: Option<(Rank, u64)>,
+    /// How long its recent syncs took.
+    pub sync: Duration,
+    /// Its memory limit.
+    pub memory_bytes_max: u64,
+    /// Whether it has reached that limit.
+    pub is_memory_full: bool,
+}
+
+/// A node's recent times, for operators.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Timings {
+    /// How well the node would lead.
+    pub rank: Rank,
+    /// How long its recent syncs took; zero if there were none.
+    pub sync: Duration,
+    /// How long its slowest recent write took to commit, with its wait for the log; zero unless the node leads.
+    pub commit: Duration,
+    /// Its links to the connected members.
+    #[serde(deserialize_with = "bounded::<_, _, { limits::REPLICAS_MAX as usize }>")]
+    pub links: Vec<LinkTimings>,
+}
+
+/// How quickly another member answers a node. The node asks four times a second.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LinkTimings {
+    /// The other member.
+    pub node: NodeId,
+    /// The last round trip, or the wait for an answer if that is longer.
+    pub round_trip: Duration,
+    /// How long ago the last answer arrived.
+    pub answer_age: Duration,
+}
+
+impl LinkTimings {
+    /// Creates the timings of the link to a member.
+    pub fn new(node: NodeId, round_trip: Duration, answer_age: Duration) -> Self {
+        Self { node, round_trip, answer_age }
+    }
+}
