@@ -70,7 +70,7 @@ pub enum ProblemKind {
     RegionLags = 16,
     /// The node's disk has been slow for a while.
     SlowDisk = 17,
-    /// Another member has answered the node slowly, unevenly or not at all for a while. Either end may be the cause.
+    /// Another member has answered the node slowly or not at all for a while. Either end may be the cause.
     SlowLink = 18,
     /// The node leads, and writes have been late or refused for lack of time for a while.
     SlowWrites = 19,

@@ -104,10 +104,30 @@ impl NodeSet {
         Self(self.0 & other.0)
     }
 
+    /// The nodes that are in either set.
+    #[inline]
+    pub fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// The nodes that are in this set, but not in the other.
+    #[inline]
+    pub fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
     /// Returns the nodes in ascending order.
     #[inline]
     pub fn iter(self) -> impl Iterator<Item = NodeId> {
-        (1..=NodeId::MAX.0).map(NodeId).filter(move |node| self.contains(*node))
+        let end = (u64::BITS - self.0.leading_zeros()) as u8;
+        (1..end).map(NodeId).filter(move |node| self.contains(*node))
+    }
+}
+
+impl From<NodeId> for NodeSet {
+    #[inline]
+    fn from(node: NodeId) -> Self {
+        Self(1 << node.0)
     }
 }
 

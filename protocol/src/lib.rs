@@ -68,7 +68,7 @@ pub const VERSION: u16 = 5;
 
 /// The newest protocol version that two replicas use with each other. From version 7 on, a hello names the node
 /// that it is for, and replicas compare checksums of the entries that they have applied.
-pub const REPLICA_VERSION: u16 = 10;
+pub const REPLICA_VERSION: u16 = 11;
 
 /// The first protocol version whose replicas know users, and log entries that change the configuration.
 /// Replicas with an earlier version are accepted until the log has such an entry.

@@ -8,11 +8,14 @@
 //!
 //! Numbers such as R8 are the rules in `docs/internals/replication.md`.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::extension::Timestamp;
 use crate::message::bounded;
 use crate::response::Obstacle;
+use crate::vitals::Vitals;
 use crate::{ClusterId, Index, MessageError, NodeSet, Term, frame, parse};
 
 /// The first protocol version in which a message may have a [`Postscript`].
@@ -20,6 +23,12 @@ pub const POSTSCRIPT_VERSION: u16 = 7;
 
 /// The first protocol version whose replicas compare their clocks, and the results of their entries.
 pub const CLOCKS_VERSION: u16 = 10;
+
+/// The first protocol version whose replicas tell each other their [`Vitals`].
+pub const VITALS_VERSION: u16 = 11;
+
+/// The largest [`Postscript::Ballast`] that a replica sends.
+pub const BALLAST_BYTES_MAX: usize = 1 << 20;
 
 /// The largest number of checksums in a [`Postscript::Checksums`].
 pub const CHECKSUMS_MAX: usize = 8;
@@ -83,6 +92,14 @@ pub enum Postscript {
     ClockQuestion(ClockQuestion),
     /// After [`PeerMessage::Stored`]: repeats such a question, and answers it.
     ClockAnswer(ClockQuestion, ClockAnswer),
+    /// Takes the place of [`ClockQuestion`](Self::ClockQuestion) from [`VITALS_VERSION`] on (R44).
+    Vitals(ClockQuestion, Vitals),
+    /// After [`PeerMessage::Stored`]: the sender's monotonic clock, and bytes that only test the link (R44).
+    Ballast(Duration, #[serde(with = "serde_bytes")] Vec<u8>),
+    /// After [`PeerMessage::Stored`]: repeats the time of such ballast.
+    BallastArrived(Duration),
+    /// After [`PeerMessage::Stored`]: an operator has named the receiver to succeed the leader of this term (R45).
+    Chosen(Term),
 }
 
 impl Postscript {
@@ -91,6 +108,9 @@ impl Postscript {
         match self {
             Self::Committed(..) | Self::Checksums { .. } => POSTSCRIPT_VERSION,
             Self::WideChecksums { .. } | Self::ClockQuestion(_) | Self::ClockAnswer(..) => CLOCKS_VERSION,
+            Self::Vitals(..) | Self::Ballast(..) | Self::BallastArrived(_) | Self::Chosen(_) => {
+                VITALS_VERSION
+            }
         }
     }
 }
@@ -238,7 +258,7 @@ pub struct TimeoutNow {
     ///
     /// Any other value is the number of pre-votes that the follower must collect, its own included. If it
     /// gets them, it only offers to lead, and does not start an election yet. A leader that reaches too few
-    /// replicas to commit writes uses this to find a follower that reaches enough (R10).
+    /// replicas to commit writes asks this of followers that send no vitals (R45).
     pub needs: u8,
 }
 
@@ -335,6 +355,7 @@ pub enum CheckpointState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vitals::Rank;
 
     #[test]
     fn a_postscript_follows_the_bytes_that_older_releases_know() {
@@ -345,6 +366,21 @@ mod tests {
             Postscript::WideChecksums { samples: vec![(7, 1 << 35)], differs_from: NodeSet::default() };
         let question = ClockQuestion { process: 6, asked_ms: 7 };
         let answer = ClockAnswer { wall_clock: 8, time: 9, is_established: true, hears_enough: false };
+        let node = |id: u8| crate::NodeId::try_from(id).unwrap();
+        let [not_voting, not_storing, slow, tested] = [1, 2, 3, 4].map(|id| node(id).into());
+        let vitals = Vitals {
+            ceiling: Rank::Handicapped,
+            not_voting,
+            not_storing,
+            slow,
+            tested,
+            clogged_leader: Some(node(5)),
+            load: Some(9),
+            excuse: Some((Rank::Late, 10)),
+            sync: Duration::new(11, 12),
+            memory_bytes_max: 13,
+            is_memory_full: true,
+        };
         for (postscript, body) in [
             (None, &[5, 4, 0, 1][..]),
             (Some(Postscript::Committed(9, 3)), &[5, 4, 0, 1, 0, 9, 3]),
@@ -352,6 +388,13 @@ mod tests {
             (Some(wide), &[5, 4, 0, 1, 2, 1, 7, 0x80, 0x80, 0x80, 0x80, 0x80, 1, 0]),
             (Some(Postscript::ClockQuestion(question)), &[5, 4, 0, 1, 3, 6, 7]),
             (Some(Postscript::ClockAnswer(question, answer)), &[5, 4, 0, 1, 4, 6, 7, 8, 9, 1, 0]),
+            (
+                Some(Postscript::Vitals(question, vitals)),
+                &[5, 4, 0, 1, 5, 6, 7, 2, 2, 4, 8, 16, 1, 5, 1, 9, 1, 1, 10, 11, 12, 13, 1],
+            ),
+            (Some(Postscript::Ballast(Duration::new(1, 2), vec![0; 3])), &[5, 4, 0, 1, 6, 1, 2, 3, 0, 0, 0]),
+            (Some(Postscript::BallastArrived(Duration::new(1, 2))), &[5, 4, 0, 1, 7, 1, 2]),
+            (Some(Postscript::Chosen(3)), &[5, 4, 0, 1, 8, 3]),
         ] {
             let mut framed = Vec::new();
             vote.encode(postscript.as_ref(), &mut framed);

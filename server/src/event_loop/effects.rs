@@ -175,6 +175,10 @@ impl Effects for IoEffects {
         self.tls.as_ref()?.problem()
     }
 
+    fn is_certificate_out_of_date(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_out_of_date())
+    }
+
     fn has_room(&self, client: ClientId) -> bool {
         self.clients.get(&client).is_some_and(|link| link.stream.waiting() < WATCH_OUTPUT_BYTES_MAX)
     }

@@ -49,6 +49,11 @@ pub trait Effects {
         None
     }
 
+    /// Whether no new connection can begin, because this node's certificate is not valid now.
+    fn is_certificate_out_of_date(&self) -> bool {
+        false
+    }
+
     /// Whether a client's output buffer has room for more answers to reads, or for more changes of watched
     /// keys. If not, these answers and changes have to wait.
     fn has_room(&self, client: ClientId) -> bool;

@@ -48,7 +48,8 @@ pub(super) fn of_forming(base: &Base) -> Health {
     judge(base, base.members.formation.nodes(), false, Vec::new())
 }
 
-pub(super) fn of_running(base: &Base, replica: &Replica, of_region: Vec<Problem>) -> Health {
+/// The `further` problems are those of slowness and of the region.
+pub(super) fn of_running(base: &Base, replica: &Replica, further: impl Iterator<Item = Problem>) -> Health {
     let members = &base.members;
     let mut problems = Vec::from_iter(members.divergence(replica).map(|found| {
         let kind = if found.is_outvoted { ProblemKind::Outvoted } else { ProblemKind::Diverged };
@@ -72,7 +73,7 @@ pub(super) fn of_running(base: &Base, replica: &Replica, of_region: Vec<Problem>
     }
     problems.extend(members.clocks.problem());
     let mut health = judge(base, replica.nodes(), replica.is_leader(), problems);
-    health.problems.extend(of_region);
+    health.problems.extend(further);
     health
 }
 

@@ -10,7 +10,7 @@
 //! replica. Each part owns its state, and imports only the parts after it:
 //!
 //! - `running`, `forming`: the order of work. `running/waiting.rs` alone knows all kinds of requests that wait.
-//! - `reads`, `redirects`, `moves`, `regions`, `writes`, `expiry`, `administration`: the work that is under way.
+//! - `reads`, `redirects`, `moves`, `regions`, `vitals`, `writes`, `expiry`, `administration`: the work that is under way.
 //! - `base`: what a forming node has, too. That is `access`, `members`, `storage` and `metrics`.
 //!
 //! # Invariants
@@ -44,6 +44,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod transfer_worker;
+mod vitals;
 mod writes;
 
 use std::sync::Arc;
@@ -52,6 +53,7 @@ use quorate_protocol::Index;
 use quorate_protocol::health::Health;
 use quorate_protocol::response::Status;
 use quorate_protocol::shard::ShardId;
+use quorate_protocol::vitals::{Rank, Timings};
 
 use crate::log::LogCounters;
 use crate::replica::{Recovered, Replica, Time};
@@ -200,12 +202,15 @@ impl Node {
     pub(crate) fn health(&self) -> Health {
         match &self.phase {
             Phase::Forming(_) => health::of_forming(&self.base),
-            Phase::Running(running) => health::of_running(
-                &self.base,
-                &running.replica,
-                running.regions.problems(&self.base, &running.replica),
-            ),
+            Phase::Running(running) => running.health(&self.base),
         }
+    }
+
+    /// This node's rank, and its recent times. A node is unable to lead until its cluster has formed.
+    pub(crate) fn timings(&self, now: Time) -> Timings {
+        let mut forming = Timings::default();
+        forming.rank = Rank::Unable;
+        self.phase.running().map_or(forming, |running| running.vitals.timings(now, &running.replica))
     }
 
     /// How long ago this node last had applied everything that its leader had committed; `None` if it has not

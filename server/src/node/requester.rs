@@ -128,6 +128,10 @@ impl Requester {
         self.deadline.map_or(Time::MAX, |_| Time::from_millis(self.timeout_ms.into()))
     }
 
+    pub(super) fn age(&self, now: Time) -> Time {
+        now.saturating_sub(self.call.arrived)
+    }
+
     pub(super) fn is_overdue(&self, now: Time) -> bool {
         self.deadline.is_some_and(|deadline| now >= deadline)
     }

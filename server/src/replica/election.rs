@@ -169,7 +169,7 @@ impl Replica {
     }
 
     /// Whether the replicas elect their leader. Otherwise the settings name a fixed leader.
-    pub(super) fn is_elected(&self) -> bool {
+    pub(crate) fn is_elected(&self) -> bool {
         self.settings.leadership == Leadership::Elected
     }
 
@@ -179,12 +179,12 @@ impl Replica {
             return;
         }
         let Some(due) = self.election_due else { return self.restart_election_timer(now) };
-        if now < due {
+        if now < due + self.time_for_votes() {
             return;
         }
         let may_ask = match self.held {
             Some(_) => self.may_promise() && self.is_voting(),
-            None => self.may_campaign() && !self.lets_others_go_first(now, due),
+            None => self.may_campaign() && !self.lets_others_go_first(now),
         };
         if !may_ask {
             self.leader = None; // No leader was heard for the election timeout.
@@ -472,7 +472,7 @@ impl Replica {
             return self.enter_term(now, vote.term, None);
         }
         if vote.pre_vote && vote.granted && vote.term == self.promise.term {
-            self.note_offer(now, from.member.node);
+            self.note_offer(from.member.node);
         }
         if vote.pre_vote && vote.granted && self.count_requested_pre_vote(now, from) {
             return self.use_requested_pre_vote(now);
@@ -572,11 +572,11 @@ impl Replica {
         self.leader = leader;
         if leader.is_some() {
             (self.failed_inquiries, self.failed_campaigns) = (0, 0);
-            (self.has_given_way, self.led_last) = (false, false);
+            self.led_last = false;
         }
     }
 
-    /// Steps down because this leader hears too few replicas (R10). Remembers the term, because this node may
+    /// Steps down because this leader hears too few replicas (R10), or its disk hangs. Remembers the term, because this node may
     /// lead in it again if no other node is elected.
     pub(super) fn fall_silent(&mut self, now: Time, reason: &str) {
         if let Role::Leader(leader) = &self.role
@@ -587,11 +587,6 @@ impl Replica {
             let lease_has_ended = leader.confirmations.lease_has_ended;
             self.silenced = Some(Silenced { term, round, lease_has_ended });
         }
-        self.step_down(now, reason);
-    }
-
-    /// Stops leading, and becomes a follower in the same term (R10). `reason` is for the log line.
-    pub(super) fn step_down(&mut self, now: Time, reason: &str) {
         debug_assert!(self.is_leader() && self.is_elected());
         self.elections.stepped_down += 1;
         self.note(format!("stepping down as leader of term {}: {reason}", self.promise.term));

@@ -65,7 +65,7 @@ impl Replica {
     pub(super) fn goes_before(&self, now: Time, candidate: NodeId, request: &RequestVote) -> bool {
         let is_better =
             (self.position(), candidate) > ((request.last_term, request.last_index), self.settings.node);
-        is_better && self.is_early_pre_vote(now, request) && self.takes_turns()
+        is_better && self.is_early_pre_vote(now, request) && self.takes_turns(now)
     }
 
     /// Moves this node's own turn after it has answered a request: it makes way for a candidate that it has
@@ -81,7 +81,7 @@ impl Replica {
     /// Brings this node's next pre-vote forward to its turn. Even the first node waits for one turn, in which
     /// the others find the leader gone, too.
     fn take_turn(&mut self, now: Time) {
-        if !self.takes_turns() {
+        if !self.takes_turns(now) {
             return;
         }
         let is_before = |node: &NodeId| *node < self.settings.node && Some(*node) != self.gone_leader;
@@ -91,11 +91,8 @@ impl Replica {
         self.election_due = Some(self.election_due.map_or(turn, |due| due.min(turn)));
     }
 
-    fn takes_turns(&self) -> bool {
-        self.may_campaign()
-            && self.held.is_none()
-            && !self.is_leader()
-            && !self.is_last_resort(self.settings.node)
+    fn takes_turns(&self, now: Time) -> bool {
+        self.may_campaign() && self.held.is_none() && !self.is_leader() && !self.lets_others_go_first(now)
     }
 
     fn is_early_pre_vote(&self, now: Time, request: &RequestVote) -> bool {

@@ -77,6 +77,9 @@ impl Replica {
     /// Whether a message comes from the leader of this node's term or of a later term. If the term is later,
     /// this node enters it. Any other sender gets a rejection with the index and round of its message.
     fn obeys(&mut self, now: Time, from: NodeId, term: Term, (index, round): (Index, u64)) -> bool {
+        if self.has_deserted(from, term) {
+            return false;
+        }
         if let Err(reason) = self.check_sender(from, term) {
             if reason == RejectReason::NotLeader || !self.is_elected() {
                 let why = match reason {
@@ -135,7 +138,8 @@ impl Replica {
     /// acknowledges it, but at most once per heartbeat interval.
     pub(super) fn hear_part(&mut self, now: Time, from: NodeId, began: Time) {
         let is_heard = |heard| now.saturating_sub(heard) < self.settings.heartbeat;
-        let is_too_slow = now.saturating_sub(began) >= PARTS_COUNT;
+        let is_too_slow =
+            now.saturating_sub(began) >= PARTS_COUNT || self.has_deserted(from, self.promise.term);
         if self.leader != Some(from) || self.heard_leader.is_some_and(is_heard) || is_too_slow {
             return;
         }

@@ -11,7 +11,7 @@ use quorate_protocol::{Index, Member, NodeId, NodeSet, Term, limits};
 use crate::mutant::{Mutant, is_on};
 
 use super::election::Candidate;
-use super::hand_over::{BelowQuorum, LeadershipTransfer, TransferRetry};
+use super::hand_over::LeadershipTransfer;
 use super::membership::CHANGES_MAX;
 use super::reads::Confirmations;
 use super::repair::list;
@@ -50,10 +50,6 @@ pub(super) struct Leader {
     since: Option<Time>,
     pub(super) confirmations: Confirmations,
     pub(super) leadership_transfer: Option<LeadershipTransfer>,
-    pub(super) below_quorum: Option<BelowQuorum>,
-    pub(super) transfer_retry: Option<TransferRetry>,
-    /// Since when this leader's disk has not answered; `None` if it answers.
-    pub(super) stalled_since: Option<Time>,
 }
 
 impl Leader {
@@ -122,9 +118,6 @@ impl Replica {
             since: None,
             confirmations: Confirmations::default(),
             leadership_transfer: None,
-            below_quorum: None,
-            transfer_retry: None,
-            stalled_since: None,
         });
         self.count_members();
         let term = self.promise.term;

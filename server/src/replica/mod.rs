@@ -37,7 +37,6 @@ mod election;
 mod failover;
 mod follower;
 mod hand_over;
-mod last_resort;
 mod leader;
 mod membership;
 mod messages;
@@ -50,6 +49,7 @@ mod roster;
 mod sending;
 mod settings;
 mod state;
+mod succession;
 mod tail;
 mod terms;
 mod voting;
@@ -66,7 +66,7 @@ use quorate_protocol::entry::{MembershipChange, Payload};
 use quorate_protocol::extension;
 use quorate_protocol::peer::{PeerMessage, Reject, RejectReason};
 use quorate_protocol::response::{ElectionStatus, Obstacle};
-use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, NodeSet, Term, limits};
+use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Term, limits};
 use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
@@ -75,6 +75,7 @@ pub use crate::disk_work::{Durable, LogCommand, PieceCommand, PieceEvent, ReadFo
 pub(crate) use configure::UNCOMMITTED_CHANGES_MAX;
 pub use counting::nth_highest;
 pub use hand_over::HandOverError;
+pub(crate) use hand_over::TRANSFER_TIMEOUTS_MAX;
 pub use membership::{Membership, Standing};
 pub use messages::{AdmitError, ConfigureError, Input, LogRead, Message, Output, ProposeError};
 pub use progress::{Flow, Progress};
@@ -82,6 +83,7 @@ pub use reads::{ReadError, ReadState, ReadTicket};
 pub use roster::Roster;
 pub use sending::{CHECKPOINT_WINDOW_BYTES, Checkpoint, Transfer};
 pub use settings::{Promise, Recovered, Settings, led_since};
+pub(crate) use succession::{Survey, settling_time, time_limit};
 pub use tail::Tail;
 pub use terms::Terms;
 
@@ -91,6 +93,7 @@ use follower::Follower;
 use leader::Leader;
 use receiving::Receiver;
 use repair::Inquiry;
+use succession::Succession;
 use voting::{KnownMembers, Voting};
 
 /// Monotonic time since an origin that the caller chooses.
@@ -138,13 +141,9 @@ pub struct Replica {
     /// Whether this node led before it restarted, and has not voted for another node or followed one since.
     /// If so, and an election needs the vote of every member, no other node can have been elected.
     led_last: bool,
-    /// Whether this node, while it led, has asked a follower to campaign. This is reset when this node
-    /// follows another leader.
-    has_given_way: bool,
     /// See [`withdraw`](Self::withdraw).
     has_withdrawn: bool,
-    /// The nodes that should lead only if no other can.
-    last_resorts: NodeSet,
+    succession: Succession,
     tail: Tail,
     last: Index,
     durable: Index,
@@ -206,9 +205,8 @@ impl Replica {
             failed_campaigns: 0,
             silenced: None,
             led_last: false,
-            has_given_way: false,
             has_withdrawn: recovered.has_withdrawn,
-            last_resorts: NodeSet::default(),
+            succession: Succession::default(),
             elections: ElectionStatus::default(),
             terms: recovered.terms,
             tail: recovered.tail,
@@ -418,11 +416,8 @@ impl Replica {
             }
             Role::Follower(_) | Role::Candidate(_) | Role::Inquirer(_) => self.campaign_if_due(now),
         }
-        if self.is_leader() {
-            self.give_way_if_stalled(now);
-            self.give_way_if_full(now);
-            self.look_for_one_that_hears_enough(now);
-            self.give_way_if_removed(now);
+        if self.is_elected() {
+            self.compare_ranks(now);
         }
     }
 

@@ -176,10 +176,7 @@ impl Replica {
             return self.send_position(from, &other);
         }
         if !inquire.pre_vote {
-            // A last resort waits so long that repeated questions would keep it from ever campaigning.
-            let kept = self.election_due.filter(|_| self.is_last_resort(self.settings.node));
             self.enter_term(now, inquire.term, None);
-            self.election_due = kept.or(self.election_due);
         }
         self.send_position(from, inquire);
     }

@@ -35,6 +35,10 @@ impl Replica {
         self.members.standing(self.commit, self.member())
     }
 
+    pub(crate) fn node(&self) -> NodeId {
+        self.settings.node
+    }
+
     pub(super) fn member(&self) -> Member {
         Member { node: self.settings.node, incarnation: self.settings.incarnation }
     }

@@ -117,6 +117,20 @@ impl Voting {
     pub(super) fn all(&self) -> impl Iterator<Item = Voters> {
         std::iter::once(self.newest).chain(self.pending.iter().rev().map(|(_, voters)| *voters))
     }
+
+    /// Whether a new entry could be committed without these nodes.
+    pub(super) fn commits_without(&self, nodes: NodeSet) -> bool {
+        let has = |voters: Voters, needed: u8| voters.nodes.without(nodes).len() >= needed.into();
+        has(self.newest, self.newest.quorums.quorum())
+            && self.all().all(|its| has(its, its.quorums.read_quorum()))
+    }
+
+    /// How many votes are left without these nodes, and how many an election needs; `None` if they are enough.
+    pub(super) fn lack_of_votes(&self, nodes: NodeSet) -> Option<(u8, u8)> {
+        let counted =
+            self.all().map(|its| (its.nodes.without(nodes).len() as u8, its.quorums.election_quorum()));
+        counted.into_iter().find(|(have, need)| have < need && !is_on(Mutant::HandOverWithoutVoters))
+    }
 }
 
 impl Replica {
@@ -142,6 +156,11 @@ impl Replica {
     /// that they were removed.
     pub fn nodes(&self) -> NodeSet {
         self.voting.nodes
+    }
+
+    /// The voting members of the newest configuration.
+    pub(crate) fn voting_nodes(&self) -> NodeSet {
+        self.voting.newest.nodes
     }
 
     /// The voting members among which quorums are counted now.
@@ -195,8 +214,9 @@ impl Replica {
 
     /// Whether these nodes could commit the last change, if it is not committed yet.
     pub(super) fn could_commit_change(&self, reachable: NodeSet) -> bool {
-        self.voting.newest.among(reachable) >= usize::from(self.quorums().quorum())
-            && self.voters().all(|its| its.among(reachable) >= usize::from(its.quorums.read_quorum()))
+        self.voting.commits_without(
+            self.voters().fold(NodeSet::default(), |all, its| all.union(its.nodes)).without(reachable),
+        )
     }
 
     /// The number of changes of the members that are not known to be committed.

@@ -1,17 +1,17 @@
 //! Requests for a leadership transfer.
 
 use quorate_protocol::NodeId;
+use quorate_protocol::peer::Postscript;
 use quorate_protocol::response::{Outcome, Refusal};
 
 use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
-use crate::replica::{HandOverError, Replica, Time};
+use crate::replica::{HandOverError, Replica, TRANSFER_TIMEOUTS_MAX, Time};
 
 /// How long this node waits for a new leader after a client has asked for a leadership transfer, in election
-/// timeouts. Then it tells the client that no leader is known. The transfer itself takes at most half of this
-/// time.
-const TRANSFER_TIMEOUTS: u32 = 6;
+/// timeouts. Then it tells the client that no leader is known.
+const TRANSFER_TIMEOUTS: u32 = TRANSFER_TIMEOUTS_MAX + 3;
 
 /// The clients that have asked for a leadership transfer.
 #[derive(Debug, Default)]
@@ -33,8 +33,9 @@ impl HandOvers {
         turn: &mut Turn<'_>,
         requester: Requester,
         to: Option<NodeId>,
+        effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        if let Some(node) = turn.replica.worse_successor(turn.now, to) {
+        if let Some(node) = with_worse_clock(turn, to) {
             return Err(Refusal::NotReady(format!(
                 "the clock of node {node} differs from the cluster's time: set it first, or name another node"
             )));
@@ -56,6 +57,9 @@ impl HandOvers {
                 Refusal::BadRequest(error.to_string())
             }
         })?;
+        if let Some(to) = to {
+            turn.base.members.tell(to, &Postscript::Chosen(turn.replica.term()), effects);
+        }
         let until = turn.now + TRANSFER_TIMEOUTS * turn.base.settings.election_timeout;
         self.0.push(HandOver { requester, to, until });
         Ok(())
@@ -87,4 +91,15 @@ impl HandOvers {
     pub(crate) fn forget(&mut self, client: ClientId) {
         self.0.retain(|its| its.requester.client != client);
     }
+}
+
+/// The node that would lead after a transfer `to` it or to any, if its clock is wrong and a better one can lead.
+fn with_worse_clock(Turn { now, replica, .. }: &mut Turn<'_>, to: Option<NodeId>) -> Option<NodeId> {
+    let wrong = replica.survey().handicapped;
+    let successor =
+        replica.successor(*now, to).filter(|node| replica.is_elected() && wrong.contains(*node))?;
+    [replica.node(), replica.successor(*now, None)?]
+        .iter()
+        .any(|node| !wrong.contains(*node))
+        .then_some(successor)
 }

@@ -23,6 +23,7 @@ use quorate_protocol::{Index, NodeId, NodeSet};
 use super::settings::NodeSettings;
 use crate::directory::Identity;
 use crate::replica::Replica;
+pub(super) use clocks::ASK_EVERY;
 use clocks::Clocks;
 use divergence::Comparisons;
 use formation::Formation;

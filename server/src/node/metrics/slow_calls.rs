@@ -20,7 +20,7 @@ const PERIOD: Time = Time::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(super) kind: CallKind,
-    pub(super) arrived: Time,
+    pub(crate) arrived: Time,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,7 +2,8 @@
 //! caught up since it started.
 //!
 //! Each append, heartbeats included, tells a follower what the leader has committed. A follower's data is as
-//! old as the last append whose committed entries it has applied.
+//! old as the last append whose committed entries it has applied. That age counts from when the leader sent the
+//! append, which may have waited on a congested link for long.
 //!
 //! # Rights
 //!
@@ -29,8 +30,8 @@
 
 use std::collections::VecDeque;
 
+use quorate_protocol::Index;
 use quorate_protocol::response::Refusal;
-use quorate_protocol::{Index, NodeId};
 
 use crate::node::base::Turn;
 use crate::replica::{Recovered, Replica, Time};
@@ -61,7 +62,7 @@ pub(crate) struct Freshness {
     /// The times of recent messages, each with the leader's commit index, oldest first. A message is
     /// forgotten after this node has applied all entries up to that index.
     heard: VecDeque<(Time, Index)>,
-    /// When this node was last up to date: the arrival time of the newest message whose commit index it has
+    /// When this node was last up to date: the time of the newest message whose commit index it has
     /// applied, or the time at which it last led. `None` if there is no such time.
     fresh: Option<Time>,
     /// When this node last heard from the leader, even if only a part of a message. If it has heard no leader
@@ -78,14 +79,13 @@ impl Freshness {
 
     /// Records a message of the leader. `commit` is the leader's commit index, and `applied` the last entry
     /// that this node has applied.
-    fn hear(&mut self, now: Time, commit: Index, applied: Index) {
-        self.quiet_since = Some(now);
+    fn hear(&mut self, sent: Time, commit: Index, applied: Index) {
         while let Some((at, _)) = self.heard.pop_front_if(|(_, commit)| *commit <= applied) {
             self.fresh = Some(at);
         }
-        let is_due = self.heard.back().is_none_or(|(at, _)| now.saturating_sub(*at) >= SPACING);
+        let is_due = self.heard.back().is_none_or(|(at, _)| sent.saturating_sub(*at) >= SPACING);
         if is_due && self.heard.len() < REMEMBERED_MAX {
-            self.heard.push_back((now, commit));
+            self.heard.push_back((sent, commit));
         }
     }
 
@@ -114,21 +114,17 @@ impl Freshness {
         self.fresh.is_some() || self.heard.front().is_some_and(|(_, commit)| *commit <= applied)
     }
 
-    /// Records that an append has arrived. It is ignored unless it comes from this node's leader.
-    pub(crate) fn hear_append(&mut self, turn: &Turn<'_>, from: NodeId, commit: Index) {
+    /// Records an append that this node's leader has `sent`.
+    pub(crate) fn hear_append(&mut self, turn: &Turn<'_>, sent: Time, commit: Index) {
+        self.quiet_since = Some(turn.now);
         let replica = &*turn.replica;
-        if replica.leader() != Some(from) {
-            return;
-        }
         let applied = replica.applied();
         let lacks_users = turn.base.access.lacks_users() && !self.has_caught_up(applied);
         // The cluster has users, but this node knows none. A new leader may not know yet that the entry which
         // added the first user is committed, so `commit` may be too low. Until this node has applied an entry
         // of the leader's term, the message therefore shows only that there is a leader.
-        if lacks_users && replica.terms().term(applied) != Some(replica.term()) {
-            self.hear_part(turn.now);
-        } else {
-            self.hear(turn.now, commit, applied);
+        if !lacks_users || replica.terms().term(applied) == Some(replica.term()) {
+            self.hear(sent, commit, applied);
         }
     }
 

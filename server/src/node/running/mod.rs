@@ -19,6 +19,7 @@ use super::reads::Reads;
 use super::redirects::Redirects;
 use super::regions::Regions;
 use super::storage::{Samples, Storage};
+use super::vitals::Monitor;
 use super::writes::{Verdict, Writes};
 use crate::log::Durable;
 use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
@@ -32,6 +33,7 @@ pub(super) struct Running {
     pub(super) reads: Reads,
     redirects: Redirects,
     expiry: Expiry,
+    pub(super) vitals: Monitor,
     pub(super) moves: Moves,
     pub(super) regions: Regions,
     pub(super) administration: Administration,
@@ -93,6 +95,7 @@ impl Running {
             reads,
             redirects: Redirects::default(),
             expiry: Expiry::default(),
+            vitals: Monitor::default(),
             moves: Moves::default(),
             regions: Regions::default(),
             administration: Administration::default(),
@@ -129,7 +132,10 @@ impl Running {
                 self.step(base, now, Input::Connected(member));
                 self.compare_clocks(base, now, effects);
             }
-            Event::Disconnected(node) => self.step(base, now, Input::Disconnected(node)),
+            Event::Disconnected(node) => {
+                self.vitals.forget(node, &mut self.replica);
+                self.step(base, now, Input::Disconnected(node));
+            }
             Event::Accepted(_) | Event::Closed(_) => {}
             Event::ClientClosed(client) => self.forget(client),
             Event::Message { from, message: PeerMessage::Stored(_), postscript } => {
@@ -275,9 +281,10 @@ impl Running {
         self.step(base, now, Input::message(from, message, postscript.as_ref()));
         match message {
             PeerMessage::Ack(ack) => base.metrics.acknowledged(now, &self.replica, from.node, ack),
-            PeerMessage::Append(append) => {
+            PeerMessage::Append(append) if self.replica.leader() == Some(from.node) => {
+                let sent = self.vitals.hear_append(now, from.node, append.entries.len());
                 let turn = Turn { now, replica: &mut self.replica, base };
-                self.reads.freshness.hear_append(&turn, from.node, append.commit);
+                self.reads.freshness.hear_append(&turn, sent, append.commit);
             }
             _ => {}
         }
@@ -292,6 +299,14 @@ impl Running {
         postscript: Option<Postscript>,
         effects: &mut impl Effects,
     ) {
+        if let Some(postscript) = postscript.as_ref().filter(|_| !base.is_failing()) {
+            self.vitals.hear(
+                &mut Turn { now, replica: &mut self.replica, base },
+                from.node,
+                postscript,
+                effects,
+            );
+        }
         let (samples, differs_from) = match postscript {
             Some(Postscript::Checksums { samples, differs_from }) => {
                 (Samples::narrow(&samples), differs_from)
@@ -299,7 +314,9 @@ impl Running {
             Some(Postscript::WideChecksums { samples, differs_from }) => {
                 (Samples::wide(samples), differs_from)
             }
-            Some(Postscript::ClockQuestion(question)) if !base.is_failing() => {
+            Some(Postscript::ClockQuestion(question) | Postscript::Vitals(question, _))
+                if !base.is_failing() =>
+            {
                 let Base { members, is_stopping, .. } = base;
                 return members.answer_clock(now, from.node, question, *is_stopping, &self.replica, effects);
             }
@@ -312,17 +329,20 @@ impl Running {
         base.members.compare(from, samples, differs_from, &base.storage.checksum, &mut self.replica, effects);
     }
 
-    /// Also names the last resorts anew. A node without its keys is one, as it would refuse all writes.
     fn compare_clocks(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         if !base.is_failing() {
-            base.members.compare_clocks(now, &mut self.replica, effects);
-        }
-        if !base.storage.has_keys() {
-            self.replica.join_last_resorts();
+            let (question, due) = base.members.compare_clocks(now, &mut self.replica, effects);
+            let turn = Turn { now, replica: &mut self.replica, base };
+            due.iter().for_each(|to| self.vitals.ask(&turn, to, question, effects));
         }
     }
 
     fn tick(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
+        let is_sweep = base.is_sweep_due(now);
+        if is_sweep && !base.is_failing() {
+            let delays = self.writes.queue.take_delays(now);
+            self.vitals.measure(&mut Turn { now, replica: &mut self.replica, base }, delays, effects);
+        }
         self.compare_clocks(base, now, effects);
         self.step(base, now, Input::Tick);
         self.applied_at_tick = self.replica.applied();
@@ -336,7 +356,6 @@ impl Running {
             self.regions.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
         }
         self.resume_held(base, now, effects);
-        let is_sweep = base.is_sweep_due(now);
         self.answer_overdue(now, is_sweep, effects);
         if !is_sweep {
             return;

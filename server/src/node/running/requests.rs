@@ -1,6 +1,7 @@
 //! Hands each request of a client to the part that carries it out.
 
 use quorate_protocol::extension;
+use quorate_protocol::health::Health;
 use quorate_protocol::response::{Outcome, Refusal, Status};
 
 use super::Running;
@@ -9,7 +10,7 @@ use crate::node::base::{Base, Turn};
 use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::{Operation, Request};
 use crate::node::requester::Requester;
-use crate::node::writes::{HeldWrite, Verdict, overloaded};
+use crate::node::writes::{HeldWrite, Verdict};
 use crate::node::{administration, health, status, storage};
 use crate::replica::Time;
 
@@ -135,7 +136,7 @@ impl Running {
             Operation::Write { options, write }
                 if verdict == Some(Verdict::TooLate) && self.writes.needs_room(turn, options, write) =>
             {
-                return Err(overloaded());
+                return Err(self.writes.queue.refuse(&requester));
             }
             Operation::Write { options, write } if turn.base.storage.store.holds_back(write) => {
                 self.moves.hold.keep(requester, *options, write)?
@@ -167,7 +168,7 @@ impl Running {
                 base.access.audit_change(requester.client, operation);
             }
             Operation::HandOver { to } => {
-                self.administration.hand_overs.begin(turn, requester, *to)?;
+                self.administration.hand_overs.begin(turn, requester, *to, effects)?;
                 base.access.audit_change(requester.client, operation);
             }
             Operation::Configure(change) => {
@@ -183,18 +184,16 @@ impl Running {
             }
             Operation::Warnings => base.tell_warnings(requester, effects),
             Operation::Health => {
-                requester.tell_result(
-                    extension::Outcome::Health(health::of_running(
-                        base,
-                        &self.replica,
-                        self.regions.problems(base, &self.replica),
-                    )),
-                    effects,
-                );
+                requester.tell_result(extension::Outcome::Health(self.health(base)), effects)
             }
             Operation::Ping => requester.tell(Outcome::Pong, effects),
         }
         Ok(())
+    }
+
+    pub(crate) fn health(&self, base: &Base) -> Health {
+        let of_region = self.regions.problems(base, &self.replica);
+        health::of_running(base, &self.replica, self.vitals.problems().chain(of_region))
     }
 
     pub(crate) fn status(&self, base: &Base, now: Time, histograms: bool, report: impl FnOnce(Status<'_>)) {

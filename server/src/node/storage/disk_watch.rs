@@ -17,6 +17,9 @@ use crate::replica::Time;
 /// several times to write, and its old segments were removed.
 const FULL_PATIENCE: Time = Time::from_secs(1);
 
+/// An idle disk gets no chance to show that it has recovered. So a sync counts only for this long.
+const SYNC_COUNTS: Time = Time::from_secs(10);
+
 /// Identifies a command to the log by two numbers, which the log repeats in its answer: the generation, which
 /// the replica raises with each truncation, and the index of an entry.
 type AwaitedCommand = (u64, Index);
@@ -37,6 +40,9 @@ pub(crate) struct DiskWatch {
     full: Time,
     /// The time of the last tick.
     ticked: Time,
+    /// How long the last two syncs took, and when the last one ended.
+    syncs: [Time; 2],
+    synced: Time,
 }
 
 impl DiskWatch {
@@ -59,7 +65,10 @@ impl DiskWatch {
     pub(super) fn answered(&mut self, event: &LogEvent) {
         self.silent = Time::ZERO;
         let done = match event {
-            LogEvent::Durable(Durable { generation, index, .. }) => (*generation, *index),
+            LogEvent::Durable(Durable { generation, index, sync, .. }) => {
+                (self.syncs, self.synced) = ([self.syncs[1], *sync], self.ticked);
+                (*generation, *index)
+            }
             LogEvent::Truncated { generation, after } => (*generation, *after),
             LogEvent::Blocked(error) => {
                 (self.is_blocked, self.is_full) = (true, error.is_disk_full());
@@ -88,6 +97,13 @@ impl DiskWatch {
         };
         self.full = if self.is_full { self.full + passed } else { Time::ZERO };
         self.silent
+    }
+
+    /// How long a sync takes now. A single slow one counts only while it lasts.
+    pub(crate) fn sync_time(&self, now: Time) -> Time {
+        let recent =
+            if now < self.synced + SYNC_COUNTS { self.syncs[0].min(self.syncs[1]) } else { Time::ZERO };
+        recent.max(self.silent)
     }
 
     /// Sets whether the disk counts as stalled. Returns whether that has changed.

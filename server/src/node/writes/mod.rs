@@ -36,7 +36,7 @@ use unapplied::Unapplied;
 pub(super) use extension::version_of_step;
 pub(super) use held::HeldWrite;
 pub(super) use placement::{check_copied, is_across_slots, serving_region};
-pub(super) use queue::{Verdict, overloaded};
+pub(super) use queue::{Delays, Verdict};
 
 /// The writes that are in the log and not answered, and what the leader knows about the ends of sessions.
 #[derive(Debug)]

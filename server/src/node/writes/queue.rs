@@ -37,6 +37,15 @@ pub(crate) enum Verdict {
     TooLate,
 }
 
+/// How writes have fared for a while.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Delays {
+    /// The longest time in the queue plus the longest in the log.
+    pub(crate) longest: Time,
+    /// Whether a write was refused for overload.
+    pub(crate) has_refused: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct WriteQueue {
     window: Window,
@@ -57,14 +66,27 @@ pub(crate) struct WriteQueue {
     has_waited: bool,
     /// Whether the last turn has left work for the next.
     has_more_to_do: bool,
+    delays: Delays,
 }
 
 impl WriteQueue {
     pub(super) fn new() -> Self {
-        let (waiting, next, retries, count, bytes, limit, admitted, has_waited, has_more_to_do) =
+        let (waiting, next, retries, count, bytes, limit, admitted, has_waited, has_more_to_do, delays) =
             Default::default();
         let window = Window::new(ALLOWANCE, Time::ZERO);
-        Self { window, waiting, next, retries, count, bytes, limit, admitted, has_waited, has_more_to_do }
+        Self {
+            window,
+            waiting,
+            next,
+            retries,
+            count,
+            bytes,
+            limit,
+            admitted,
+            has_waited,
+            has_more_to_do,
+            delays,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -93,7 +115,7 @@ impl WriteQueue {
     /// Lets a new write wait for room in the log.
     pub(crate) fn keep(&mut self, turn: &Turn<'_>, write: HeldWrite) -> Result<(), Refusal> {
         if !self.reserve(turn, &write) {
-            return Err(overloaded());
+            return Err(self.refuse(&write.requester));
         }
         self.window.note_waiting(turn.now);
         self.waiting.entry(write.requester.client).or_default().push_back(write);
@@ -236,6 +258,7 @@ impl WriteQueue {
     /// Tells the window which entries are applied.
     pub(crate) fn note_applied(&mut self, now: Time, replica: &Replica) {
         while self.window.ids().next().is_some_and(|last| last <= replica.applied()) {
+            self.delays.longest = self.delays.longest.max(self.window.age(now));
             self.window.finish(now);
             self.has_more_to_do |= !self.waiting.is_empty();
         }
@@ -256,6 +279,20 @@ impl WriteQueue {
         }
     }
 
+    /// The refusal of a write for which there is no room in time.
+    pub(crate) fn refuse(&mut self, requester: &Requester) -> Refusal {
+        self.delays.has_refused |= requester.deadline != Some(CANCELLED);
+        let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, or try again later";
+        Refusal::Overloaded(why.into())
+    }
+
+    /// The delays since the last call, with those of the writes that are under way.
+    pub(crate) fn take_delays(&mut self, now: Time) -> Delays {
+        let Delays { longest, has_refused } = std::mem::take(&mut self.delays);
+        let waits = self.waiting.values().map(|writes| writes[0].requester.age(now));
+        Delays { longest: longest.max(self.window.age(now)) + waits.max().unwrap_or_default(), has_refused }
+    }
+
     /// Forgets what was measured, because a leadership has ended.
     pub(crate) fn reset_window(&mut self) {
         (self.window, self.admitted) = (Window::new(ALLOWANCE, Time::ZERO), 0);
@@ -274,11 +311,6 @@ pub(super) fn takes_writes(turn: &Turn<'_>) -> bool {
         && turn.replica.leads_quorum(turn.now)
         && !turn.replica.is_handing_over()
         && turn.base.storage.disk.obstacle().is_none()
-}
-
-pub(crate) fn overloaded() -> Refusal {
-    let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, or try again later";
-    Refusal::Overloaded(why.into())
 }
 
 pub(super) fn tell_unknown(write: &HeldWrite, index: Index, replica: &Replica, effects: &mut impl Effects) {

@@ -6,10 +6,8 @@
 //!
 //! - `readings`: what the others have said about their clocks.
 //! - `time`: which time this node goes by.
-//! - `succession`: a leader with a wrong clock gives way.
 
 mod readings;
-mod succession;
 mod time;
 
 use quorate_protocol::extension::Timestamp;
@@ -22,8 +20,9 @@ use super::Members;
 use crate::node::effects::Effects;
 use crate::replica::{Replica, Time};
 use readings::{Offset, Reading, Readings, TOLERANCE_MS, offset};
-use succession::Succession;
 use time::Timekeeper;
+
+pub(crate) use readings::ASK_EVERY;
 
 /// A difference is reported once it has lasted this long. Clocks that are stepped together agree again sooner.
 const REPORT_AFTER: Time = Time::from_secs(1);
@@ -33,7 +32,6 @@ const REPORT_AFTER: Time = Time::from_secs(1);
 pub(crate) struct Clocks {
     readings: Readings,
     keeper: Timekeeper,
-    succession: Succession,
     /// Whether this node has started, and still expects the answers that tell it the time.
     is_waiting: bool,
     differs_since: Option<Time>,
@@ -54,7 +52,6 @@ impl Clocks {
         Self {
             readings: Readings::new(process),
             keeper: Timekeeper::default(),
-            succession: Succession::default(),
             is_waiting: true,
             differs_since: None,
             reported: None,
@@ -126,7 +123,7 @@ impl Clocks {
 
     /// Decides on this node's time, and tells the replica which nodes should not lead.
     fn judge(&mut self, now: Time, node: NodeId, own: Offset, expects_answers: bool, replica: &mut Replica) {
-        let voters = voters(replica);
+        let voters = replica.voting_nodes();
         let others = || self.readings.of(voters).map(|(_, its)| its);
         let clocks = others().map(|its| its.clock(now)).chain(voters.contains(node).then_some(own.into()));
         let median = readings::median(clocks, voters.len());
@@ -139,33 +136,32 @@ impl Clocks {
         let is_wrong =
             |its: &Reading| its.ignores_clock() || its.clock(now).is_far_from(self.keeper.offset());
         let wrong = self.readings.fresh(now, voters).filter(|(_, its)| is_wrong(its)).map(|(node, _)| node);
-        replica.set_last_resorts(
-            wrong.chain((self.is_waiting || self.keeper.ignores_clock()).then_some(node)).collect(),
-        );
-        if !self.keeper.ignores_clock() {
-            self.succession = Succession::default();
-        } else if replica.is_leader() && self.reported.is_some() {
-            let able = self.readings.fresh(now, voters).filter(|(_, its)| its.answer.hears_enough);
-            self.succession.give_way(now, able.map(|(node, _)| node), replica);
-        }
+        replica.survey().handicapped =
+            wrong.chain((self.is_waiting || self.keeper.ignores_clock()).then_some(node)).collect();
     }
 }
 
 impl Members {
-    /// Asks for the clocks that are due, and judges this node's own.
-    pub(crate) fn compare_clocks(&mut self, now: Time, replica: &mut Replica, effects: &mut impl Effects) {
-        let (question, due) = self.clocks.readings.ask(now, &self.links);
-        due.iter().for_each(|to| self.tell(to, &Postscript::ClockQuestion(question), effects));
+    /// Judges this node's clock. Returns a question, and the replicas that are to get it now.
+    pub(crate) fn compare_clocks(
+        &mut self,
+        now: Time,
+        replica: &mut Replica,
+        effects: &impl Effects,
+    ) -> (ClockQuestion, NodeSet) {
+        let due = self.clocks.readings.ask(now, &self.links);
         if !replica.leads_quorum(now) {
             // The wait holds up no write yet. If it ran out, a late member could complete the quorum before it answers.
             self.clocks.readings.wait_anew(now);
         }
-        let expects_answers = self.clocks.readings.expects(now, self.others(voters(replica)), &self.links);
+        let expects_answers =
+            self.clocks.readings.expects(now, self.others(replica.voting_nodes()), &self.links);
         let node = self.identity().node;
         self.clocks.judge(now, node, offset(now, effects.wall_clock()), expects_answers, replica);
+        due
     }
 
-    /// Tells a replica what this node's clock shows. A node that stops does not offer itself as a successor.
+    /// Tells a replica what this node's clock shows. A node that stops does not offer itself to a leader of release 0.1.3.
     pub(crate) fn answer_clock(
         &self,
         now: Time,
@@ -176,7 +172,8 @@ impl Members {
         effects: &mut impl Effects,
     ) {
         let (Clocks { readings, keeper, .. }, quorums) = (&self.clocks, replica.quorums());
-        let (wall_clock, heard) = (effects.wall_clock(), 1 + readings.fresh(now, voters(replica)).count());
+        let (wall_clock, heard) =
+            (effects.wall_clock(), 1 + readings.fresh(now, replica.voting_nodes()).count());
         let answer = ClockAnswer {
             wall_clock,
             time: keeper.time(now, wall_clock),
@@ -197,14 +194,10 @@ impl Members {
         self.clocks.readings.take(now, from, question, answer);
     }
 
-    fn tell(&self, to: NodeId, postscript: &Postscript, effects: &mut impl Effects) {
+    /// Sends a postscript that belongs to no message.
+    pub(crate) fn tell(&self, to: NodeId, postscript: &Postscript, effects: &mut impl Effects) {
         if let Some(cluster) = self.identity().cluster_id() {
             effects.send(to, &PeerMessage::Stored(cluster), Some(postscript));
         }
     }
-}
-
-/// The voting members. A clock belongs to a machine, so their data directories do not matter.
-fn voters(replica: &Replica) -> NodeSet {
-    replica.nodes().iter().filter(|node| replica.members().incarnation(*node).is_some()).collect()
 }

@@ -19,7 +19,7 @@ use crate::replica::Time;
 pub(super) const TOLERANCE_MS: Offset = 1000;
 
 /// The interval between two questions to a replica, and that before its first answer.
-const ASK_EVERY: Time = Time::from_millis(250);
+pub(crate) const ASK_EVERY: Time = Time::from_millis(250);
 const ASK_FIRST_EVERY: Time = Time::from_millis(50);
 
 /// A slower answer is dropped, as the reading before it says more.

@@ -1,0 +1,66 @@
+//! How quickly another replica answers. The questions for its clock travel behind all other messages, so their round
+//! trips include the queues in both directions.
+
+use quorate_protocol::NodeId;
+use quorate_protocol::vitals::LinkTimings;
+
+use super::ballast::Test;
+use crate::node::members::ASK_EVERY;
+use crate::replica::Time;
+
+/// In an overload, the log's window lets a queue grow to several times this delay.
+const QUEUED: Time = Time::from_millis(25);
+
+#[derive(Debug, Default)]
+pub(super) struct Link {
+    first_question: Time,
+    last_question: Time,
+    /// When the oldest question without an answer was asked.
+    pub(super) awaited: Option<Time>,
+    answered: Time,
+    round_trip: Time,
+    /// The shortest round trip.
+    pub(super) distance: Option<Time>,
+    pub(super) test: Test,
+}
+
+impl Link {
+    pub(super) fn new(now: Time) -> Self {
+        Self { first_question: now, answered: now, ..Self::default() }
+    }
+
+    pub(super) fn ask(&mut self, asked: Time) {
+        self.last_question = asked;
+        self.awaited.get_or_insert(asked);
+    }
+
+    pub(super) fn take_answer(&mut self, now: Time, asked: Time) {
+        if self.awaited.is_none() || !(self.first_question..=self.last_question).contains(&asked) {
+            return;
+        }
+        self.awaited = (asked < self.last_question).then(|| self.last_question.min(asked + ASK_EVERY));
+        (self.answered, self.round_trip) = (now, now.saturating_sub(asked));
+        self.distance = Some(self.distance.map_or(self.round_trip, |its| its.min(self.round_trip)));
+    }
+
+    pub(super) fn wait(&self, now: Time) -> Time {
+        now.saturating_sub(self.awaited.unwrap_or(now))
+    }
+
+    /// For how long no answer has come, although one was due.
+    pub(super) fn silence(&self, now: Time) -> Time {
+        self.wait(now).min(now.saturating_sub(self.answered))
+    }
+
+    pub(super) fn delay(&self, now: Time) -> Time {
+        self.round_trip.max(self.wait(now))
+    }
+
+    pub(super) fn has_queue(&self, now: Time) -> bool {
+        self.delay(now) > self.distance.unwrap_or_default() + QUEUED
+    }
+
+    pub(super) fn timings(&self, now: Time, node: NodeId) -> LinkTimings {
+        LinkTimings::new(node, self.delay(now), now.saturating_sub(self.answered))
+    }
+}

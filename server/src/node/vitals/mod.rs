@@ -1,0 +1,228 @@
+//! Measures this node's disk, links and writes, and exchanges that with the other replicas (R44). The replica makes
+//! ranks of it, and `health` reports it.
+//!
+//! - `link`: round trips. `ballast`: the bandwidth of idle links.
+//! - `problems`: what operators are told.
+
+mod ballast;
+mod link;
+mod problems;
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::health::Problem;
+use quorate_protocol::peer::{ClockQuestion, Postscript, VITALS_VERSION};
+use quorate_protocol::vitals::{Rank, Timings, Vitals};
+use quorate_protocol::{NodeId, NodeSet};
+
+use super::base::{Base, Turn};
+use super::effects::Effects;
+use super::writes::Delays;
+use crate::replica::{Replica, Survey, Time, settling_time, time_limit};
+use ballast::LoadMeter;
+use link::Link;
+use problems::Slowness;
+
+/// A slow or refused write counts for this long.
+const WRITES_COUNT: Time = Time::from_secs(1);
+
+/// Faster syncs are not the cause of an overload.
+const BUSY_SYNC: Time = Time::from_millis(50);
+
+/// The recent measurements of a node.
+#[derive(Debug, Default)]
+pub(super) struct Monitor {
+    links: BTreeMap<NodeId, Link>,
+    meter: LoadMeter,
+    sync: Time,
+    /// The delay of the slowest recent write, and until when it counts.
+    commit: (Time, Time),
+    overloaded_until: Time,
+    slowness: Slowness,
+}
+
+impl Monitor {
+    /// Sends a question for the clock, and with it this node's vitals. They do not wait for a question of the
+    /// receiver, whose link may be clogged.
+    pub(super) fn ask(
+        &mut self,
+        turn: &Turn<'_>,
+        to: NodeId,
+        question: ClockQuestion,
+        effects: &mut impl Effects,
+    ) {
+        let (members, asked) = (&turn.base.members, Time::from_millis(question.asked_ms));
+        self.links.entry(to).or_insert_with(|| Link::new(asked)).ask(asked);
+        let postscript = match members.links.versions.is_older(to, VITALS_VERSION) {
+            true => Postscript::ClockQuestion(question),
+            false => Postscript::Vitals(question, turn.replica.vitals_of(turn.now, turn.replica.node())),
+        };
+        members.tell(to, &postscript, effects);
+    }
+
+    pub(super) fn hear(
+        &mut self,
+        turn: &mut Turn<'_>,
+        from: NodeId,
+        postscript: &Postscript,
+        effects: &mut impl Effects,
+    ) {
+        let Turn { now, replica, base } = turn;
+        match (postscript, self.links.get_mut(&from)) {
+            (Postscript::Vitals(_, vitals), Some(_)) => _ = replica.survey().reports.insert(from, *vitals),
+            (Postscript::ClockAnswer(question, _), Some(link)) => {
+                link.take_answer(*now, Time::from_millis(question.asked_ms));
+            }
+            (Postscript::Ballast(sent, _), _) => {
+                base.members.tell(from, &Postscript::BallastArrived(*sent), effects)
+            }
+            (Postscript::BallastArrived(sent), Some(link)) => {
+                let load = replica.survey().load.unwrap_or(u64::MAX);
+                let next = link.test.go_on(*now, *sent, link.distance.unwrap_or_default(), load);
+                send_ballast(turn, from, next, effects);
+            }
+            (Postscript::Chosen(term), _) if *term == replica.term() => replica.note_chosen(*now),
+            _ => {}
+        }
+    }
+
+    /// Forgets a replica whose connection has ended.
+    pub(super) fn forget(&mut self, node: NodeId, replica: &mut Replica) {
+        self.links.remove(&node);
+        let Survey { reports, silent, clogged, .. } = replica.survey();
+        reports.remove(&node);
+        silent.remove(node);
+        clogged.remove(node);
+    }
+
+    /// Counts an append of the leader. Returns roughly when it was sent, by this node's clock: the leader had not
+    /// yet got the oldest question that it has not answered.
+    #[inline]
+    pub(super) fn hear_append(&mut self, now: Time, leader: NodeId, bytes: usize) -> Time {
+        self.meter.count(now, bytes);
+        self.links.get(&leader).and_then(|link| link.awaited).unwrap_or(now)
+    }
+
+    /// Called at each heartbeat interval. Tells the replica what is slow now.
+    pub(super) fn measure(&mut self, turn: &mut Turn<'_>, writes: Delays, effects: &mut impl Effects) {
+        let (now, limit) = (turn.now, time_limit(turn.base.settings.election_timeout));
+        self.sync = turn.base.storage.disk.sync_time(now);
+        if writes.longest >= self.commit.0 || now >= self.commit.1 {
+            self.commit = (writes.longest, now + WRITES_COUNT);
+        }
+        if writes.has_refused || writes.longest > limit {
+            self.overloaded_until = now + WRITES_COUNT;
+        }
+        let is_overloaded = turn.replica.is_leader() && now < self.overloaded_until;
+        let queued = self.links_where(|link| is_overloaded && link.has_queue(now));
+        let holds_up_writes = is_overloaded && has_slowest_disk(self.sync, turn.replica.survey());
+        self.survey_links(turn, queued);
+        let is_handicapped = holds_up_writes || effects.is_certificate_out_of_date();
+        self.survey_node(turn, is_handicapped);
+        self.test_links(turn, effects);
+
+        let disk = (self.sync > limit || holds_up_writes).then(|| problems::slow_disk(self.sync));
+        let links = self.links.iter().filter(|(_, link)| link.delay(now) > limit);
+        let links =
+            links.map(|(node, link)| problems::slow_link(*node, link.delay(now), link.silence(now) > limit));
+        let writes = is_overloaded.then(|| problems::slow_writes(self.commit.0, queued));
+        self.slowness.update(now, disk.into_iter().chain(links).chain(writes).collect());
+    }
+
+    fn survey_links(&self, Turn { now, replica, base }: &mut Turn<'_>, queued: NodeSet) {
+        let (now, timeout) = (*now, base.settings.election_timeout);
+        let limit = time_limit(timeout);
+        // While a long append arrives, the last interval says nothing about the link.
+        let shows_load =
+            |link: &&Link| link.awaited.is_none_or(|at| now < at + limit || self.meter.began > at + limit);
+        let to_leader = replica.recent_leader().and_then(|leader| self.links.get(&leader));
+        let survey = replica.survey();
+        survey.clogged = self.links_where(|link| link.wait(now) >= settling_time(timeout));
+        survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.clogged);
+        survey.own.slow = self.links_where(|link| link.delay(now) > limit).union(queued);
+        survey.own.load = to_leader.filter(shows_load).map(|_| self.meter.load);
+        let heard = survey.reports.iter().filter(|(node, _)| !survey.silent.contains(**node));
+        survey.load = heard.map(|(_, its)| its.load).fold(survey.own.load, Option::max);
+        survey.own.tested =
+            self.links_where(|link| survey.load.is_some_and(|load| link.test.beats(now, load)));
+    }
+
+    fn survey_node(&self, Turn { now, replica, base }: &mut Turn<'_>, is_handicapped: bool) {
+        let Base { storage, settings, is_stopping, .. } = base;
+        let (node, quorums, voters) = (replica.node(), replica.quorums(), replica.voting_nodes());
+        let limit = time_limit(settings.election_timeout);
+        let Survey { own, reports, vote_time, .. } = replica.survey();
+        let others = || reports.iter().filter(|(node, _)| voters.contains(**node));
+        own.sync = self.sync;
+        if self.sync > limit {
+            own.slow.insert(node);
+        }
+        own.memory_bytes_max = storage.memory.bytes_max();
+        own.is_memory_full = storage.memory.is_reached(&storage.store);
+        own.ceiling = if *is_stopping || !storage.has_keys() {
+            Rank::Unable
+        } else if is_handicapped || lacks_memory(own, others().map(|(_, its)| its), quorums.quorum()) {
+            Rank::Handicapped
+        } else {
+            Rank::Fit
+        };
+        // A vote takes two syncs (R5), and its voter is silent meanwhile.
+        let times =
+            others().map(|(node, its)| (self.links.get(node), 2 * its.sync.min(settings.disk_timeout)));
+        let alive = times.filter(|(link, time)| link.is_some_and(|link| link.silence(*now) <= limit + *time));
+        let mut times: Vec<_> = alive.map(|(_, time)| time).chain([Time::ZERO]).collect();
+        times.sort_unstable();
+        *vote_time = times.get(usize::from(quorums.election_quorum()) - 1).copied().unwrap_or_default();
+    }
+
+    /// Tests the links to the other voters if the leader is late, or its link is too slow to say so.
+    fn test_links(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+        let (now, replica) = (turn.now, &mut *turn.replica);
+        let Some(leader) = replica.recent_leader() else { return };
+        let is_late = replica.survey().own.slow.contains(leader) || replica.late_leader(now).is_some();
+        if !is_late || replica.is_leader() || !replica.is_elected() || !replica.is_voting() {
+            return;
+        }
+        let wanted = replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow);
+        for (node, link) in &mut self.links {
+            if wanted.contains(*node) && turn.replica.survey().reports.contains_key(node) {
+                send_ballast(turn, *node, link.test.begin(now), effects);
+            }
+        }
+    }
+
+    fn links_where(&self, holds: impl Fn(&Link) -> bool) -> NodeSet {
+        self.links.iter().filter(|(_, link)| holds(link)).map(|(node, _)| *node).collect()
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
+        self.slowness.problems()
+    }
+
+    pub(super) fn timings(&self, now: Time, replica: &Replica) -> Timings {
+        let mut timings = Timings::default();
+        (timings.rank, timings.sync) = (replica.rank(now, replica.node()), self.sync);
+        timings.commit = if replica.is_leader() { self.commit.0 } else { Time::ZERO };
+        timings.links = self.links.iter().map(|(node, link)| link.timings(now, *node)).collect();
+        timings
+    }
+}
+
+fn send_ballast(turn: &Turn<'_>, to: NodeId, bytes: Option<usize>, effects: &mut impl Effects) {
+    if let Some(bytes) = bytes {
+        turn.base.members.tell(to, &Postscript::Ballast(turn.now, vec![0; bytes]), effects);
+    }
+}
+
+/// Whether this node's syncs take four times as long as those of most others, which store the same entries.
+fn has_slowest_disk(sync: Time, Survey { reports, .. }: &Survey) -> bool {
+    sync > BUSY_SYNC && 2 * reports.values().filter(|its| its.sync < sync / 4).count() > reports.len()
+}
+
+/// Whether a memory limit like this node's is reached, while a `quorum` of the `others` has clearly more. Only a
+/// leader notices that a write does not fit, so its equals must not seem better.
+fn lacks_memory<'a>(own: &Vitals, others: impl Iterator<Item = &'a Vitals> + Clone, quorum: u8) -> bool {
+    let exceeds = |one: &Vitals, other: &Vitals| one.memory_bytes_max / 9 > other.memory_bytes_max / 8;
+    let is_reached = own.is_memory_full || others.clone().any(|its| its.is_memory_full && !exceeds(own, its));
+    is_reached && others.filter(|its| exceeds(its, own)).count() >= quorum.into()
+}

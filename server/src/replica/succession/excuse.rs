@@ -1,0 +1,61 @@
+//! A leader need not do better than the one that it has replaced, or than it did when an operator chose it (R45).
+//! Otherwise the leadership would go round whenever idle nodes only seem better.
+
+use quorate_protocol::NodeId;
+use quorate_protocol::vitals::Rank;
+
+use super::{MEMORY, settling_time};
+use crate::mutant::{Mutant, is_on};
+use crate::replica::{Replica, Time};
+
+/// A leader whose load falls by this factor has a new problem.
+const COLLAPSE: u64 = 4;
+
+/// A higher load counts in full once it has lasted about this long.
+const LOAD_LASTS: Time = Time::from_secs(4);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Excuse {
+    pub(super) rank: Rank,
+    pub(super) load: u64,
+    /// When the excuse ends, unless it is needed before.
+    pub(super) lapses: Option<Time>,
+    /// When it ends in any case. An operator's choice has no end.
+    ends: Option<Time>,
+}
+
+impl Replica {
+    /// Notes that an operator has named this node as the next leader.
+    pub(crate) fn note_chosen(&mut self, now: Time) {
+        if let rank @ (Rank::Late | Rank::Handicapped) = self.rank(now, self.settings.node) {
+            self.excuse(now, rank, None);
+        }
+    }
+
+    fn excuse(&mut self, now: Time, rank: Rank, ends: Option<Time>) {
+        let lapses = Some(now + 3 * settling_time(self.settings.election_timeout));
+        self.succession.excuse =
+            Some(Excuse { rank, load: self.succession.survey.load.unwrap_or(0), lapses, ends });
+    }
+
+    pub(super) fn review_excuse(&mut self, now: Time, passed: Time) {
+        let (leads, load) = (self.is_leader(), self.succession.survey.load.unwrap_or(0));
+        let excuse = &mut self.succession.excuse;
+        excuse.take_if(|its| {
+            its.lapses.or(its.ends).is_some_and(|end| now >= end) || !leads && its.lapses.is_none()
+        });
+        if let Some(its) = excuse.as_mut().filter(|its| leads || its.ends.is_none()) {
+            its.load +=
+                (load.saturating_sub(its.load) as f64 * passed.div_duration_f64(LOAD_LASTS).min(0.5)) as u64;
+        } else if !leads && self.late_leader(now).is_some() && self.rank(now, self.settings.node) > Rank::Late
+        {
+            self.excuse(now, Rank::Late, Some(now + MEMORY));
+        }
+    }
+
+    pub(super) fn is_excused(&self, now: Time, leader: NodeId) -> bool {
+        let Some((rank, earlier_load)) = self.vitals_of(now, leader).excuse else { return false };
+        let has_collapsed = self.succession.survey.load.is_some_and(|load| load < earlier_load / COLLAPSE);
+        rank == self.rank(now, leader) && !(rank == Rank::Late && has_collapsed) && !is_on(Mutant::NoExcuse)
+    }
+}

@@ -1,0 +1,224 @@
+//! Who leads: a node leads while it commits in time, or while no other would do better (R45).
+//!
+//! The caller measures, and passes in a [`Survey`]. This module only begins transfers, delays campaigns and drops
+//! appends. So nothing but availability depends on it.
+//!
+//! - `rank`: how well a node would lead.
+//! - `excuse`: why a leader stays although another ranks higher.
+//! - `older`: nodes that report no vitals.
+
+mod excuse;
+mod older;
+mod rank;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use quorate_protocol::response::Obstacle;
+use quorate_protocol::vitals::{Rank, Vitals};
+use quorate_protocol::{NodeId, NodeSet, Term};
+
+use super::{Replica, Role, Time};
+use crate::mutant::{Mutant, is_on};
+use excuse::Excuse;
+use older::Poll;
+
+/// Better nodes have this many election timeouts to replace a leader. Their own timeouts end within two.
+const HEAD_START_TIMEOUTS: u32 = 4;
+
+/// The election timeouts from one transfer to the next, and how often they double. Writes wait during each transfer,
+/// which matters less if the leader is late or unable anyway.
+const PAUSE_TIMEOUTS: u32 = 5;
+const DOUBLINGS_MAX: u32 = 5;
+const URGENT_DOUBLINGS_MAX: u32 = 2;
+
+/// What a change of leader has shown counts for this long.
+const MEMORY: Time = Time::from_secs(15 * 60);
+
+/// A sync, a round trip or a write that takes longer than this is late.
+pub(crate) fn time_limit(election_timeout: Time) -> Time {
+    election_timeout.max(Time::from_millis(500))
+}
+
+/// Within this time, all nodes have measured a change and reported it.
+pub(crate) fn settling_time(election_timeout: Time) -> Time {
+    3 * time_limit(election_timeout)
+}
+
+/// What the caller has measured and heard. The default says that nothing is wrong.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Survey {
+    /// This node's vitals. The core adds what only it knows.
+    pub(crate) own: Vitals,
+    /// The last vitals of each connected node.
+    pub(crate) reports: BTreeMap<NodeId, Vitals>,
+    /// The connected nodes that do not answer.
+    pub(crate) silent: NodeSet,
+    /// Those of them whose answer has been due for the [`settling_time`].
+    pub(crate) clogged: NodeSet,
+    /// The nodes that are handicapped, whatever they report.
+    pub(crate) handicapped: NodeSet,
+    /// The bytes per second that the leader gets through to a follower.
+    pub(crate) load: Option<u64>,
+    /// How long enough voters need to store their votes.
+    pub(crate) vote_time: Time,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Succession {
+    survey: Survey,
+    ticked: Time,
+    /// When this node last led.
+    led: Option<Time>,
+    /// The time for which a follower has ranked above this leader, less that for which none did.
+    outranked: Time,
+    /// Until when this node is handicapped, because it has lost its leadership as late. Idle, it would seem fit.
+    suspect_until: Time,
+    /// The recent transfers, and when the last began. Those that succeed count, as the leadership may come back.
+    attempts: (u32, Time),
+    /// How many of them were in this leadership.
+    tried: usize,
+    /// The leader whose appends this node drops.
+    deserted: Option<(NodeId, Term)>,
+    excuse: Option<Excuse>,
+    poll: Poll,
+}
+
+impl Replica {
+    pub(crate) fn survey(&mut self) -> &mut Survey {
+        &mut self.succession.survey
+    }
+
+    /// Called at each tick.
+    pub(super) fn compare_ranks(&mut self, now: Time) {
+        // A pause of this process says nothing about ranks.
+        let ticked = std::mem::replace(&mut self.succession.ticked, now);
+        let passed = now.saturating_sub(ticked).min(self.settings.election_timeout);
+        self.review_excuse(now, passed);
+        if self.is_leader() {
+            self.succession.led = Some(now);
+            self.give_way_if_outranked(now, passed);
+        } else {
+            (self.succession.outranked, self.succession.tried, self.succession.poll) = Default::default();
+            self.desert_if_clogged(now);
+        }
+    }
+
+    fn give_way_if_outranked(&mut self, now: Time, passed: Time) {
+        let (node, timeout) = (self.settings.node, self.settings.election_timeout);
+        let rank = self.rank(now, node);
+        self.poll_older(now, rank);
+        let stays = rank == Rank::Fit || rank == Rank::Late && is_on(Mutant::LateLeaderStays);
+        let mut better = if stays { Vec::new() } else { self.successors(now) };
+        better.retain(|(its, _)| *its > rank);
+        let Succession { outranked, suspect_until, .. } = &mut self.succession;
+        match rank {
+            Rank::Late if !better.is_empty() => *suspect_until = now + MEMORY,
+            Rank::Handicapped | Rank::Fit if outranked.is_zero() => *suspect_until = Time::ZERO,
+            _ => {}
+        }
+        if better.is_empty() {
+            *outranked = outranked.saturating_sub(passed);
+            // No follower can catch up from a disk that hangs.
+            if self.obstacle == Some(Obstacle::DiskStalled) && self.best_other_rank(now) > Rank::Late {
+                self.fall_silent(now, "this node's disk does not answer");
+            }
+            return;
+        }
+        *outranked = settling_time(timeout).min(*outranked + passed);
+        let (has_lasted, own) = (*outranked == settling_time(timeout), self.vitals_of(now, node));
+        let is_out_of_order = own.ceiling == Rank::Unable || own.not_storing.contains(node);
+        if has_lasted && self.is_excused(now, node) {
+            self.succession.excuse.iter_mut().for_each(|its| its.lapses = None);
+        } else if has_lasted || is_out_of_order && better[0].0 > Rank::Late {
+            self.attempt_transfer(now, rank, &better);
+        }
+    }
+
+    /// Begins a transfer to the next of the `better` nodes, unless the last one was too recent.
+    fn attempt_transfer(&mut self, now: Time, rank: Rank, better: &[(Rank, NodeId)]) {
+        let (attempts, last) = self.succession.attempts;
+        let has_paused =
+            |doublings: u32| now >= last + (PAUSE_TIMEOUTS << doublings) * self.settings.election_timeout;
+        let attempts = if has_paused(DOUBLINGS_MAX + 1) { 0 } else { attempts };
+        let doublings_max = if rank == Rank::Handicapped { DOUBLINGS_MAX } else { URGENT_DOUBLINGS_MAX };
+        if !self.is_handing_over() && (attempts == 0 || has_paused(doublings_max.min(attempts - 1))) {
+            let (its_rank, to) = better[self.succession.tried % better.len()];
+            (self.succession.attempts, self.succession.tried) =
+                ((attempts + 1, now), self.succession.tried + 1);
+            self.begin_leadership_transfer(now, Some(to));
+            self.note(format!(
+                "transferring leadership to node {to}: it ranks {its_rank}, and this node {rank}"
+            ));
+        }
+    }
+
+    /// The followers that could take over now, the best first.
+    pub(super) fn successors(&self, now: Time) -> Vec<(Rank, NodeId)> {
+        let able = self.followers().filter(|(_, its)| {
+            its.voting && its.is_reachable(now, self.settings.election_timeout) && its.obstacle.is_none()
+        });
+        let mut ranked: Vec<_> = able.map(|(node, _)| (self.rank(now, node), node)).collect();
+        ranked.sort_by_key(|(rank, _)| Reverse(*rank));
+        ranked
+    }
+
+    /// Whether another replica could be elected and commit, if this leader gave way.
+    pub fn can_be_done_without(&self, now: Time) -> bool {
+        self.is_elected() && self.successors(now).iter().any(|(rank, _)| *rank > Rank::Unable)
+    }
+
+    fn desert_if_clogged(&mut self, now: Time) {
+        let deserted = self.recent_leader().filter(|leader| {
+            self.is_clogged(*leader)
+                && !self.is_excused(now, *leader)
+                && self.best_other_rank(now).max(self.rank(now, self.settings.node)) > Rank::Late
+                && !is_on(Mutant::CloggedLeaderObeyed)
+        });
+        if let Some(leader) = deserted.filter(|leader| !self.has_deserted(*leader, self.promise.term)) {
+            self.note(format!(
+                "leaving node {leader}: its messages take too long, and another node ranks higher"
+            ));
+        }
+        self.succession.deserted = deserted.map(|leader| (leader, self.promise.term));
+    }
+
+    /// Whether the leader's messages take too long to reach an election quorum, which includes this node.
+    fn is_clogged(&self, leader: NodeId) -> bool {
+        let Survey { clogged, reports, silent, .. } = &self.succession.survey;
+        let others = reports.iter().filter(|(_, its)| its.clogged_leader == Some(leader));
+        let waiting = NodeSet::from_iter(others.map(|(node, _)| *node).chain([self.settings.node]));
+        clogged.contains(leader)
+            && self.voting.lack_of_votes(self.nodes().without(waiting.without(*silent))).is_none()
+    }
+
+    pub(super) fn has_deserted(&self, leader: NodeId, term: Term) -> bool {
+        self.succession.deserted == Some((leader, term))
+    }
+
+    /// The leader of this node's term, even if this node has deserted it.
+    pub(crate) fn recent_leader(&self) -> Option<NodeId> {
+        let deserted = self.succession.deserted.filter(|(_, term)| *term == self.promise.term);
+        self.leader.or(deserted.map(|(leader, _)| leader))
+    }
+
+    fn best_other_rank(&self, now: Time) -> Rank {
+        self.heard(now).map(|member| self.rank(now, member.node)).max().unwrap_or(Rank::Unable)
+    }
+
+    /// Whether this node leaves the election to one of a higher rank.
+    pub(super) fn lets_others_go_first(&self, now: Time) -> bool {
+        let since = self.heard_leader.max(self.succession.led).or(self.started).unwrap_or(now);
+        now < since + HEAD_START_TIMEOUTS * self.shortest_timeout()
+            && self.best_other_rank(now) > self.rank(now, self.settings.node)
+    }
+
+    /// How much longer this node waits for the end of an election in which it has voted.
+    pub(super) fn time_for_votes(&self) -> Time {
+        let is_open = match &self.role {
+            Role::Candidate(candidate) => !candidate.pre_vote,
+            _ => self.promise.voted_for.is_some() && self.terms.last_term() < self.promise.term,
+        };
+        if is_open { self.succession.survey.vote_time } else { Time::ZERO }
+    }
+}
