@@ -27,7 +27,7 @@ mod events;
 mod journal;
 mod operator;
 mod plan;
-mod programs;
+pub(crate) mod programs;
 
 use std::thread;
 

@@ -5,11 +5,8 @@ use std::time::{Duration, Instant};
 
 use quorate_client::ErrorKind;
 
-use super::load::{Call, Load};
-use super::scene::{Limit, Scene, Setup};
-
-/// The client's default.
-const TIMEOUT: Duration = Duration::from_secs(2);
+use super::load::Call;
+use super::scene::{Limit, Scene, Setup, TIMEOUT};
 
 /// The first calls succeed even in a cluster that collapses, as its queues are still empty.
 const WARMUP: Duration = Duration::from_secs(4);
@@ -45,7 +42,7 @@ fn an_overloaded_cluster_delivers_most_of_its_capacity() {
     for (limit, quorums) in LIMITS {
         for &quorum in quorums {
             for value_bytes in [256, 32 << 10] {
-                let setup = Setup { limit, quorum, value_bytes, clients: 4, timeout: TIMEOUT };
+                let setup = Setup { limit, replicas: 3, quorum, value_bytes, clients: 4, timeout: TIMEOUT };
                 cells.extend(LOADS.map(|(multiple, percent_min)| Cell { setup, multiple, percent_min }));
             }
         }
@@ -55,7 +52,7 @@ fn an_overloaded_cluster_delivers_most_of_its_capacity() {
 
 fn passes(cell: &Cell) -> bool {
     let scene = Scene::start(cell.setup);
-    let load = Load::new(&scene);
+    let load = scene.load();
     let capacity = load.capacity();
     let from = Instant::now() + WARMUP;
     load.offer(cell.multiple * capacity, WARMUP + WINDOW);

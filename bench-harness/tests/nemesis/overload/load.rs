@@ -1,13 +1,15 @@
 //! The clients of a scene, and the record of their calls.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use bench_harness::systems::quorate::members::Members;
 use quorate_client::{Client, Error, Written};
 use smol::{LocalExecutor, Task, Timer};
 
-use super::scene::{Limit, Scene, Setup};
+use super::scene::{Limit, Setup};
 use super::writes;
 use crate::support::DEADLINE;
 
@@ -27,6 +29,20 @@ pub(super) struct Call {
     pub(super) result: Result<Option<Written>, Error>,
 }
 
+/// How often the term has changed between the writes that succeeded.
+pub(super) fn leader_changes(calls: &[Call]) -> usize {
+    let terms = calls.iter().filter_map(|call| Some(call.result.as_ref().ok()?.as_ref()?.receipt.term));
+    terms.collect::<BTreeSet<_>>().len().saturating_sub(1)
+}
+
+/// Words on the calls that have failed. A long gap between two calls shows that the machine was too busy.
+pub(super) fn failures(calls: &[Call]) -> String {
+    let errors = || calls.iter().filter_map(|call| call.result.as_ref().err());
+    let last = errors().next_back().map(|error| format!(" (last: {:?})", error.kind())).unwrap_or_default();
+    let gap = calls.windows(2).map(|pair| pair[1].began - pair[0].began).max().unwrap_or_default();
+    format!("{} of {} calls failed{last}, longest gap {gap:.0?}", errors().count(), calls.len())
+}
+
 pub(super) struct Load {
     setup: Setup,
     executor: LocalExecutor<'static>,
@@ -36,10 +52,10 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn new(scene: &Scene) -> Self {
-        let (setup, executor) = (scene.setup, LocalExecutor::new());
+    pub(super) fn new(setup: Setup, members: &Members) -> Self {
+        let executor = LocalExecutor::new();
         let connect = |_| {
-            let builder = scene.cluster.advertised().builder_of_all().discover(true);
+            let builder = members.builder_of_all().discover(true);
             let (client, driver) = builder.deadline(setup.timeout).build().unwrap();
             executor.spawn(driver).detach();
             client

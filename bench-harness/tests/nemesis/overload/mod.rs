@@ -4,7 +4,10 @@
 //! measures that capacity, and then calls at a multiple of it. [`goodput`] judges how much succeeds during an
 //! overload, and [`recovery`] how soon all succeeds after one. Both check that [`writes`] happen exactly once.
 //!
-//! These two judge times, so they run only on request:
+//! [`slow_node`] makes one node slow for good, also on [`hosts`] whose network the kernel limits. [`steady_leader`]
+//! judges whether a leader stays if no other would do better. Both run an operator's [`commands`] meanwhile.
+//!
+//! These four judge times, so they run only on request:
 //!
 //! ```sh
 //! QUORATE_OVERLOAD_SEEDS=50 cargo test --test nemesis overload::recovery -- --nocapture
@@ -13,20 +16,23 @@
 //!
 //! # Omissions
 //!
-//! No node crashes, and the processors are never the limit. The socket buffers of an emulated link hold seconds
+//! No node crashes, and the processors never limit the capacity. The socket buffers of an emulated link hold seconds
 //! of its traffic, which is more than most real links do.
 
+mod commands;
 mod goodput;
+mod hosts;
 mod load;
 mod recovery;
 mod scene;
+mod slow_node;
+mod steady_leader;
 mod writes;
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use crate::support::{DEADLINE, failing, sample_or_all, setting};
-use load::Load;
 use scene::{Limit, Scene, Setup};
 
 /// Makes the runs that the variables ask for. Each word of `QUORATE_OVERLOAD_ONLY` must be in the name of a run,
@@ -48,9 +54,15 @@ fn search<T: Display + Send>(mut runs: Vec<T>, is_requested: bool, passes: fn(&T
 #[test]
 fn writes_happen_once_and_refused_ones_never_while_the_links_are_full() {
     let timeout = Duration::from_millis(300);
-    let scene =
-        Scene::start(Setup { limit: Limit::Links, quorum: 2, value_bytes: 4096, clients: 2, timeout });
-    let load = Load::new(&scene);
+    let scene = Scene::start(Setup {
+        limit: Limit::Links,
+        replicas: 3,
+        quorum: 2,
+        value_bytes: 4096,
+        clients: 2,
+        timeout,
+    });
+    let load = scene.load();
     load.offer(3.0 * scene.setup.calls_per_second(), Duration::from_secs(1));
     writes::check(&scene, &load.finish(), DEADLINE).unwrap();
 }

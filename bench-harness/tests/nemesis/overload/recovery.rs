@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 
-use super::load::Load;
-use super::scene::{Limit, NODES, Scene, Setup};
+use super::scene::{Limit, Scene, Setup};
 use crate::support::{setting, wait_for};
 
 /// The usual load, as a share of the capacity.
@@ -52,6 +51,7 @@ impl Run {
         };
         let setup = Setup {
             limit,
+            replicas: 3,
             quorum: random.u8(if limit == Limit::Links { 2..=3 } else { 1..=3 }),
             value_bytes: *random.choice(sizes).unwrap(),
             clients: random.choice([1, 2, 8, 16]).unwrap(),
@@ -95,16 +95,16 @@ fn all_calls_succeed_soon_after_a_slowness_has_passed() {
 
 fn passes(run: &Run) -> bool {
     let scene = Scene::start(run.setup);
-    let load = Load::new(&scene);
+    let load = scene.load();
     let capacity = load.capacity();
     let leader = wait_for("a leader", || scene.leader());
     load.offer(LOAD * capacity, BEFORE_FAULT);
     let mut share = LOAD;
     match run.fault {
-        Fault::Links(rate) => scene.slow_links(&NODES, Some(rate)),
+        Fault::Links(rate) => scene.slow_links(&run.setup.nodes(), Some(rate)),
         Fault::LeaderLinks(rate) => scene.slow_links(&[leader], Some(rate)),
         Fault::ClientLink(rate) => scene.slow_client_link(Some(rate)),
-        Fault::Disks(delay) => scene.slow_disks(&NODES, delay),
+        Fault::Disks(delay) => scene.slow_disks(&run.setup.nodes(), delay),
         Fault::LeaderDisk(delay) => scene.slow_disks(&[leader], delay),
         Fault::Surge(multiple) => share = multiple.into(),
     }

@@ -1,7 +1,7 @@
-//! A cluster of three with default timeouts and one narrow part.
+//! A cluster with default timeouts and at most one narrow part.
 
 use std::fmt::{self, Display};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bench_harness::model::plan::{LinkSettings, Volume};
@@ -9,11 +9,12 @@ use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings
 use quorate_protocol::{Durability, Quorums};
 use tempfile::TempDir;
 
-use super::load::Call;
+use super::load::{Call, Load};
 use super::writes;
 use crate::support::{DEADLINE, PROGRAM};
 
-pub(super) const NODES: [u8; 3] = [1, 2, 3];
+/// The client's default.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// About the bytes that a call takes beside its value.
 const OVERHEAD_BYTES: u64 = 64;
@@ -21,9 +22,17 @@ const OVERHEAD_BYTES: u64 = 64;
 /// How long a search waits for a write once the load has ended.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// The program that runs the nodes.
+pub(super) fn harness() -> PathBuf {
+    // Cargo runs a test in the directory of its package.
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    workspace.join(std::env::var_os("QUORATE_OVERLOAD_PROGRAM").unwrap_or(PROGRAM.into()))
+}
+
 /// The part that limits the capacity.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Limit {
+    Nothing,
     /// The links between the replicas. They limit nothing at n = 1.
     Links,
     Disks,
@@ -35,6 +44,7 @@ pub(super) enum Limit {
 #[derive(Clone, Copy)]
 pub(super) struct Setup {
     pub(super) limit: Limit,
+    pub(super) replicas: u8,
     pub(super) quorum: u8,
     pub(super) value_bytes: u64,
     pub(super) clients: usize,
@@ -42,6 +52,10 @@ pub(super) struct Setup {
 }
 
 impl Setup {
+    pub(super) fn nodes(&self) -> Vec<u8> {
+        (1..=self.replicas).collect()
+    }
+
     /// The rate of the narrow part.
     pub(super) fn bytes_per_second(&self) -> u64 {
         let least = if self.limit == Limit::Disks { 100_000 } else { 0 };
@@ -54,26 +68,27 @@ impl Setup {
     }
 
     fn program(&self) -> Program {
-        // Cargo runs a test in the directory of its package.
-        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        let path = workspace.join(std::env::var_os("QUORATE_OVERLOAD_PROGRAM").unwrap_or(PROGRAM.into()));
         let volume = Volume { bytes_per_second: self.bytes_per_second(), ..Volume::CLOUD };
         let volume = (self.limit == Limit::Disks).then(|| format!("--volume={volume}"));
         // Many nodes share the processors.
-        Program::harness(path).with_front(true).with_options(["--busy-poll-us=0"]).with_options(volume)
+        Program::harness(harness()).with_front(true).with_options(["--busy-poll-us=0"]).with_options(volume)
     }
 }
 
 impl Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { limit, quorum, value_bytes, clients, timeout } = self;
+        let Self { limit, replicas, quorum, value_bytes, clients, timeout } = self;
         let limit = match limit {
+            Limit::Nothing => "nothing",
             Limit::Links => "links",
             Limit::Disks => "disks",
             Limit::ClientLink => "client-link",
             Limit::Reads => "client-link-reads",
         };
-        write!(f, "limit={limit} n={quorum} value={value_bytes}B clients={clients} timeout={timeout:?}")
+        write!(
+            f,
+            "limit={limit} m={replicas} n={quorum} value={value_bytes}B clients={clients} timeout={timeout:?}"
+        )
     }
 }
 
@@ -88,7 +103,7 @@ impl Scene {
         let directory = tempfile::tempdir().unwrap();
         let mut cluster = Cluster::start(Settings {
             program: setup.program(),
-            quorums: Quorums::new(NODES.len() as u8, setup.quorum).unwrap(),
+            quorums: Quorums::new(setup.replicas, setup.quorum).unwrap(),
             durability: Durability::Fsync,
             leader: None,
             name: "overload".to_owned(),
@@ -102,12 +117,16 @@ impl Scene {
         scene
     }
 
+    pub(super) fn load(&self) -> Load {
+        Load::new(self.setup, &self.cluster.advertised())
+    }
+
     /// Leaves only the limit of the setup.
     pub(super) fn heal(&self) {
         let rate = |is_narrow: bool| is_narrow.then(|| self.setup.bytes_per_second());
-        self.slow_links(&NODES, rate(self.setup.limit == Limit::Links));
+        self.slow_links(&self.setup.nodes(), rate(self.setup.limit == Limit::Links));
         self.slow_client_link(rate(matches!(self.setup.limit, Limit::ClientLink | Limit::Reads)));
-        self.slow_disks(&NODES, Duration::ZERO);
+        self.slow_disks(&self.setup.nodes(), Duration::ZERO);
     }
 
     pub(super) fn slow_links(&self, nodes: &[u8], bytes_per_second: Option<u64>) {
@@ -124,14 +143,15 @@ impl Scene {
     }
 
     pub(super) fn leader(&self) -> Option<u8> {
-        let found = smol::block_on(self.cluster.members().find_leader(&NODES, self.setup.timeout));
+        let found =
+            smol::block_on(self.cluster.members().find_leader(&self.setup.nodes(), self.setup.timeout));
         found.unwrap().map(|(leader, _)| leader)
     }
 
     /// Checks the writes, prints the line of the run, and returns whether the run has passed.
     pub(super) fn finish(mut self, calls: &[Call], line: &str, is_fast_enough: bool) -> bool {
         let checked = self.cluster.check_running().and_then(|()| writes::check(&self, calls, DRAIN_TIME_MAX));
-        for node in NODES {
+        for node in self.setup.nodes() {
             self.cluster.kill(node).unwrap();
             // The data of a whole search would take gigabytes.
             if checked.is_ok() {
@@ -140,11 +160,16 @@ impl Scene {
         }
         let passes = is_fast_enough && checked.is_ok();
         let checked = checked.unwrap_or_else(|error| format!("{error:#}"));
-        if passes {
-            println!("ok     {line}; {checked}");
-        } else {
-            println!("FAILED {line}; {checked}; logs in {}", self.directory.keep().display());
-        }
-        passes
+        report(&format!("{line}; {checked}"), passes, self.directory)
     }
+}
+
+/// Prints the line of a run, and keeps its logs unless it `passes`, which is returned.
+pub(super) fn report(line: &str, passes: bool, directory: TempDir) -> bool {
+    if passes {
+        println!("ok     {line}");
+    } else {
+        println!("FAILED {line}; logs in {}", directory.keep().display());
+    }
+    passes
 }

@@ -11,7 +11,7 @@ use quorate_client::blocking::{Wait, iter};
 use quorate_client::{Client, Error, ErrorKind, Expected, Written, prefix};
 
 use super::load::Call;
-use super::scene::{NODES, Scene};
+use super::scene::Scene;
 use crate::clients::is_of_the_moment;
 
 fn key(number: usize) -> String {
@@ -27,7 +27,7 @@ pub(super) async fn make(client: &Client, number: usize, value: &[u8]) -> Result
 
 /// Compares the calls with the store. Returns words on the log, which show work that was done twice.
 pub(super) fn check(scene: &Scene, calls: &[Call], patience: Duration) -> Result<String> {
-    scene.slow_links(&NODES, None);
+    scene.slow_links(&scene.setup.nodes(), None);
     scene.slow_client_link(None);
     let client = scene.cluster.members().client_of_all()?.with_deadline(patience);
     // What still waits in the log is applied before this write.
