@@ -42,6 +42,8 @@ pub(super) struct Voting {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Voters {
     pub(super) nodes: NodeSet,
+    /// Those of them that have another data directory in the newest configuration.
+    replaced: NodeSet,
     pub(super) quorums: Quorums,
     /// The last index of the log at which these are the members.
     pub(super) last: Index,
@@ -97,7 +99,10 @@ impl Voting {
         let voters = |index| {
             let roster = members.roster(index);
             let nodes = roster.voters().iter().map(|member| member.node).collect();
-            Voters { nodes, quorums: roster.quorums(settings.quorums), last: index }
+            let is_replaced =
+                |its: &&Member| members.incarnation(its.node).is_some_and(|newest| newest != its.incarnation);
+            let replaced = roster.voters().iter().filter(is_replaced).map(|member| member.node).collect();
+            Voters { nodes, replaced, quorums: roster.quorums(settings.quorums), last: index }
         };
         let changes = members.changes_after(members.last_committed(commit));
         let mut pending: SmallVec<_> = changes.map(|change| (change, voters(change - 1))).collect();
@@ -118,9 +123,11 @@ impl Voting {
         std::iter::once(self.newest).chain(self.pending.iter().rev().map(|(_, voters)| *voters))
     }
 
-    /// Whether a new entry could be committed without these nodes.
+    /// Whether a new entry could be committed without these nodes, if the others have their newest directories.
     pub(super) fn commits_without(&self, nodes: NodeSet) -> bool {
-        let has = |voters: Voters, needed: u8| voters.nodes.without(nodes).len() >= needed.into();
+        let has = |voters: Voters, needed: u8| {
+            voters.nodes.without(nodes.union(voters.replaced)).len() >= needed.into()
+        };
         has(self.newest, self.newest.quorums.quorum())
             && self.all().all(|its| has(its, its.quorums.read_quorum()))
     }
@@ -214,9 +221,8 @@ impl Replica {
 
     /// Whether these nodes could commit the last change, if it is not committed yet.
     pub(super) fn could_commit_change(&self, reachable: NodeSet) -> bool {
-        self.voting.commits_without(
-            self.voters().fold(NodeSet::default(), |all, its| all.union(its.nodes)).without(reachable),
-        )
+        self.voting.newest.among(reachable) >= usize::from(self.quorums().quorum())
+            && self.voters().all(|its| its.among(reachable) >= usize::from(its.quorums.read_quorum()))
     }
 
     /// The number of changes of the members that are not known to be committed.

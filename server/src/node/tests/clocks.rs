@@ -325,7 +325,7 @@ fn a_leader_with_a_quorum_does_not_wait_for_ever_for_a_member_that_never_answers
 }
 
 #[test]
-fn a_leader_with_a_wrong_clock_gives_way_ever_more_seldom_to_a_node_that_hands_back() {
+fn a_leader_with_a_wrong_clock_does_not_give_way_to_a_node_that_could_not_commit() {
     let (mut world, leader) = World::elected(4, 3);
     let others: Vec<_> = world.ids().filter(|id| *id != leader).collect();
     let (remote, full) = (others[0], others[1]);
@@ -335,9 +335,9 @@ fn a_leader_with_a_wrong_clock_gives_way_ever_more_seldom_to_a_node_that_hands_b
     world.event(full, Event::Log(LogEvent::Blocked(no_room)));
     wait(&mut world, 3);
     step_clock(&mut world, leader, 2);
-    wait(&mut world, 60);
+    wait(&mut world, 10);
     let won = world.machine(leader).node.replica().unwrap().elections().won;
-    assert!((2..=6).contains(&won), "{won}");
+    assert_eq!(won, 1);
     assert!(takes(&mut world, leader, "lock"));
 }
 

@@ -80,7 +80,7 @@ fn a_hand_over_is_not_called_done_while_nobody_is_known_to_lead() {
     wait_patiently(&mut world, leader, 1, Operation::HandOver { to: None });
     world.isolate(leader);
     step_down(&mut world, leader);
-    for _ in 0..100 {
+    for _ in 0..130 {
         world.advance(HEARTBEAT);
     }
     let answers = world.answers(leader);

@@ -20,6 +20,7 @@ mod health;
 mod holds;
 mod overload;
 mod pressure;
+mod ranks;
 mod regions;
 mod removal;
 mod repair;
@@ -126,6 +127,8 @@ struct Machine {
     reads: VecDeque<LogRequest>,
     checkpoints: Vec<CheckpointHeader>,
     blocks: Vec<(Block, bool)>,
+    /// How long the log says that a sync has taken.
+    sync: Duration,
     /// The error with which the node has stopped.
     error: Option<NodeError>,
 }
@@ -247,6 +250,7 @@ impl World {
             reads: VecDeque::new(),
             checkpoints: Vec::new(),
             blocks: Vec::new(),
+            sync: Duration::from_millis(1),
             error: None,
         })
     }
@@ -383,14 +387,14 @@ impl World {
         }
     }
 
-    /// Does the work of a node's log thread. Each append waits for a millisecond, and then takes another one.
+    /// Does the work of a node's log thread. Each append waits for one sync, and then takes another one.
     fn work_log(&mut self, id: u8) {
         while let Some(command) = self.machine(id).commands.pop_front() {
             let clock = Cell::new(Instant::now());
-            let log = &mut self.machine(id).log;
+            let Machine { process: Process { log, .. }, sync, .. } = self.machine(id);
             log.push(clock.get(), command);
             let event = log.step(|| {
-                clock.update(|now| now + Duration::from_millis(1));
+                clock.update(|now| now + *sync);
                 clock.get()
             });
             self.event(id, Event::Log(event.unwrap().expect("each command has a result")));

@@ -163,9 +163,10 @@ impl Replica {
         ranked
     }
 
-    /// Whether another replica could be elected and commit, if this leader gave way.
+    /// Whether another replica could be elected and commit, if this leader gave way. False after a failed attempt.
     pub fn can_be_done_without(&self, now: Time) -> bool {
-        self.is_elected() && self.successors(now).iter().any(|(rank, _)| *rank > Rank::Unable)
+        let is_in_vain = self.succession.tried > 0 && !self.is_handing_over();
+        self.is_elected() && !is_in_vain && self.successors(now).iter().any(|(rank, _)| *rank > Rank::Unable)
     }
 
     fn desert_if_clogged(&mut self, now: Time) {

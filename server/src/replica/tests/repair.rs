@@ -166,3 +166,17 @@ fn the_log_end_of_a_leader_that_has_restarted_ends_no_repair() {
     node.message(PeerMessage::Position(answer.expect("it tells its term")));
     assert_eq!(node.replica.held(), Some((1, 9)));
 }
+
+#[test]
+fn a_handicapped_node_campaigns_although_damaged_nodes_keep_raising_its_term() {
+    let mut cluster = Cluster::elected(3, 3, |_| {});
+    cluster.turn(2, |replica, _| replica.survey().handicapped = member(2).node.into());
+    let (first, before) = (cluster.replica(2).term(), cluster.replica(2).elections.pre_votes);
+    for term in first + 1..first + 20 {
+        cluster.now += 2 * cluster.replica(2).shortest_timeout();
+        cluster.tick(2);
+        let inquire = Inquire { term, pre_vote: false, question: term };
+        cluster.receive(3, 2, &Message::Small(PeerMessage::Inquire(inquire)));
+    }
+    assert!(cluster.replica(2).term() > first && cluster.replica(2).elections.pre_votes > before);
+}

@@ -436,7 +436,7 @@ fn a_leader_with_a_full_disk_keeps_its_office_where_the_others_do_not_hear_each_
     cluster.advance(HEARTBEAT);
     let may_be_replaced = |cluster: &Cluster| cluster.replica(1).can_be_done_without(cluster.now);
     assert!(cluster.replica(1).is_handing_over() && may_be_replaced(&cluster));
-    pass(&mut cluster, 200);
+    pass(&mut cluster, 40);
     assert!(!may_be_replaced(&cluster), "it was in vain");
     let term = cluster.replica(1).term();
     pass(&mut cluster, 400);

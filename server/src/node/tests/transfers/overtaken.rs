@@ -136,8 +136,11 @@ fn a_follower_without_its_keys_says_so_and_leads_only_if_no_other_can() {
         assert_eq!(last(&mut world, 1), last(&mut world, 3));
         lose(&mut world, 3, LinkFault::NotListening);
         world.meet(1, 2).and(world.meet(2, 1)).unwrap();
+        let won = |world: &mut World| world.machine(1).node.replica().unwrap().elections().won;
+        let before = won(&mut world);
         (0..25).for_each(|_| run_briefly(&mut world));
-        assert_eq!(leader_of(&mut world, 1), Some(next));
+        // Node 1 leads only until node 2 has its entries.
+        assert_eq!((won(&mut world), leader_of(&mut world, 1)), (before + u64::from(next == 1), Some(2)));
 
         let is_loading =
             |world: &mut World| world.machine(1).node.health().problem(ProblemKind::Loading).is_some();
@@ -145,7 +148,7 @@ fn a_follower_without_its_keys_says_so_and_leads_only_if_no_other_can() {
         world.transfer(1, load);
         catch_up(&mut world);
         assert!(!is_loading(&mut world));
-        world.ask(next, set("key", "new")).receipt();
+        world.ask(2, set("key", "new")).receipt();
         catch_up(&mut world);
         assert_eq!(state(&mut world, 1), state(&mut world, 2));
         assert!(world.machines.iter().all(|its| its.error.is_none() && its.node.divergence().is_none()));
