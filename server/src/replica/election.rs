@@ -576,8 +576,8 @@ impl Replica {
         }
     }
 
-    /// Steps down because this leader hears too few replicas (R10), or its disk hangs. Remembers the term, because this node may
-    /// lead in it again if no other node is elected.
+    /// Steps down because this leader hears too few replicas (R10), or its disk hangs. Remembers the term,
+    /// because this node may lead in it again if no other node is elected.
     pub(super) fn fall_silent(&mut self, now: Time, reason: &str) {
         if let Role::Leader(leader) = &self.role
             && self.may_be_irreplaceable()

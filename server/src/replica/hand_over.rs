@@ -160,12 +160,11 @@ impl Replica {
         self.send_small(to, PeerMessage::TimeoutNow(TimeoutNow { term, needs }));
     }
 
-    /// The follower that should lead next: the node `wanted`, or else the one with the most entries among those of
-    /// the highest rank. `None` if no such follower is reachable and takes entries.
+    /// The follower that should lead next: the node `wanted`, or else the best. `None` if it could not take over now.
     pub(crate) fn successor(&self, now: Time, wanted: Option<NodeId>) -> Option<NodeId> {
-        let able = self.successors(now).into_iter().filter(|(_, node)| wanted.is_none_or(|its| its == *node));
-        let (_, best) =
-            able.rev().max_by_key(|(rank, node)| (*rank, self.follower(*node).map(|its| its.durable)))?;
-        Some(best)
+        self.successors(now)
+            .into_iter()
+            .map(|(_, node)| node)
+            .find(|node| wanted.is_none_or(|its| its == *node))
     }
 }

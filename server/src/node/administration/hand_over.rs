@@ -95,7 +95,7 @@ impl HandOvers {
 
 /// The node that would lead after a transfer `to` it or to any, if its clock is wrong and a better one can lead.
 fn with_worse_clock(Turn { now, replica, .. }: &mut Turn<'_>, to: Option<NodeId>) -> Option<NodeId> {
-    let wrong = replica.survey().handicapped;
+    let wrong = replica.survey().wrong_clocks;
     let successor =
         replica.successor(*now, to).filter(|node| replica.is_elected() && wrong.contains(*node))?;
     [replica.node(), replica.successor(*now, None)?]

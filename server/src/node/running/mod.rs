@@ -281,7 +281,7 @@ impl Running {
         self.step(base, now, Input::message(from, message, postscript.as_ref()));
         match message {
             PeerMessage::Ack(ack) => base.metrics.acknowledged(now, &self.replica, from.node, ack),
-            PeerMessage::Append(append) if self.replica.leader() == Some(from.node) => {
+            PeerMessage::Append(append) if self.replica.recent_leader() == Some(from.node) => {
                 let sent = self.vitals.hear_append(now, from.node, append.entries.len());
                 let turn = Turn { now, replica: &mut self.replica, base };
                 self.reads.freshness.hear_append(&turn, sent, append.commit);

@@ -2,7 +2,7 @@
 //!
 //! A hanging disk reports no error, so the node measures how long the log takes to answer a command. If no
 //! answer comes for a while, the disk counts as stalled. After a longer limit the node stops, because it
-//! cannot know which entries such a disk will hold (R10).
+//! cannot know which entries such a disk will hold.
 //!
 //! If the process was paused, the pause must not count as waiting for the disk. So each tick adds at most a
 //! fixed time to the measured wait.

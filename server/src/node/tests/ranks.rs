@@ -162,3 +162,15 @@ fn a_follower_is_as_far_behind_as_its_messages_have_waited() {
     let behind = world.machine(3).node.behind(now).unwrap();
     assert!(behind.abs_diff(100 * HEARTBEAT) <= 7 * HEARTBEAT, "{behind:?}");
 }
+
+#[test]
+fn a_follower_that_was_paused_does_not_take_old_messages_for_new() {
+    let mut world = World::formed(3, 2);
+    world.now += HEARTBEAT;
+    world.event(1, Event::Tick);
+    world.now += Duration::from_secs(20);
+    world.event(3, Event::Tick);
+    world.deliver(3);
+    let now = world.now;
+    assert!(world.machine(3).node.behind(now) > Some(Duration::from_secs(19)));
+}

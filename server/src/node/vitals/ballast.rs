@@ -24,6 +24,9 @@ const PAUSE: Time = Time::from_secs(3);
 /// The load is measured over at least this time.
 const LOAD_INTERVAL: Time = Time::from_millis(500);
 
+/// The load counts for this long if no more entries come.
+const LOAD_COUNTS: Time = Time::from_secs(4);
+
 #[derive(Debug, Default)]
 pub(super) struct Test {
     /// When the ballast that is on its way was sent, and its size.
@@ -65,16 +68,21 @@ pub(super) struct LoadMeter {
     /// When the present interval began. Only an append ends it, so that a long one is not cut in two.
     pub(super) began: Time,
     bytes: usize,
-    pub(super) load: u64,
+    /// The load in the last interval with entries, and its end.
+    last: Option<(u64, Time)>,
 }
 
 impl LoadMeter {
+    pub(super) fn load(&self, now: Time) -> Option<u64> {
+        self.last.filter(|(_, at)| now < *at + LOAD_COUNTS).map(|(load, _)| load)
+    }
+
     #[inline]
     pub(super) fn count(&mut self, now: Time, bytes: usize) {
         self.bytes += bytes;
         if now >= self.began + LOAD_INTERVAL {
             if self.bytes > 0 {
-                self.load = (self.bytes as f64 / (now - self.began).as_secs_f64()) as u64;
+                self.last = Some(((self.bytes as f64 / (now - self.began).as_secs_f64()) as u64, now));
             }
             (self.began, self.bytes) = (now, 0);
         }

@@ -43,6 +43,14 @@ impl Link {
         self.distance = Some(self.distance.map_or(self.round_trip, |its| its.min(self.round_trip)));
     }
 
+    /// Roughly when a message that arrives now was sent: after the last answer, and before the next question arrived.
+    #[inline]
+    pub(super) fn date(&self, now: Time) -> Time {
+        // The next question is late if this process was paused.
+        let next_question = self.answered - self.round_trip + 2 * ASK_EVERY;
+        self.awaited.unwrap_or(now).min(next_question)
+    }
+
     pub(super) fn wait(&self, now: Time) -> Time {
         now.saturating_sub(self.awaited.unwrap_or(now))
     }

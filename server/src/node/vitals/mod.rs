@@ -95,12 +95,11 @@ impl Monitor {
         clogged.remove(node);
     }
 
-    /// Counts an append of the leader. Returns roughly when it was sent, by this node's clock: the leader had not
-    /// yet got the oldest question that it has not answered.
+    /// Counts an append of the leader. Returns roughly when it was sent, by this node's clock.
     #[inline]
     pub(super) fn hear_append(&mut self, now: Time, leader: NodeId, bytes: usize) -> Time {
         self.meter.count(now, bytes);
-        self.links.get(&leader).and_then(|link| link.awaited).unwrap_or(now)
+        self.links.get(&leader).map_or(now, |link| link.date(now))
     }
 
     /// Called at each heartbeat interval. Tells the replica what is slow now.
@@ -140,7 +139,7 @@ impl Monitor {
         survey.clogged = self.links_where(|link| link.wait(now) >= settling_time(timeout));
         survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.clogged);
         survey.own.slow = self.links_where(|link| link.delay(now) > limit).union(queued);
-        survey.own.load = to_leader.filter(shows_load).map(|_| self.meter.load);
+        survey.own.load = to_leader.filter(shows_load).and(self.meter.load(now));
         let heard = survey.reports.iter().filter(|(node, _)| !survey.silent.contains(**node));
         survey.load = heard.map(|(_, its)| its.load).fold(survey.own.load, Option::max);
         survey.own.tested =

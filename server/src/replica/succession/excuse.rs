@@ -4,7 +4,7 @@
 use quorate_protocol::NodeId;
 use quorate_protocol::vitals::Rank;
 
-use super::{MEMORY, settling_time};
+use super::{MEMORY, Succession, settling_time};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
 
@@ -19,7 +19,7 @@ pub(super) struct Excuse {
     pub(super) rank: Rank,
     pub(super) load: u64,
     /// When the excuse ends, unless it is needed before.
-    pub(super) lapses: Option<Time>,
+    pub(super) lapses: Time,
     /// When it ends in any case. An operator's choice has no end.
     ends: Option<Time>,
 }
@@ -27,27 +27,41 @@ pub(super) struct Excuse {
 impl Replica {
     /// Notes that an operator has named this node as the next leader.
     pub(crate) fn note_chosen(&mut self, now: Time) {
+        self.succession.suspect_until = Time::ZERO;
         if let rank @ (Rank::Late | Rank::Handicapped) = self.rank(now, self.settings.node) {
             self.excuse(now, rank, None);
         }
     }
 
     fn excuse(&mut self, now: Time, rank: Rank, ends: Option<Time>) {
-        let lapses = Some(now + 3 * settling_time(self.settings.election_timeout));
-        self.succession.excuse =
-            Some(Excuse { rank, load: self.succession.survey.load.unwrap_or(0), lapses, ends });
+        let (load, lapses) = (self.succession.survey.load.unwrap_or(0), self.end_of_trial(now));
+        self.succession.excuse = Some(Excuse { rank, load, lapses, ends });
+    }
+
+    /// By then, a leader that begins now has shown whether it needs its excuse.
+    fn end_of_trial(&self, now: Time) -> Time {
+        now + 3 * settling_time(self.settings.election_timeout)
     }
 
     pub(super) fn review_excuse(&mut self, now: Time, passed: Time) {
-        let (leads, load) = (self.is_leader(), self.succession.survey.load.unwrap_or(0));
-        let excuse = &mut self.succession.excuse;
-        excuse.take_if(|its| {
-            its.lapses.or(its.ends).is_some_and(|end| now >= end) || !leads && its.lapses.is_none()
-        });
-        if let Some(its) = excuse.as_mut().filter(|its| leads || its.ends.is_none()) {
-            its.load +=
-                (load.saturating_sub(its.load) as f64 * passed.div_duration_f64(LOAD_LASTS).min(0.5)) as u64;
-        } else if !leads && self.late_leader(now).is_some() && self.rank(now, self.settings.node) > Rank::Late
+        let (leads, end_of_trial) = (self.is_leader(), self.end_of_trial(now));
+        let Succession { excuse, survey, .. } = &mut self.succession;
+        excuse.take_if(|its| now >= its.lapses || its.ends.is_some_and(|end| now >= end));
+        match (excuse.as_mut(), survey.load.unwrap_or(0)) {
+            (Some(its), _) if !leads => its.lapses = its.lapses.min(end_of_trial),
+            // A pause between two bursts proves nothing.
+            (Some(its), load) if load < its.load / 2 => its.lapses = its.lapses.max(end_of_trial),
+            (Some(its), load) => {
+                let share = passed.div_duration_f64(LOAD_LASTS).min(0.5);
+                its.load += (load.saturating_sub(its.load) as f64 * share) as u64;
+            }
+            (None, _) => {}
+        }
+        let is_chosen = excuse.is_some_and(|its| its.ends.is_none());
+        if !leads
+            && !is_chosen
+            && self.late_leader(now).is_some()
+            && self.rank(now, self.settings.node) > Rank::Late
         {
             self.excuse(now, Rank::Late, Some(now + MEMORY));
         }

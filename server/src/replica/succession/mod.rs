@@ -56,8 +56,8 @@ pub(crate) struct Survey {
     pub(crate) silent: NodeSet,
     /// Those of them whose answer has been due for the [`settling_time`].
     pub(crate) clogged: NodeSet,
-    /// The nodes that are handicapped, whatever they report.
-    pub(crate) handicapped: NodeSet,
+    /// The nodes whose clock is wrong, or not compared yet. They are handicapped, whatever they report.
+    pub(crate) wrong_clocks: NodeSet,
     /// The bytes per second that the leader gets through to a follower.
     pub(crate) load: Option<u64>,
     /// How long enough voters need to store their votes.
@@ -111,6 +111,11 @@ impl Replica {
         let stays = rank == Rank::Fit || rank == Rank::Late && is_on(Mutant::LateLeaderStays);
         let mut better = if stays { Vec::new() } else { self.successors(now) };
         better.retain(|(its, _)| *its > rank);
+        // No follower can catch up from a disk that hangs.
+        let is_stuck = self.obstacle == Some(Obstacle::DiskStalled) && !self.can_be_done_without(now);
+        if is_stuck && self.best_other_rank(now) > Rank::Unable {
+            return self.fall_silent(now, "this node's disk does not answer");
+        }
         let Succession { outranked, suspect_until, .. } = &mut self.succession;
         match rank {
             Rank::Late if !better.is_empty() => *suspect_until = now + MEMORY,
@@ -118,18 +123,13 @@ impl Replica {
             _ => {}
         }
         if better.is_empty() {
-            *outranked = outranked.saturating_sub(passed);
-            // No follower can catch up from a disk that hangs.
-            if self.obstacle == Some(Obstacle::DiskStalled) && self.best_other_rank(now) > Rank::Late {
-                self.fall_silent(now, "this node's disk does not answer");
-            }
-            return;
+            return *outranked = outranked.saturating_sub(passed);
         }
         *outranked = settling_time(timeout).min(*outranked + passed);
         let (has_lasted, own) = (*outranked == settling_time(timeout), self.vitals_of(now, node));
         let is_out_of_order = own.ceiling == Rank::Unable || own.not_storing.contains(node);
         if has_lasted && self.is_excused(now, node) {
-            self.succession.excuse.iter_mut().for_each(|its| its.lapses = None);
+            self.succession.excuse.iter_mut().for_each(|its| its.lapses = now + MEMORY);
         } else if has_lasted || is_out_of_order && better[0].0 > Rank::Late {
             self.attempt_transfer(now, rank, &better);
         }
@@ -142,7 +142,8 @@ impl Replica {
             |doublings: u32| now >= last + (PAUSE_TIMEOUTS << doublings) * self.settings.election_timeout;
         let attempts = if has_paused(DOUBLINGS_MAX + 1) { 0 } else { attempts };
         let doublings_max = if rank == Rank::Handicapped { DOUBLINGS_MAX } else { URGENT_DOUBLINGS_MAX };
-        if !self.is_handing_over() && (attempts == 0 || has_paused(doublings_max.min(attempts - 1))) {
+        let is_first = attempts == 0 || rank == Rank::Unable && self.succession.tried == 0;
+        if !self.is_handing_over() && (is_first || has_paused(doublings_max.min(attempts - 1))) {
             let (its_rank, to) = better[self.succession.tried % better.len()];
             (self.succession.attempts, self.succession.tried) =
                 ((attempts + 1, now), self.succession.tried + 1);
@@ -153,13 +154,13 @@ impl Replica {
         }
     }
 
-    /// The followers that could take over now, the best first.
+    /// The followers that could take over now, by their rank and then by the length of their log.
     pub(super) fn successors(&self, now: Time) -> Vec<(Rank, NodeId)> {
         let able = self.followers().filter(|(_, its)| {
             its.voting && its.is_reachable(now, self.settings.election_timeout) && its.obstacle.is_none()
         });
         let mut ranked: Vec<_> = able.map(|(node, _)| (self.rank(now, node), node)).collect();
-        ranked.sort_by_key(|(rank, _)| Reverse(*rank));
+        ranked.sort_by_key(|(rank, node)| Reverse((*rank, self.follower(*node).map(|its| its.durable))));
         ranked
     }
 

@@ -19,8 +19,8 @@ impl Replica {
     pub(super) fn presumed_vitals(&self, now: Time, node: NodeId) -> Vitals {
         let (own, mut vitals) = (self.own_vitals(now), Vitals::default());
         if !self.succession.poll.offers.contains(node) {
-            (vitals.not_voting, vitals.not_storing, vitals.slow) =
-                (own.not_voting, own.not_storing, own.slow);
+            [vitals.not_voting, vitals.not_storing, vitals.slow] =
+                [own.not_voting, own.not_storing, own.slow].map(|nodes| nodes.without(node.into()));
         }
         if !self.voting.newest.nodes.contains(node) {
             vitals.ceiling = Rank::Unable;

@@ -67,7 +67,7 @@ impl Replica {
             None if node == own => self.own_vitals(now),
             None => self.presumed_vitals(now, node),
         };
-        if survey.handicapped.contains(node) {
+        if survey.wrong_clocks.contains(node) {
             vitals.ceiling = vitals.ceiling.min(Rank::Handicapped);
         }
         let mut note = |node: NodeId, [lacks_vote, lacks_room, is_slow]: [bool; 3]| {

@@ -170,7 +170,7 @@ fn the_log_end_of_a_leader_that_has_restarted_ends_no_repair() {
 #[test]
 fn a_handicapped_node_campaigns_although_damaged_nodes_keep_raising_its_term() {
     let mut cluster = Cluster::elected(3, 3, |_| {});
-    cluster.turn(2, |replica, _| replica.survey().handicapped = member(2).node.into());
+    cluster.turn(2, |replica, _| replica.survey().wrong_clocks = member(2).node.into());
     let (first, before) = (cluster.replica(2).term(), cluster.replica(2).elections.pre_votes);
     for term in first + 1..first + 20 {
         cluster.now += 2 * cluster.replica(2).shortest_timeout();

@@ -519,3 +519,42 @@ fn no_node_campaigns_while_it_grants_a_lease_that_is_longer_than_its_election_ti
     let answers = cluster.replica(1).read_state(&ticket) == ReadState::Ready;
     assert!(!answers || !cluster.replica(2).is_leader(), "node 2 leads during the lease of node 1");
 }
+
+#[test]
+fn a_leader_whose_disk_hangs_steps_down_if_no_follower_gets_all_its_entries() {
+    let mut cluster = without(3, 2, &[]);
+    cluster.propose(b"value").unwrap();
+    cluster.set_obstacle(1, Some(Obstacle::DiskStalled));
+    for _ in 0..110 {
+        cluster.advance(HEARTBEAT);
+        cluster.pairs().into_iter().for_each(|(from, to)| cluster.deliver(from, to));
+    }
+    assert!(!cluster.replica(1).is_leader());
+}
+
+#[test]
+fn a_leader_with_a_full_disk_first_asks_the_follower_that_has_all_entries() {
+    let mut cluster = without(3, 2, &[]);
+    cluster.propose(b"value").unwrap();
+    pass_among(&mut cluster, &[1, 3], 1);
+    cluster.set_obstacle(1, Some(Obstacle::DiskFull));
+    pass_among(&mut cluster, &[1, 3], 3);
+    assert_eq!(cluster.leader(), Some(3));
+}
+
+#[test]
+fn a_clogged_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links() {
+    for is_tested in [false, true] {
+        let mut cluster = without(3, 2, &[]);
+        cluster.turn(2, |replica, _| {
+            let survey = replica.survey();
+            (survey.clogged, survey.silent) = (node(1).into(), node(1).into());
+            survey.reports.entry(node(3)).or_default().clogged_leader = Some(node(1));
+            survey.own.tested = is_tested.then_some(node(3)).into_iter().collect();
+        });
+        pass(&mut cluster, 1);
+        let index = cluster.propose(b"value").unwrap();
+        cluster.settle();
+        assert_eq!(cluster.replica(2).last() < index, is_tested);
+    }
+}

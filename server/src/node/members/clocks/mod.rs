@@ -136,7 +136,7 @@ impl Clocks {
         let is_wrong =
             |its: &Reading| its.ignores_clock() || its.clock(now).is_far_from(self.keeper.offset());
         let wrong = self.readings.fresh(now, voters).filter(|(_, its)| is_wrong(its)).map(|(node, _)| node);
-        replica.survey().handicapped =
+        replica.survey().wrong_clocks =
             wrong.chain((self.is_waiting || self.keeper.ignores_clock()).then_some(node)).collect();
     }
 }
