@@ -44,6 +44,9 @@ const SETTLE: u8 = 6;
 /// The second payload byte of an entry with [`extension::Payload::Write`].
 const TIMED_WRITE: u8 = 0;
 
+/// The same for an [`extension::Payload::Expire`].
+const EXPIRE: u8 = 1;
+
 /// The second payload byte of an entry with [`extension::Payload::Shard`].
 const SHARD: u8 = 2;
 
@@ -175,6 +178,15 @@ impl<'a> Entry<'a> {
     pub fn region_step(&self) -> Option<crate::region::Step> {
         let [MARK, REGION, rest @ ..] = self.bytes.get(HEADER_BYTES..)? else { return None };
         parse(rest).ok().map(|(_, step): (Timestamp, _)| step)
+    }
+
+    /// The leader's time, if the entry has one. This does not decode the rest.
+    #[inline]
+    pub fn time(&self) -> Option<Timestamp> {
+        let [MARK, TIMED_WRITE | EXPIRE | REGION, rest @ ..] = self.bytes.get(HEADER_BYTES..)? else {
+            return None;
+        };
+        postcard::from_bytes(rest).ok()
     }
 
     /// Like [`write`](Self::write), and also for the writes of [`extension::Payload`]. The bytes are those of an

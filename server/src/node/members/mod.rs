@@ -16,6 +16,7 @@ mod versions;
 
 use std::collections::BTreeMap;
 
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, NodeId, NodeSet};
@@ -48,12 +49,17 @@ pub(super) struct Members {
 }
 
 impl Members {
-    pub(super) fn new(identity: Identity, versions: BTreeMap<NodeId, u16>, settings: &NodeSettings) -> Self {
+    pub(super) fn new(
+        identity: Identity,
+        versions: BTreeMap<NodeId, u16>,
+        last_time: Timestamp,
+        settings: &NodeSettings,
+    ) -> Self {
         let lease_ms = settings.lease.map_or(0, |lease| lease.as_millis() as u32);
         Self {
             formation: Formation::new(identity, settings.nodes, settings.advertise.clone(), lease_ms),
             links: Links::new(versions),
-            clocks: Clocks::new(settings.election_seed),
+            clocks: Clocks::new(settings.election_seed, last_time),
             comparisons: Comparisons::default(),
             addresses: settings.replica_addresses.clone(),
             is_removed_in_log: false,

@@ -189,6 +189,41 @@ fn nodes_that_start_with_different_clocks_and_no_majority_both_report_it() {
 }
 
 #[test]
+fn one_wrong_clock_ends_no_lock_if_all_nodes_were_down_and_one_comes_back_late() {
+    for (wrong, hours) in [(1, -2), (2, -2), (1, 2), (2, 2)] {
+        let (mut world, leader) = World::elected(3, 2);
+        assert!(takes(&mut world, leader, "before"));
+        step_clock(&mut world, wrong, hours);
+        world.ids().for_each(|id| world.restart(id));
+        world.meet(1, 2).and(world.meet(2, 1)).unwrap();
+        wait(&mut world, 6);
+        let leader = world.wait_for_leader();
+        assert!(takes(&mut world, leader, "after"));
+        world.meet_all();
+        wait(&mut world, 4);
+        let leader = world.wait_for_leader();
+        assert!(!takes(&mut world, leader, "before") && !takes(&mut world, leader, "after"));
+        assert_eq!(alarmed(&mut world), [wrong]);
+    }
+}
+
+#[test]
+fn the_wrong_clock_of_a_stopped_node_completes_no_majority() {
+    for way in [1, -1] {
+        let (mut world, leader, [stopped, jumping]) = cluster();
+        assert!(takes(&mut world, leader, "lock"));
+        step_clock(&mut world, stopped, 4 * way);
+        wait(&mut world, 1);
+        world.isolate(stopped);
+        wait(&mut world, 3);
+        step_clock(&mut world, jumping, 2 * way);
+        wait(&mut world, 2);
+        assert!(!alarmed(&mut world).contains(&leader));
+        assert!(!takes(&mut world, leader, "lock"));
+    }
+}
+
+#[test]
 fn a_leader_that_can_compare_with_no_other_node_goes_on_and_believes_no_jump() {
     for has_older_peers in [false, true] {
         let mut world = World::formed(3, 1);

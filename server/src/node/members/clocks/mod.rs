@@ -47,11 +47,11 @@ struct Difference {
 }
 
 impl Clocks {
-    /// `process` is a number that no earlier process of this node had.
-    pub(super) fn new(process: u64) -> Self {
+    /// `process` is a number that no earlier process of this node had. `last_time` is the last in its log.
+    pub(super) fn new(process: u64, last_time: Timestamp) -> Self {
         Self {
             readings: Readings::new(process),
-            keeper: Timekeeper::default(),
+            keeper: Timekeeper::new(last_time),
             is_waiting: true,
             differs_since: None,
             reported: None,
@@ -125,7 +125,7 @@ impl Clocks {
     fn judge(&mut self, now: Time, node: NodeId, own: Offset, expects_answers: bool, replica: &mut Replica) {
         let voters = replica.voting_nodes();
         let others = || self.readings.of(voters).map(|(_, its)| its);
-        let clocks = others().map(|its| its.clock(now)).chain(voters.contains(node).then_some(own.into()));
+        let clocks = others().map(|its| its.vote(now)).chain(voters.contains(node).then_some(own.into()));
         let median = readings::median(clocks, voters.len());
         self.keeper.follow(own);
         self.keeper.establish(now, median, others(), expects_answers, replica.leads_quorum(now));

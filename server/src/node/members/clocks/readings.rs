@@ -1,9 +1,10 @@
 //! What the clocks of the other replicas show.
 //!
 //! A replica reads its clock at some moment between the question and the arrival of its answer. So a reading is an
-//! interval. Delays and pauses make it wider, but never wrong. It also widens with age, so a member that is down
-//! still counts against a clock that is far off.
+//! interval. Delays and pauses make it wider, but never wrong. It also widens with age. A member that is down
+//! still counts against a clock that runs ahead, but never for one.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use quorate_protocol::extension::Timestamp;
@@ -70,7 +71,7 @@ impl From<Offset> for Interval {
 /// earlier time, and behind any later one. As two majorities share a member, the interval is never empty.
 pub(super) fn median(clocks: impl Iterator<Item = Interval>, voters: usize) -> Interval {
     let mut clocks: SmallVec<[_; limits::REPLICAS_MAX as usize]> = clocks.collect();
-    clocks.sort_unstable_by_key(|its| -its.earliest);
+    clocks.sort_unstable_by_key(|its| Reverse(its.earliest));
     let earliest = clocks.get(voters / 2).map_or(Offset::MIN, |its| its.earliest);
     clocks.sort_unstable_by_key(|its| its.latest);
     Interval { earliest, latest: clocks.get(voters / 2).map_or(Offset::MAX, |its| its.latest) }
@@ -93,6 +94,20 @@ impl Reading {
     /// The time that the replica goes by.
     pub(super) fn time(&self, now: Time) -> Interval {
         self.interval(now, self.answer.time)
+    }
+
+    /// What the replica adds to the [`median`]. A silent one may have been stopped for its wrong clock. So it only
+    /// says that it is no later than its time.
+    pub(super) fn vote(&self, now: Time) -> Interval {
+        if self.is_fresh(now) {
+            self.clock(now)
+        } else {
+            Interval { earliest: Offset::MIN, ..self.time(now) }
+        }
+    }
+
+    fn is_fresh(&self, now: Time) -> bool {
+        now < self.arrived + SILENT_AFTER
     }
 
     pub(super) fn ignores_clock(&self) -> bool {
@@ -177,6 +192,6 @@ impl Readings {
 
     /// The readings of those of the nodes that still answer.
     pub(super) fn fresh(&self, now: Time, nodes: NodeSet) -> impl Iterator<Item = (NodeId, &Reading)> {
-        self.of(nodes).filter(move |(_, its)| now < its.arrived + SILENT_AFTER)
+        self.of(nodes).filter(move |(_, its)| its.is_fresh(now))
     }
 }

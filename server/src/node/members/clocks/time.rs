@@ -1,5 +1,7 @@
 //! The time that a node goes by. At each tick it follows the wall clock, and the other members correct it.
 
+use std::cmp::min_by_key;
+
 use quorate_protocol::extension::Timestamp;
 
 use super::readings::{Interval, Offset, Reading, TOLERANCE_MS, offset};
@@ -15,6 +17,8 @@ pub(super) struct Timekeeper {
     is_established: bool,
     /// Whether this node had to choose its time, and no majority has agreed since.
     is_guess: bool,
+    /// The last time in the log when this node started.
+    last_time: Timestamp,
 }
 
 /// How far a node believes its wall clock.
@@ -28,6 +32,10 @@ enum Trust {
 }
 
 impl Timekeeper {
+    pub(super) fn new(last_time: Timestamp) -> Self {
+        Self { last_time, ..Self::default() }
+    }
+
     /// The time. This looks for a jump itself, as a write may come before the next tick.
     #[inline]
     pub(super) fn time(&self, now: Time, wall_clock: Timestamp) -> Timestamp {
@@ -83,14 +91,18 @@ impl Timekeeper {
         if self.is_established {
             return;
         }
-        match others.min_by_key(|its| (!its.answer.is_established, its.time(now).latest)) {
+        // By the earliest time, no key that exists goes too soon. But one before the log's is late, and new keys
+        // would go too soon once it is corrected.
+        let logged = offset(now, self.last_time);
+        let order = |time: &Offset| (*time < logged - TOLERANCE_MS, *time);
+        match others.min_by_key(|its| (!its.answer.is_established, order(&its.time(now).latest))) {
             Some(other) if other.answer.is_established => {
                 (self.offset, self.is_established) = (other.time(now).nearest(self.offset), true);
             }
             _ if expects_answers => {}
-            // Nothing says which clock is right. By the earliest one, no key that exists goes too soon.
-            earliest => {
-                self.offset = earliest.map_or(self.offset, |its| self.offset.min(its.time(now).latest));
+            best => {
+                self.offset =
+                    best.map_or(self.offset, |its| min_by_key(self.offset, its.time(now).latest, order));
                 (self.is_established, self.is_guess) = (leads, true);
             }
         }

@@ -29,6 +29,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Durability, Incarnation, Index, NodeId, Term};
 
 use super::checkpoints::Checkpoints;
@@ -76,6 +77,8 @@ pub struct State {
     pub(super) checkpoints: Checkpoints,
     /// The protocol version with which each other member has last connected.
     pub(in crate::node) versions: BTreeMap<NodeId, u16>,
+    /// The last time in the entries after the checkpoint; 0 if they have none.
+    pub(in crate::node) last_time: Timestamp,
 }
 
 /// Opens a node's data directory, and creates it if it does not exist. A new directory gets the incarnation
@@ -203,13 +206,13 @@ impl Start<'_> {
         if directory.identity.durability == Durability::Os {
             directory::begin_run(disk, path, self.boot)?;
         }
-        let Replay { store, terms, members, tail, applied, checksum, checkpoints, .. } = replay;
+        let Replay { store, terms, members, tail, applied, checksum, checkpoints, last_time, .. } = replay;
         let DataDirectory { vote, lock, .. } = directory;
         let (promise, led, led_since) = (vote.promise(), vote.led(), vote.led_since());
         let recovered =
             Recovered { promise, led, led_since, terms, members, held, applied, tail, has_withdrawn };
         let versions = directory::load_versions(disk, path);
-        let state = State { identity, reader, store, recovered, checksum, checkpoints, versions };
+        let state = State { identity, reader, store, recovered, checksum, checkpoints, versions, last_time };
         Ok(Opened { lock, vote, log, state })
     }
 

@@ -2,6 +2,7 @@
 //! ones in the tail (R17).
 
 use quorate_protocol::entry::{self, Entry};
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Index, Term, limits};
 
 use super::base::Base;
@@ -26,6 +27,7 @@ pub(super) struct Replay {
     pub(super) tail: Tail,
     pub(super) applied: Index,
     committed: Index,
+    pub(super) last_time: Timestamp,
     pub(super) checksum: Checksum,
     pub(super) checkpoints: Checkpoints,
 }
@@ -43,7 +45,8 @@ impl Replay {
     ) -> Result<Self, RecoveryError> {
         let (terms, applied, committed) = (base.terms(), base.index(), recovery.committed);
         let tail = Tail::default();
-        let mut replay = Self { store, terms, members, tail, applied, committed, checksum, checkpoints };
+        let mut replay =
+            Self { store, terms, members, tail, applied, committed, last_time: 0, checksum, checkpoints };
         let from = if is_on(Mutant::ReplayFromCheckpoint) { applied.saturating_sub(1) } else { applied };
         replay.read(reader, from, recovery.last)?;
         Ok(replay)
@@ -83,6 +86,7 @@ impl Replay {
             check_order(&found, *next, self.terms.last_term()).map_err(wrong)?;
             self.terms.push(found.index, found.term);
             self.members.set(found.index, found.membership_change());
+            self.last_time = found.time().unwrap_or(self.last_time);
             if found.index <= self.committed {
                 batch.push((found, self.store.decode(&found).map_err(|error| wrong(error.to_string()))?));
                 applied_bytes += found.bytes.len();
