@@ -16,7 +16,7 @@ use crate::extension::Timestamp;
 use crate::message::bounded;
 use crate::response::Obstacle;
 use crate::vitals::Vitals;
-use crate::{ClusterId, Index, MessageError, NodeSet, Term, frame, parse};
+use crate::{ClusterId, Index, MessageError, NodeId, NodeSet, Term, frame, parse};
 
 /// The first protocol version in which a message may have a [`Postscript`].
 pub const POSTSCRIPT_VERSION: u16 = 7;
@@ -100,6 +100,8 @@ pub enum Postscript {
     BallastArrived(Duration),
     /// After [`PeerMessage::Stored`]: an operator has named the receiver to succeed the leader of this term (R45).
     Chosen(Term),
+    /// After [`PeerMessage::Stored`]: a client of the sender asks for a leadership transfer.
+    HandOver(HandOverRequest),
 }
 
 impl Postscript {
@@ -108,11 +110,24 @@ impl Postscript {
         match self {
             Self::Committed(..) | Self::Checksums { .. } => POSTSCRIPT_VERSION,
             Self::WideChecksums { .. } | Self::ClockQuestion(_) | Self::ClockAnswer(..) => CLOCKS_VERSION,
-            Self::Vitals(..) | Self::Ballast(..) | Self::BallastArrived(_) | Self::Chosen(_) => {
-                VITALS_VERSION
-            }
+            Self::Vitals(..)
+            | Self::Ballast(..)
+            | Self::BallastArrived(_)
+            | Self::Chosen(_)
+            | Self::HandOver(_) => VITALS_VERSION,
         }
     }
+}
+
+/// A request for a leadership transfer that a follower passes on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct HandOverRequest {
+    /// The term whose leader is to give way.
+    pub term: Term,
+    /// The new leader; none if any replica may lead.
+    pub to: Option<NodeId>,
+    /// The last entry that the follower had applied when it checked the client's rights.
+    pub applied: Index,
 }
 
 /// Says when a replica has asked for the time, so that it knows how old the answer can be.
@@ -386,6 +401,10 @@ mod tests {
             (Some(Postscript::Committed(9, 3)), &[5, 4, 0, 1, 0, 9, 3]),
             (Some(checksums), &[5, 4, 0, 1, 1, 2, 0, 0, 7, 0xac, 2, 0]),
             (Some(wide), &[5, 4, 0, 1, 2, 1, 7, 0x80, 0x80, 0x80, 0x80, 0x80, 1, 0]),
+            (
+                Some(Postscript::HandOver(HandOverRequest { term: 6, to: None, applied: 7 })),
+                &[5, 4, 0, 1, 9, 6, 0, 7],
+            ),
             (Some(Postscript::ClockQuestion(question)), &[5, 4, 0, 1, 3, 6, 7]),
             (Some(Postscript::ClockAnswer(question, answer)), &[5, 4, 0, 1, 4, 6, 7, 8, 9, 1, 0]),
             (

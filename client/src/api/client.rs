@@ -20,7 +20,7 @@ use crate::cluster::shared::{Handle, Shared};
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
 use crate::shards::join_all;
-use crate::{Consistency, Error, KeyRange, NodeStatus, SessionToken, Value, Written};
+use crate::{Consistency, Error, ErrorKind, KeyRange, NodeStatus, SessionToken, Value, Written};
 
 /// The longest time for ending the session when a client is closed. A session that cannot be ended expires
 /// later.
@@ -166,19 +166,46 @@ impl Client {
     /// Transfers leadership to the given replica, or to the one with the longest log, and returns the new
     /// term. The client does not retry a failed transfer, because the leader refuses writes during each
     /// transfer.
+    ///
+    /// In an overload this can take 4 s at the default election timeout, so allow [that long](Self::with_deadline). If
+    /// the leader does not answer within a quarter of the deadline, a follower passes the request on.
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<Term, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         // Find the leader first. The leader answers "not ready" if the transfer has failed, and that answer
         // ends the call. A node without data also answers "not ready", so the request must not go to such a
         // node.
-        if self.handle.shared.settings.discovers {
-            self.leader_status(open_call.deadline, false).await?;
+        if self.handle.shared.settings.discovers
+            && let Some(follower) = self.go_between(open_call.deadline).await?
+        {
+            match follower.transfer(open_call.deadline, extension::Operation::HandOver { to }).await {
+                Err(Error::Refused(Refusal::Unsupported(_))) => {}
+                ended => return ended,
+            }
         }
-        let deadline = open_call.deadline.refreshed();
+        self.transfer(open_call.deadline, Operation::HandOver { to }).await
+    }
+
+    /// Looks for the leader. If only a follower of it answers, returns a client of that node.
+    async fn go_between(&self, deadline: Deadline) -> Result<Option<Self>, Error> {
+        let status = match self.leader_status(Deadline::after(deadline.timeout / 4), false).await {
+            Err(error) if error.kind() != ErrorKind::Refused => {
+                self.leader_status(deadline.refreshed(), false).await
+            }
+            status => status,
+        }?;
+        let (status, (cluster_id, nodes)) = (status.view(), self.known_nodes());
+        let follows = status.role != Role::Leader && status.leader.is_some();
+        Ok(nodes.into_iter().find(|(node, _)| follows && *node == status.node).map(|(_, address)| {
+            self.changed(|its| Settings { servers: vec![address], cluster_id, discovers: false, ..its })
+        }))
+    }
+
+    async fn transfer(&self, deadline: Deadline, request: impl Outgoing) -> Result<Term, Error> {
+        let deadline = deadline.refreshed();
         if deadline.is_over() {
             return Err(Error::Deadline);
         }
-        match self.call(deadline, Policy::AtMostOnceIfReady, Operation::HandOver { to }).await? {
+        match self.call(deadline, Policy::AtMostOnceIfReady, request).await? {
             Reply::HandedOver(term) => Ok(term),
             _ => Err(Error::bad_answer_to_write(None)),
         }

@@ -20,7 +20,7 @@ use crate::message::bounded;
 use crate::request::{Consistency, Range, SessionSequence, Token, WriteOptions};
 use crate::response::Receipt;
 use crate::shard::{self, Slots};
-use crate::{limits, region};
+use crate::{NodeId, limits, region};
 
 pub use record::{Change, Event, Item, Record, Timestamp, ValueKind};
 pub use write::{Action, Condition, Expiry, InvalidWrite, Step, Write, WriteResult};
@@ -125,6 +125,12 @@ pub enum Operation<'a> {
         /// The change.
         #[serde(borrow)]
         write: Write<'a>,
+    },
+    /// Like [`request::Operation::HandOver`](crate::request::Operation::HandOver), and with the same answers. But a
+    /// follower passes it on to its leader.
+    HandOver {
+        /// The new leader; none if any replica may lead.
+        to: Option<NodeId>,
     },
 }
 

@@ -82,6 +82,7 @@ pub(crate) fn goldens() -> Vec<Golden> {
             "WriteSlots",
             Operation::WriteSlots { options: Default::default(), write: extension::Write::Steps(Vec::new()) },
         ),
+        ("HandOver", Operation::HandOver { to: None }),
     ];
     let items = vec![Item { key: b"key", record: RECORD }];
     let outcomes = [

@@ -41,6 +41,8 @@ pub(crate) enum Operation<'a> {
     },
     HandOver {
         to: Option<NodeId>,
+        /// Whether a follower passes the request on, instead of naming its leader.
+        may_pass_on: bool,
     },
     Configure(ConfigurationChange),
     Shard(Box<shard::Request>),
@@ -133,7 +135,7 @@ impl<'a> From<request::Request<'a>> for Request<'a> {
             Sent::Warnings => Operation::Warnings,
             Sent::Members => Operation::Members,
             Sent::Admit { node } => Operation::Admit { node },
-            Sent::HandOver { to } => Operation::HandOver { to },
+            Sent::HandOver { to } => Operation::HandOver { to, may_pass_on: false },
             Sent::Configure(change) => Operation::Configure(change),
         };
         Self { id, deadline_ms, is_extension: false, may_span_slots: false, operation }
@@ -164,6 +166,7 @@ impl<'a> From<extension::Request<'a>> for Request<'a> {
             },
             Sent::Watch { range, after } => Operation::Watch { range, after, owned: None },
             Sent::WatchShard { range, after, owned } => Operation::Watch { range, after, owned: Some(owned) },
+            Sent::HandOver { to } => Operation::HandOver { to, may_pass_on: true },
             Sent::Shard(request) => Operation::Shard(request.into()),
             Sent::Region(request) => {
                 let region::Request::Get(key) = *request else { return of(Operation::Region(request)) };

@@ -85,6 +85,7 @@ impl Outgoing for extension::Operation<'_> {
             Self::Watch { .. } | Self::WatchShard { .. } => "watch",
             Self::Shard(_) => "shards",
             Self::Region(_) => "regions",
+            Self::HandOver { .. } => "configure",
             _ => "status",
         }
     }

@@ -63,7 +63,7 @@ impl AuditLog {
         }
     }
 
-    /// Logs that this leader has begun a change of the leader, the members, n or the slots. The change may still
+    /// Logs that this node has begun a change of the leader, the members, n or the slots. The change may still
     /// fail.
     pub(super) fn changing(&mut self, user: &str, operation: &Operation<'_>, remote: Option<SocketAddr>) {
         // Every user may complete a move.
@@ -125,8 +125,8 @@ impl Period {
 fn cluster_change(operation: &Operation<'_>) -> Option<String> {
     Some(match operation {
         Operation::Admit { node } => format!("admit node {node}"),
-        Operation::HandOver { to: Some(node) } => format!("let node {node} lead"),
-        Operation::HandOver { to: None } => "let another node lead".into(),
+        Operation::HandOver { to: Some(node), .. } => format!("let node {node} lead"),
+        Operation::HandOver { to: None, .. } => "let another node lead".into(),
         Operation::Configure(change) => match change {
             ConfigurationChange::SetAddress { node, address } => {
                 format!("set the address of node {node} to {address}")

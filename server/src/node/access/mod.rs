@@ -363,6 +363,7 @@ fn needs_leader(operation: &Operation<'_>) -> bool {
     match operation {
         Operation::OpenSession | Operation::CloseSession { .. } => true,
         Operation::Read { consistency, .. } => *consistency == Consistency::Linearizable,
+        Operation::HandOver { may_pass_on, .. } => !may_pass_on,
         operation => is_change(operation),
     }
 }

@@ -208,8 +208,10 @@ mod tests {
         let told = check(Some(&app()), &scan).unwrap_err().told_to(user::ANONYMOUS).to_string();
         assert!(told.starts_with("a client without a token may not read all keys"), "{told}");
         assert!(told.ends_with("'quorate users allow anonymous --read \"\"'"), "{told}");
-        let told =
-            check(Some(&app()), &Operation::HandOver { to: None }).unwrap_err().told_to("app").to_string();
+        let told = check(Some(&app()), &Operation::HandOver { to: None, may_pass_on: false })
+            .unwrap_err()
+            .told_to("app")
+            .to_string();
         assert!(told.contains("may not administer") && told.contains("allow app --admin"), "{told}");
     }
 

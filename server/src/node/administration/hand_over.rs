@@ -1,8 +1,11 @@
 //! Requests for a leadership transfer.
+//!
+//! A follower passes one on for a client that cannot reach the leader. The follower checks the rights and writes the
+//! audit line. It gets no answer, but sees who leads next.
 
-use quorate_protocol::NodeId;
-use quorate_protocol::peer::Postscript;
+use quorate_protocol::peer::{HandOverRequest, Postscript, VITALS_VERSION};
 use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::{Leadership, NodeId, Term};
 
 use crate::node::base::Turn;
 use crate::node::effects::{ClientId, Effects};
@@ -22,6 +25,9 @@ struct HandOver {
     requester: Requester,
     /// The replica that is to become leader; `None` if any replica may.
     to: Option<NodeId>,
+    /// The leader that is to give way, and its term.
+    from: NodeId,
+    term: Term,
     /// When the client is told that no new leader is known.
     until: Time,
 }
@@ -35,53 +41,66 @@ impl HandOvers {
         to: Option<NodeId>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        if let Some(node) = with_worse_clock(turn, to) {
-            return Err(Refusal::NotReady(format!(
-                "the clock of node {node} differs from the cluster's time: set it first, or name another node"
-            )));
-        }
-        turn.replica.hand_over(turn.now, to).map_err(|error| match error {
-            HandOverError::NotLeader => turn.not_leader(),
-            HandOverError::Unreachable | HandOverError::TooFewVoters { .. } => {
-                // The error's own text says that no replica is reachable. But if the client has named one,
-                // others may be.
-                Refusal::NotReady(match (error, to) {
-                    (HandOverError::Unreachable, Some(to)) => format!(
-                        "node {to} cannot be reached, does not vote, or takes no writes now: see 'quorate \
-                         status', or let the leader choose another node"
-                    ),
-                    _ => error.to_string(),
-                })
-            }
-            HandOverError::Configured | HandOverError::Unknown(_) | HandOverError::LeadsAlready(_) => {
-                Refusal::BadRequest(error.to_string())
-            }
-        })?;
-        if let Some(to) = to {
-            turn.base.members.tell(to, &Postscript::Chosen(turn.replica.term()), effects);
-        }
-        let until = turn.now + TRANSFER_TIMEOUTS * turn.base.settings.election_timeout;
-        self.0.push(HandOver { requester, to, until });
+        transfer(turn, to, effects)?;
+        self.wait(turn, requester, turn.replica.node(), to);
         Ok(())
+    }
+
+    /// Asks this follower's leader for a transfer, and lets the client wait for the next leader.
+    pub(crate) fn pass_on(
+        &mut self,
+        turn: &Turn<'_>,
+        requester: Requester,
+        to: Option<NodeId>,
+        effects: &mut impl Effects,
+    ) -> Result<(), Refusal> {
+        let (replica, members) = (&turn.replica, &turn.base.members);
+        let (from, term) = (replica.leader().ok_or_else(|| turn.not_leader())?, replica.term());
+        let error = match to {
+            _ if members.identity().leadership != Leadership::Elected => HandOverError::Configured,
+            Some(node) if node == from => HandOverError::LeadsAlready(node),
+            Some(node) if !replica.nodes().contains(node) => HandOverError::Unknown(node),
+            _ if members.links.versions.is_older(from, VITALS_VERSION) => {
+                return Err(Refusal::Unsupported("its leader runs an older release: ask the leader".into()));
+            }
+            _ => {
+                let request = HandOverRequest { term, to, applied: replica.applied() };
+                members.tell(from, &Postscript::HandOver(request), effects);
+                self.wait(turn, requester, from, to);
+                return Ok(());
+            }
+        };
+        Err(Refusal::BadRequest(error.to_string()))
+    }
+
+    fn wait(&mut self, turn: &Turn<'_>, requester: Requester, from: NodeId, to: Option<NodeId>) {
+        let until = turn.now + TRANSFER_TIMEOUTS * turn.base.settings.election_timeout;
+        self.0.push(HandOver { requester, to, from, term: turn.replica.term(), until });
     }
 
     /// Tells the clients that asked for a leadership transfer how it ended. The transfer is complete only
     /// when this node knows the new leader, because this node may also have stepped down for another reason.
     /// The new leader may be another replica than the client asked for.
+    ///
+    /// A client whose deadline comes first gets no refusal, as the transfer may still succeed.
     pub(crate) fn answer_due(&mut self, now: Time, replica: &Replica, effects: &mut impl Effects) {
-        if replica.is_handing_over() {
-            return;
-        }
-        self.0.retain(|HandOver { requester, to, until }| {
+        self.0.retain(|HandOver { requester, to, from, term, until }| {
             let not_ready = |why: &str| Outcome::Refused(Refusal::NotReady(why.into()));
             let outcome = match replica.leader() {
-                _ if replica.is_leader() => not_ready("no other replica became leader: try again"),
+                _ if replica.is_handing_over() && replica.term() == *term => return true,
+                Some(leader) if leader == *from && replica.is_leader() => {
+                    not_ready("no other replica became leader: try again")
+                }
+                Some(_) if replica.term() == *term && now < *until => return true,
+                Some(leader) if leader == *from => not_ready(&format!(
+                    "it has passed the request on, but node {leader} still leads: see the log of that node"
+                )),
                 Some(leader) if to.is_some_and(|to| to != leader) => not_ready(&format!(
                     "node {leader} became leader instead of the requested node: try again"
                 )),
                 Some(_) => Outcome::HandedOver { term: replica.term() },
-                None if now < *until && !requester.is_overdue(now) => return true,
-                None => not_ready("it no longer leads, and does not know the new leader yet: try again"),
+                None if now < *until => return true,
+                None => not_ready("it does not know the new leader yet: see 'quorate status'"),
             };
             requester.tell(outcome, effects);
             false
@@ -91,6 +110,59 @@ impl HandOvers {
     pub(crate) fn forget(&mut self, client: ClientId) {
         self.0.retain(|its| its.requester.client != client);
     }
+}
+
+/// Begins the transfer that a follower has passed on, unless its term is over.
+pub(crate) fn take_passed_on(
+    turn: &mut Turn<'_>,
+    follower: NodeId,
+    request: HandOverRequest,
+    effects: &mut impl Effects,
+) {
+    let HandOverRequest { term, to, applied } = request;
+    if !turn.replica.is_leader() || turn.replica.term() != term {
+        return;
+    }
+    // The store knows only the changes since it was loaded, which was before this term's first entry.
+    let knows_users = turn.replica.terms().term(applied) == Some(term)
+        && applied >= turn.base.storage.store.reserved_written_at();
+    let begun = match turn.base.access.has_users() && !knows_users {
+        true => Err("that node may lack the latest changes of users".into()),
+        false => transfer(turn, to, effects).map_err(|refusal| refusal.to_string()),
+    };
+    match begun {
+        Ok(()) => tracing::info!("node {follower} has passed on a request for a leadership transfer"),
+        Err(why) => tracing::warn!("refused a leadership transfer that node {follower} has passed on: {why}"),
+    }
+}
+
+fn transfer(turn: &mut Turn<'_>, to: Option<NodeId>, effects: &mut impl Effects) -> Result<(), Refusal> {
+    if let Some(node) = with_worse_clock(turn, to) {
+        return Err(Refusal::NotReady(format!(
+            "the clock of node {node} differs from the cluster's time: set it first, or name another node"
+        )));
+    }
+    turn.replica.hand_over(turn.now, to).map_err(|error| match error {
+        HandOverError::NotLeader => turn.not_leader(),
+        HandOverError::Unreachable | HandOverError::TooFewVoters { .. } => {
+            // The error's own text says that no replica is reachable. But if the client has named one,
+            // others may be.
+            Refusal::NotReady(match (error, to) {
+                (HandOverError::Unreachable, Some(to)) => format!(
+                    "node {to} cannot be reached, does not vote, or takes no writes now: see 'quorate \
+                         status', or let the leader choose another node"
+                ),
+                _ => error.to_string(),
+            })
+        }
+        HandOverError::Configured | HandOverError::Unknown(_) | HandOverError::LeadsAlready(_) => {
+            Refusal::BadRequest(error.to_string())
+        }
+    })?;
+    if let Some(to) = to {
+        turn.base.members.tell(to, &Postscript::Chosen(turn.replica.term()), effects);
+    }
+    Ok(())
 }
 
 /// The node that would lead after a transfer `to` it or to any, if its clock is wrong and a better one can lead.

@@ -138,6 +138,10 @@ impl Running {
             }
             Event::Accepted(_) | Event::Closed(_) => {}
             Event::ClientClosed(client) => self.forget(client),
+            Event::Message { from, postscript: Some(Postscript::HandOver(request)), .. } => {
+                let turn = &mut Turn { now, replica: &mut self.replica, base };
+                administration::take_passed_on(turn, from.node, request, effects);
+            }
             Event::Message { from, message: PeerMessage::Stored(_), postscript } => {
                 self.compare(base, now, from, postscript, effects)
             }

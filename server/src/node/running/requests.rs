@@ -167,8 +167,11 @@ impl Running {
                 self.writes.acknowledgements.wait(administration::admit(turn, *node)?, requester, 0);
                 base.access.audit_change(requester.client, operation);
             }
-            Operation::HandOver { to } => {
-                self.administration.hand_overs.begin(turn, requester, *to, effects)?;
+            Operation::HandOver { to, may_pass_on } => {
+                match *may_pass_on && !turn.replica.is_leader() {
+                    true => self.administration.hand_overs.pass_on(turn, requester, *to, effects)?,
+                    false => self.administration.hand_overs.begin(turn, requester, *to, effects)?,
+                }
                 base.access.audit_change(requester.client, operation);
             }
             Operation::Configure(change) => {

@@ -93,6 +93,16 @@ fn a_hand_over_is_not_called_done_while_nobody_is_known_to_lead() {
 }
 
 #[test]
+fn a_hand_over_that_may_still_succeed_is_not_refused_at_its_deadline() {
+    let (mut world, leader) = World::elected(3, 2);
+    world.request(leader, 1, 1, Operation::HandOver { to: None });
+    world.isolate(leader);
+    step_down(&mut world, leader);
+    world.advance(HEARTBEAT);
+    assert!(world.answers(leader).is_empty());
+}
+
+#[test]
 fn a_hand_over_to_one_replica_is_not_called_done_when_another_leads() {
     let (mut world, leader) = World::elected(3, 2);
     let others: Vec<_> = world.ids().filter(|id| *id != leader).collect();

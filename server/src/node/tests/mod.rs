@@ -19,6 +19,7 @@ mod half_formed;
 mod health;
 mod holds;
 mod overload;
+mod passing_on;
 mod pressure;
 mod ranks;
 mod regions;

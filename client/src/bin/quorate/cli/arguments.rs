@@ -106,6 +106,10 @@ pub(super) struct Arguments {
     #[arg(skip)]
     pub(super) has_servers: bool,
 
+    /// The same for `timeout`.
+    #[arg(skip)]
+    pub(super) has_timeout: bool,
+
     #[command(flatten)]
     pub(super) regions: RegionOptions,
 
@@ -341,6 +345,9 @@ pub(super) enum Command {
     /// Writes are refused until the new leader is elected, usually for less than 100 ms. The exit code is 1
     /// if this cluster cannot transfer leadership, and 4 if no other node has become leader.
     ///
+    /// In an overload it takes seconds, so without `--timeout` the command waits for 10 s. If the leader cannot be
+    /// reached, a follower passes the request on.
+    ///
     /// JSON has `term` and `leader`, which is null if no node could name it.
     ///
     /// `hand-over` is another name of this command.
@@ -546,9 +553,10 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> 
             Err(command.error(ErrorKind::InvalidValue, token::MISPLACED))
         }
         parsed => {
-            let has_flag = arguments.iter().any(|its| its.as_bytes().starts_with(b"--servers"));
+            let has = |flag: &[u8]| arguments.iter().any(|its| its.as_bytes().starts_with(flag));
             Ok(Arguments {
-                has_servers: has_flag || std::env::var_os("QUORATE_SERVERS").is_some(),
+                has_timeout: has(b"--timeout"),
+                has_servers: has(b"--servers") || std::env::var_os("QUORATE_SERVERS").is_some(),
                 ..parsed?
             })
         }

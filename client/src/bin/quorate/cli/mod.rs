@@ -32,6 +32,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use quorate_client::internal::{self, Deadline};
 use quorate_client::{Builder, Client, Consistency, Entry, Error, NodeId, Role, Scan, SessionToken, prefix};
@@ -47,6 +48,9 @@ use self::shards::choice;
 use self::signals::unless_interrupted;
 
 const SCAN_PAGE_ITEMS: usize = 1000;
+
+/// The default time limit of `transfer-leader`. It outlasts a transfer in an overload, and the election.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Advice for the user if the outcome of `hand-over` or `admit` is unknown.
 const ASK_STATUS: &str = "`quorate status` shows which node leads, and which nodes are not admitted";
@@ -233,6 +237,11 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         }
         Command::HandOver { to } => {
             let to = node(*to)?;
+            let client = client.with_deadline(if arguments.has_timeout {
+                client.deadline()
+            } else {
+                TRANSFER_TIMEOUT
+            });
             // Both requests together keep to the time limit of the command.
             let mut deadline = Deadline::after(client.deadline());
             let handed_over = async { client.hand_over(to).await.map_err(change_failure) };

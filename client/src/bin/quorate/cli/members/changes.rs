@@ -70,7 +70,7 @@ async fn set_address(client: &Client, new: &MemberAddress) -> Result<Members, Fa
 /// Transfers the leadership away from `node`, which leads.
 async fn hand_over(client: &Client, node: NodeId) -> Result<(), Failure> {
     say(format_args!("node {node} leads: transferring the leadership first"));
-    match client.hand_over(None).await {
+    match client.with_deadline(client.deadline() * PATIENCE).hand_over(None).await {
         // If the outcome of the leadership transfer is unknown, the next steps find out which node leads.
         Ok(_) | Err(Error::OutcomeUnknown(_)) => Ok(()),
         Err(error) => Err(failure(error)),
