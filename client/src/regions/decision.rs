@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::ProblemKind;
 use quorate_protocol::region::{Occupant, Position, REGIONS_MAX, Report, Roster, Stage, State, Step, Survey};
 
@@ -41,7 +42,9 @@ pub struct Drain {
 /// The writes that a region has not sent before its removal.
 #[derive(Clone, Copy, Debug)]
 pub struct Loss {
-    /// The time since another region last had all its changes; none if none ever had.
+    /// The time up to which another region has all its changes, by that one's clock; none if none ever had all.
+    pub since: Option<Timestamp>,
+    /// How long ago that was.
     pub within: Option<Duration>,
 }
 
@@ -159,8 +162,12 @@ impl Plan {
 
 impl Loss {
     fn of(region: Occupant, reports: &[Result<Report, Error>]) -> Self {
-        let lag = |its: &Report| its.now.checked_sub(state(its)?.peer(region)?.caught_up_at?);
-        Self { within: reports.iter().flatten().filter_map(lag).min().map(Duration::from_millis) }
+        let lag = |its: &Report| {
+            let since = state(its)?.peer(region)?.caught_up_at?;
+            Some((Duration::from_millis(its.now.checked_sub(since)?), since))
+        };
+        let (within, since) = reports.iter().flatten().filter_map(lag).min().unzip();
+        Self { since, within }
     }
 }
 

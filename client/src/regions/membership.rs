@@ -11,7 +11,7 @@ use futures_lite::future::or;
 use quorate_protocol::region::{Answer, Position, Request, Roster, SKEW_MS_MAX, Stage, Step, Survey};
 use quorate_protocol::response::Refusal;
 
-use super::decision::{Drain, Named, Plan, how_to_give_up, refuse};
+use super::decision::{Drain, Loss, Named, Plan, how_to_give_up, refuse};
 use super::exchange::{self, PATIENCE};
 use super::{Network, Place, Until, step, survey};
 use crate::model::error::{Error, ErrorKind};
@@ -43,12 +43,25 @@ pub async fn remove(
     (leaving, is_forced): (Place, bool),
     progress: Progress<'_>,
 ) -> Result<(), Error> {
-    let plan = Plan::to_remove(clusters, surveys(network, clusters).await, (leaving, is_forced))?;
-    plan.check(network).await?;
-    plan.carry_out(network, progress).await
+    plan_removal(network, clusters, (leaving, is_forced)).await?.carry_out(network, progress).await
 }
 
-pub(crate) async fn surveys(network: &dyn Network, clusters: &[Named]) -> Vec<Result<Survey, Error>> {
+pub(crate) async fn plan_removal(
+    network: &dyn Network,
+    clusters: &[Named],
+    (leaving, is_forced): (Place, bool),
+) -> Result<Plan, Error> {
+    let asked = network.now();
+    let mut plan = Plan::to_remove(clusters, surveys(network, clusters).await, (leaving, is_forced))?;
+    plan.check(network).await?;
+    // The others have answered before the wait for a region that is down.
+    if let Some(Loss { within: Some(within), .. }) = &mut plan.loss {
+        *within += network.now() - asked;
+    }
+    Ok(plan)
+}
+
+async fn surveys(network: &dyn Network, clusters: &[Named]) -> Vec<Result<Survey, Error>> {
     join_all((0..clusters.len()).map(|at| survey(network, at, PATIENCE)).collect()).await
 }
 

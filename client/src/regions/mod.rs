@@ -28,7 +28,7 @@ pub use decision::{Drain, Loss, Named, Plan};
 pub(crate) use decision::{merged, refuse, seat_of, state};
 pub(crate) use exchange::PATIENCE;
 pub use exchange::{Until, exchange};
-pub(crate) use membership::surveys;
+pub(crate) use membership::plan_removal;
 pub use membership::{add, remove};
 pub use quorum::{Found, Mode, Quorum, Stored};
 
@@ -71,7 +71,11 @@ pub async fn survey(network: &dyn Network, at: Place, within: Duration) -> Resul
 }
 
 async fn step(network: &dyn Network, at: Place, step: Step, within: Duration) -> Result<Outcome, Error> {
-    match network.ask(at, Request::Step(step), within).await? {
+    outcome(network.ask(at, Request::Step(step), within).await?)
+}
+
+fn outcome(answer: Answer) -> Result<Outcome, Error> {
+    match answer {
         Answer::Stepped { outcome, .. } => Ok(outcome),
         _ => Err(Error::BadAnswer),
     }

@@ -195,3 +195,45 @@ fn clusters_whose_clocks_differ_are_refused_before_any_step() {
         block_on(add(&clusters, &named, Some(Roster::new(1, Vec::new(), 0)), &|_, _, _| {})).unwrap_err();
     assert!(error.to_string().contains("the clocks of eu and us differ by 3600 s"), "{error}");
 }
+
+/// Two regions, of which the second is down. The first lags by a second.
+struct OneDown(Mutex<Instant>);
+
+impl Network for OneDown {
+    fn ask(&self, to: Place, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
+        let mut roster = Roster::new(1, Vec::new(), 0);
+        (0..2).for_each(|id| _ = roster.add(ClusterId([id; 16]), &id.to_string(), &[]));
+        Box::pin(async move {
+            match (to, request, reported(0, roster, Peer { caught_up_at: Some(7), ..Peer::default() })) {
+                (0, Request::Survey, Answer::Report(its)) => {
+                    Ok(Answer::Survey(Survey::new(Report { now: 1007, ..its })))
+                }
+                (0, _, report) => Ok(report),
+                _ => {
+                    self.pause(within).await;
+                    Err(Error::Deadline)
+                }
+            }
+        })
+    }
+
+    fn pause(&self, time: Duration) -> Boxed<'_, ()> {
+        Box::pin(async move { *self.0.lock().unwrap() += time })
+    }
+
+    fn now(&self) -> Instant {
+        *self.0.lock().unwrap()
+    }
+
+    fn wall_clock(&self) -> Micros {
+        1
+    }
+}
+
+#[test]
+fn the_loss_includes_the_wait_for_the_region_that_is_down() {
+    let (network, clusters) =
+        (OneDown(Instant::now().into()), ["0", "1"].map(|name| (name.into(), Vec::new())));
+    let loss = block_on(plan_removal(&network, &clusters, (1, true))).unwrap().loss.unwrap();
+    assert_eq!((loss.since, loss.within), (Some(7), Some(PATIENCE + Duration::from_secs(1))));
+}

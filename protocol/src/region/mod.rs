@@ -89,6 +89,15 @@ pub enum Request {
     },
     /// Asks how much memory any cluster would need with further records. The answer is [`Answer::Room`].
     Room(Size),
+    /// Asks for the leader's [time](Answer::Time). Release 0.1.3 knows neither this request nor the later ones.
+    Time,
+    /// Like [`Step::Deliver`], but the receiver counts its lag from when the parcel was read.
+    Deliver {
+        /// The changes.
+        parcel: Box<Parcel>,
+        /// When the sender had no others, by the receiver's time.
+        read_at: Timestamp,
+    },
 }
 
 /// A log entry that concerns regions. It needs no session, as it does no harm if it is applied twice.
@@ -202,6 +211,8 @@ pub enum Answer {
         /// Its limit.
         bytes_max: u64,
     },
+    /// The answer to [`Request::Time`].
+    Time(Timestamp),
 }
 
 /// What a step did.
@@ -293,7 +304,7 @@ pub enum Stage {
 pub struct Peer {
     /// The other's last change that this region has merged.
     pub merged: Position,
-    /// When this region last had all changes of the other, by its own clock; none if it never had.
+    /// The time up to which this region has all changes of the other, by its own clock; none if it never had all.
     pub caught_up_at: Option<Timestamp>,
     /// The last change of this region that the other had merged by then.
     pub confirmed: Position,
@@ -359,7 +370,7 @@ impl Page {
 }
 
 impl Peer {
-    /// The milliseconds since the region last had all changes of the other; none if it never had. A clock that was
+    /// The milliseconds for which the region may lack changes of the other; none if it never had all. A clock that was
     /// set back since then counts as lag, as it would otherwise hide any.
     pub fn lag_ms(&self, now: Timestamp) -> Option<u64> {
         self.caught_up_at.map(|at| now.abs_diff(at))

@@ -51,6 +51,8 @@ pub(crate) fn goldens() -> Vec<Golden> {
         ("Fetch", Request::Fetch { to, after: 300, waits: true, compares: false }),
         ("Measure", Request::Measure { prefix: b"s/".into(), from: b"s/a".into() }),
         ("Room", Request::Room(Size::new(1, 2))),
+        ("Time", Request::Time),
+        ("Deliver", Request::Deliver { parcel: parcel.clone().into(), read_at: 300 }),
     ];
     let answers = vec![
         ("Report", Answer::Report(report(Some(state)))),
@@ -64,6 +66,7 @@ pub(crate) fn goldens() -> Vec<Golden> {
             Answer::Measured { copy: Size::new(1, 2), stamps: Size::new(3, 4), next: Some(b"s/a".into()) },
         ),
         ("Room", Answer::Room { bytes: 300, bytes_max: 301 }),
+        ("Time", Answer::Time(300)),
     ];
     let outcomes = vec![
         ("Done", Outcome::Done),

@@ -267,8 +267,8 @@ fn region(text: &mut Exposition, own: &State, now: Timestamp, ahead_ms: u64) {
     {
         stages.labelled(&[("stage", name)], u8::from(own.stage == stage));
     }
-    let mut lags = text
-        .gauge("quorate_region_lag_seconds", "The time since the region last had all changes of another.");
+    let mut lags =
+        text.gauge("quorate_region_lag_seconds", "How far back the region may lack changes of another one.");
     for (other, peer) in own.others() {
         let lag = peer.lag_ms(now).map(|ms| seconds(ms * 1000).to_string());
         lags.labelled(&[("from", &other.name)], lag.as_deref().unwrap_or("+Inf"));

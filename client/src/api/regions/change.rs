@@ -113,9 +113,7 @@ impl<'a> Change<'a> {
         for (name, addresses) in &clusters[1..] {
             network.all.push(regions.client(name, addresses)?);
         }
-        let plan =
-            Plan::to_remove(&clusters, regions::surveys(&network, &clusters).await, (leaving, is_forced))?;
-        plan.check(&network).await?;
+        let plan = regions::plan_removal(&network, &clusters, (leaving, is_forced)).await?;
         Ok(Self { plan, regions, network })
     }
 

@@ -8,17 +8,21 @@
 //!
 //! The exchange upgrades its sender once all nodes there allow it. Until the receiver is upgraded, too, it sends the
 //! pages of release 0.1.2 instead of parcels.
+//!
+//! A parcel may queue on the link. So the exchange asks for the receiver's time, lets it run on by its own timer, and
+//! says by that time when a last parcel was read. A slow answer can only make the lag look longer.
 
 use std::mem::replace;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::region::{
     Answer, Occupant, Outcome, Page, Parcel, Position, Request, Stage, State, Step,
 };
 use quorate_protocol::response::{Obstacle, Refusal};
 
-use super::{Calls, Network, Place, report, step, survey};
+use super::{Calls, Network, Place, outcome, report, step, survey};
 use crate::model::error::Error;
 use crate::shards::Boxed;
 
@@ -31,6 +35,9 @@ const PACE: Duration = Duration::from_millis(5);
 
 /// After this time an empty page is sent, too. It tells the receiver that it is up to date.
 const SILENCE: Duration = Duration::from_millis(900);
+
+/// The longest time for which a sender waits for a change. If its answer takes longer, it was on its way.
+const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// The most pages without an answer. At the [`PACE`], they fill a round trip of 320 ms.
 const PAGES_MAX: usize = 64;
@@ -45,7 +52,7 @@ const TIME_PER_BYTE: Duration = Duration::from_micros(18);
 /// About the size of a version besides its key and value.
 const VERSION_BYTES: usize = 48;
 
-/// How often the two regions compare their digests, or are asked whether they can be upgraded.
+/// How often the two regions compare their digests, or are asked for the time, or whether they can be upgraded.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 
 /// When an exchange ends, if nothing fails.
@@ -93,8 +100,26 @@ struct Link<'a> {
 }
 
 enum Event {
-    Read(Result<Box<Parcel>, Error>),
+    /// A parcel, and when the sender has read it.
+    Read(Result<(Box<Parcel>, Instant), Error>),
+    Timed(Result<Option<Clock>, Error>),
     Answered(Result<Outcome, Error>, Sent),
+    /// The receiver now has a leader that does not take the time of a parcel.
+    OlderLeader,
+}
+
+/// The receiver's time, which was at least this when its answer arrived.
+#[derive(Clone, Copy)]
+struct Clock {
+    time: Timestamp,
+    arrived: Instant,
+}
+
+impl Clock {
+    fn at(self, moment: Instant) -> Timestamp {
+        let ms = |from, to: Instant| to.saturating_duration_since(from).as_millis() as u64;
+        self.time.saturating_add(ms(self.arrived, moment)).saturating_sub(ms(moment, self.arrived))
+    }
 }
 
 /// A page that was sent.
@@ -166,11 +191,12 @@ impl<'a> Link<'a> {
         let (mut reading, mut sending) = (self.read(sent, Duration::ZERO, true), Calls::new(Vec::new()));
         let (mut stored, mut end_due, mut digest_due) = (sent, self.network.now(), self.network.now());
         let (mut bytes_under_way, mut window) = (0, 0);
+        let (mut clock, mut clock_due) = (self.clock(0).await?, self.network.now() + CHECK_EVERY);
         loop {
             let has_room = sending.len() < PAGES_MAX && bytes_under_way <= window;
             match if has_room { or(sending.next(), &mut reading).await } else { sending.next().await } {
                 Event::Read(parcel) => {
-                    let (mut parcel, now) = (parcel?, self.network.now());
+                    let ((mut parcel, read), now) = (parcel?, self.network.now());
                     // The pages since the last one that was sent have had nothing for the receiver.
                     let after = replace(&mut parcel.page.after, sent);
                     let page @ Sent { through, is_end, bytes } = Sent::of(&parcel.page);
@@ -178,12 +204,21 @@ impl<'a> Link<'a> {
                         end_due = if is_end { now + SILENCE } else { end_due };
                         digest_due = if parcel.digest.is_empty() { digest_due } else { now + CHECK_EVERY };
                         (sent, bytes_under_way) = (through, bytes_under_way + bytes);
-                        sending.running.push(self.send(parcel, page, bytes_under_way));
+                        let read_at = clock.filter(|_| is_end).map(|clock| clock.at(read));
+                        sending.running.push(self.send(parcel, read_at, page, bytes_under_way));
+                    }
+                    if now >= clock_due {
+                        clock_due = now + CHECK_EVERY;
+                        sending
+                            .running
+                            .push(Box::pin(async move { Event::Timed(self.clock(bytes_under_way).await) }));
                     }
                     let pause = if !is_end && through > after { Duration::ZERO } else { PACE };
                     // Another exchange may be ahead.
                     reading = self.read(through.max(stored), pause, now >= digest_due);
                 }
+                Event::OlderLeader => return Ok(Some(stored)),
+                Event::Timed(answer) => clock = answer.unwrap_or(clock),
                 Event::Answered(answer, page) => {
                     bytes_under_way -= page.bytes;
                     window = WINDOW_BYTES_MAX.min(window + WINDOW_STEP_BYTES);
@@ -212,6 +247,18 @@ impl<'a> Link<'a> {
         }
     }
 
+    /// None if the receiver is too old to take the time of a parcel.
+    async fn clock(&self, bytes_under_way: usize) -> Result<Option<Clock>, Error> {
+        if !self.has_parcels {
+            return Ok(None);
+        }
+        match self.network.ask(self.to, Request::Time, patience(bytes_under_way)).await {
+            Ok(Answer::Time(time)) => Ok(Some(Clock { time, arrived: self.network.now() })),
+            Err(Error::Refused(Refusal::Unsupported(_))) => Ok(None),
+            answer => answer.and(Err(Error::BadAnswer)),
+        }
+    }
+
     fn read(&self, after: Position, pause: Duration, compares: bool) -> Boxed<'_, Event> {
         let (to, waits) = (self.receiver, !pause.is_zero());
         let request = match self.has_parcels {
@@ -222,23 +269,38 @@ impl<'a> Link<'a> {
             if waits {
                 self.network.pause(pause).await;
             }
+            let asked = self.network.now();
             let parcel = match self.network.ask(self.from, request, PATIENCE).await {
                 Ok(Answer::Parcel(parcel)) => parcel,
                 Ok(Answer::Page(page)) if !self.has_parcels => Parcel::new(page, 0),
                 answer => return Event::Read(answer.and(Err(Error::BadAnswer))),
             };
             Event::Read(match parcel.page.from == self.sender {
-                true => Ok(parcel.into()),
+                true => Ok((parcel.into(), self.network.now().min(asked + READ_WAIT))),
                 // The positions of its successor begin again.
                 false => Err(Error::bad_request("the sender was removed and added again")),
             })
         })
     }
 
-    fn send(&self, parcel: Box<Parcel>, page: Sent, bytes_under_way: usize) -> Boxed<'_, Event> {
-        let merge = if self.has_parcels { Step::Deliver(parcel) } else { Step::Merge(parcel.page) };
-        let answer = step(self.network, self.to, merge, PATIENCE + TIME_PER_BYTE * bytes_under_way as u32);
-        Box::pin(async move { Event::Answered(answer.await, page) })
+    fn send(
+        &self,
+        parcel: Box<Parcel>,
+        read_at: Option<Timestamp>,
+        page: Sent,
+        bytes_under_way: usize,
+    ) -> Boxed<'_, Event> {
+        let request = match read_at {
+            Some(read_at) => Request::Deliver { parcel, read_at },
+            None if self.has_parcels => Request::Step(Step::Deliver(parcel)),
+            None => Request::Step(Step::Merge(parcel.page)),
+        };
+        Box::pin(async move {
+            match self.network.ask(self.to, request, patience(bytes_under_way)).await {
+                Err(Error::Refused(Refusal::Unsupported(_))) if read_at.is_some() => Event::OlderLeader,
+                answer => Event::Answered(answer.and_then(outcome), page),
+            }
+        })
     }
 
     /// Whether the receiver has had all changes, if it has answered a page with this position.
@@ -258,6 +320,10 @@ impl Sent {
         });
         Self { through: page.through, is_end: page.end.is_some(), bytes: sizes.sum() }
     }
+}
+
+fn patience(bytes_under_way: usize) -> Duration {
+    PATIENCE + TIME_PER_BYTE * bytes_under_way as u32
 }
 
 fn lacks_values(is_full: bool) -> Error {

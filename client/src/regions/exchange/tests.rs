@@ -20,9 +20,31 @@ struct Slow {
     value_bytes: usize,
     now: Mutex<Instant>,
     busy_until: Mutex<Instant>,
+    start: Instant,
+    /// The receiver's time from which release 0.1.3 leads there.
+    older_from: Timestamp,
+    /// The longest lag that the receiver was told.
+    lag_ms: Mutex<u64>,
 }
 
 impl Slow {
+    fn new(value_bytes: usize, older_from: Timestamp) -> Self {
+        let start = Instant::now();
+        Self { value_bytes, now: start.into(), busy_until: start.into(), start, older_from, lag_ms: 0.into() }
+    }
+
+    fn time(&self) -> Timestamp {
+        (self.now() - self.start).as_millis() as Timestamp
+    }
+
+    fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
+        (0..1000).find_map(|_| {
+            *self.now.lock().unwrap() += Duration::from_secs(1);
+            block_on(poll_once(&mut work))
+        })
+    }
+
     fn page(&self, after: Position) -> Page {
         let content =
             Some(Content { kind: ValueKind::STRING, deadline: None, value: vec![0; self.value_bytes] });
@@ -50,6 +72,21 @@ impl Network for Slow {
             match request {
                 Request::Read { after, .. } => Ok(Answer::Page(self.page(after))),
                 Request::Step(Step::Merge(page)) => Ok(self.merge(page, within).await),
+                Request::Fetch { after, .. } => {
+                    Ok(Answer::Parcel(Parcel::new(self.page(after), self.time())))
+                }
+                Request::Step(Step::Deliver(parcel)) => Ok(self.merge(parcel.page, within).await),
+                _ if self.time() >= self.older_from => {
+                    Err(Error::Refused(Refusal::Unsupported(String::new())))
+                }
+                Request::Time => Ok(Answer::Time(self.time())),
+                Request::Deliver { parcel, read_at } => {
+                    assert_eq!(read_at, parcel.now);
+                    let answer = self.merge(parcel.page, within).await;
+                    let mut lag_ms = self.lag_ms.lock().unwrap();
+                    *lag_ms = lag_ms.max(self.time() - read_at);
+                    Ok(answer)
+                }
                 _ => Err(Error::BadAnswer),
             }
         })
@@ -72,14 +109,18 @@ impl Network for Slow {
 #[test]
 fn a_slow_link_is_no_failure() {
     for value_bytes in [128 << 10, 1 << 20] {
-        let start = Instant::now();
-        let network = &Slow { value_bytes, now: start.into(), busy_until: start.into() };
+        let network = &Slow::new(value_bytes, 0);
         let link = Link { network, from: 0, to: 1, sender: REGION, receiver: REGION, has_parcels: false };
-        let mut copy = pin!(link.carry(0, Until::CaughtUp, &|_| {}));
-        let ended = (0..1000).find_map(|_| {
-            *network.now.lock().unwrap() += Duration::from_secs(1);
-            block_on(poll_once(&mut copy))
-        });
-        assert_eq!(ended, Some(Ok(())));
+        assert_eq!(network.run(link.carry(0, Until::CaughtUp, &|_| {})), Some(Ok(())));
+    }
+}
+
+#[test]
+fn a_receiver_is_told_how_long_a_parcel_has_queued_unless_its_leader_is_older() {
+    for older_from in [0, 500_000, 501_000, Timestamp::MAX] {
+        let network = &Slow::new(128 << 10, older_from);
+        let link = Link { network, from: 0, to: 1, sender: REGION, receiver: REGION, has_parcels: true };
+        assert_eq!(network.run(link.carry(0, Until::Dropped, &|_| {})), None);
+        assert_eq!(*network.lag_ms.lock().unwrap() > 20_000, older_from > 0);
     }
 }

@@ -15,6 +15,9 @@
 //! # Clocks
 //!
 //! A parcel from a region whose clock is far ahead is refused, so that the error does not spread (R43).
+//!
+//! The lag counts from the time in the entry of the last parcel. So that entry gets the time at which the parcel was
+//! read, and replicas of all releases store the same.
 
 pub(crate) mod health;
 
@@ -129,8 +132,15 @@ impl Regions {
                 };
                 self.readers.push(Reader { requester, to: *to, after: *after, until, wants });
             }
+            Request::Time => tell(requester, Answer::Time(turn.time(effects)?), effects),
+            Request::Deliver { parcel, read_at } => {
+                // The exchange may name too early a time. That must not make the sender's clock look wrong.
+                let time = parcel.now.saturating_sub(SKEW_MS_MAX).max(*read_at).min(turn.time(effects)?);
+                let index = propose(turn, writes, Step::Deliver(parcel.clone()), time)?;
+                writes.acknowledgements.wait(index, requester, 0);
+            }
             Request::Step(step) => {
-                let index = propose(turn, writes, step.clone(), effects)?;
+                let index = propose(turn, writes, step.clone(), turn.time(effects)?)?;
                 if matches!(
                     step,
                     Step::Join { .. }
@@ -240,7 +250,7 @@ impl Regions {
         let ripe = self.ripening.filter(|(_, at)| turn.now >= *at).map(|(through, _)| through);
         self.plan_purge(turn, own);
         let step = self.purging.map(Step::Purge).or(ripe.or(own.has_chores().then_some(0)).map(Step::Tidy));
-        let proposed = step.map(|step| propose(turn, writes, step, effects));
+        let proposed = step.map(|step| propose(turn, writes, step, turn.time(effects)?));
         // After a refusal, a later tick tries again.
         self.is_full = proposed == Some(Err(Obstacle::MemoryFull.into()));
         if let Some(Ok(index)) = proposed {
@@ -283,9 +293,8 @@ fn propose(
     turn: &mut Turn<'_>,
     writes: &mut Writes,
     mut step: Step,
-    effects: &impl Effects,
+    now: Timestamp,
 ) -> Result<Index, Refusal> {
-    let now = turn.time(effects)?;
     prepare(&turn.base.storage.store, &mut step, now)?;
     turn.base.check_disk(turn.now, turn.replica)?;
     let growth = admit(turn, &mut step, now)?;

@@ -80,3 +80,22 @@ fn a_region_that_was_full_before_its_upgrade_sweeps_once_all_others_send_parcels
         assert_eq!(world.machine(1).node.store().region().unwrap().link(from).swept, 1000);
     }
 }
+
+#[test]
+fn the_lag_counts_from_when_a_parcel_was_read_whatever_the_clock_of_its_sender_shows() {
+    let (mut world, [to, from, _]) = join(World::formed(3, 2), true);
+    // The last two are wrong times from the exchange.
+    for (sent_s, read_s, lag_s) in [(-23, -23, 23), (-15, -23, 23), (-600, -1, 1), (0, 60, 0), (0, -60, 10)] {
+        let now = world.machine(1).effects.wall_clock;
+        let [sent_at, read_at] = [sent_s, read_s].map(|seconds| now.saturating_add_signed(seconds * 1000));
+        let end = Some(region::End { merged: 0, floor: Stamp::default() });
+        let page = Page { roster: None, from, to, after: 0, through: 0, versions: Vec::new(), end };
+        let request = region::Request::Deliver { parcel: Parcel::new(page, sent_at).into(), read_at };
+        world.ask_extension(1, 1, extension::Operation::Region(request.into())).result();
+        super::failover::run_briefly(&mut world);
+        for id in world.ids() {
+            let state = world.machine(id).node.store().region().unwrap().state();
+            assert_eq!(state.peer(from).unwrap().lag_ms(now), Some(lag_s * 1000));
+        }
+    }
+}

@@ -154,6 +154,8 @@ impl Log {
                 outcome.refusal().map_or(Ok(()), Err)?;
                 Answer::Stepped { outcome, view: self.store.region().map(Region::view) }
             }
+            Request::Time => Answer::Time(self.now),
+            Request::Deliver { parcel, .. } => self.answer(Request::Step(Step::Deliver(parcel)))?,
             Request::Read { to, after, .. } => Answer::Page(self.store.page(self.own(), to, after)),
             Request::Fetch { to, after, compares, .. } => {
                 Answer::Parcel(self.store.parcel(self.own(), to, after, self.now, compares))

@@ -64,9 +64,8 @@ impl Site {
     async fn send(&self, to: Cluster, request: Request, time: Moment) -> Result<Answer, Error> {
         let (kind, policy) = match request {
             Request::Step(Step::Put(_)) => (Kind::Write, RetryPolicy::Idempotent),
-            Request::Step(Step::Merge(_) | Step::Learn(_) | Step::Deliver(_) | Step::Dismiss(_)) => {
-                (Kind::Step, RetryPolicy::Harmless)
-            }
+            Request::Step(Step::Merge(_) | Step::Learn(_) | Step::Deliver(_) | Step::Dismiss(_))
+            | Request::Deliver { .. } => (Kind::Step, RetryPolicy::Harmless),
             Request::Read { waits: true, .. } | Request::Fetch { waits: true, .. } => {
                 (Kind::WaitingRead, RetryPolicy::Harmless)
             }
@@ -108,10 +107,14 @@ impl Network for Site {
                 Request::Step(step) if step.upgrades() && is_older => {
                     return Err(Error::Refused(Refusal::Unsupported(String::new())));
                 }
-                Request::Step(Step::Deliver(_)) if is_deaf => return Err(Error::Deadline),
+                Request::Step(Step::Deliver(_)) | Request::Deliver { .. } if is_deaf => {
+                    return Err(Error::Deadline);
+                }
                 // Each comparison is a chance for a false alarm.
                 Request::Fetch { compares, .. } => *compares = true,
-                Request::Step(Step::Deliver(parcel)) if is_on(Mutant::PositionBeforePage) => {
+                Request::Step(Step::Deliver(parcel)) | Request::Deliver { parcel, .. }
+                    if is_on(Mutant::PositionBeforePage) =>
+                {
                     let position = Page { versions: Vec::new(), end: None, ..parcel.page.clone() };
                     self.send(to, Request::Step(Step::Merge(position)), time).await?;
                 }

@@ -409,7 +409,7 @@ pub(super) enum Command {
     /// Print the regions that share keys, or change them
     ///
     /// Each region is a cluster that takes writes to the shared keys, also while it is cut off. Of two writes to a
-    /// key, the later one wins. The lag is the time since a region last had all changes of another; a second is
+    /// key, the later one wins. The lag says how far back a region may lack changes of another; a second is
     /// normal. The clock is that of the region's leader, compared with this machine's.
     ///
     /// A region that does not answer leaves the exit code at 0. JSON has `prefix`, `keep_tombstones_ms`,

@@ -101,7 +101,8 @@ pub(in crate::cli) enum RegionsCommand {
         name: String,
         /// Remove it even if it does not answer, or its data is an earlier copy. Its unsent writes are lost
         ///
-        /// JSON then has `lost_ms`, the time since another region last had all its writes, or null if that is unknown.
+        /// JSON then has `lost_ms`, how far back its writes may be lost, and `lost_since_ms`, the same as a Unix time.
+        /// They are null if that is unknown.
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -53,7 +53,10 @@ pub(super) async fn run(
         }
         (Task::Remove(name), Some(loss)) => {
             let lost_ms = loss.within.map(|time| time.as_millis() as u64);
-            print(format!("removed region {name}"), json!({ "removed": name, "lost_ms": lost_ms }))?;
+            print(
+                format!("removed region {name}"),
+                json!({ "removed": name, "lost_ms": lost_ms, "lost_since_ms": loss.since }),
+            )?;
             say(format_args!("other regions may lack {}", lost(name, loss)));
             if change.plan.steps.iter().all(|(at, _)| change.plan.name(*at) != name) {
                 say(format_args!("if {name} comes back, run this again with its --servers"));
@@ -113,11 +116,20 @@ fn steps(task: Task<'_>, plan: &Plan) -> Vec<String> {
 }
 
 fn lost(name: &str, loss: Loss) -> String {
-    match loss.within {
-        Some(time) => format!(
-            "the writes at {name} of the last {}",
-            duration::text(Duration::from_secs(time.as_secs() + 1))
+    match loss.within.zip(loss.since.map(|ms| ms / 1000)) {
+        Some((time, second)) => format!(
+            "the writes at {name} of the last {}, since {:02}:{:02}:{:02} UTC",
+            duration::text(Duration::from_secs(time.as_secs() + 1)),
+            second / 3600 % 24,
+            second / 60 % 60,
+            second % 60
         ),
         None => format!("all writes at {name}"),
     }
+}
+
+#[test]
+fn a_loss_is_rounded_up_and_has_its_time_of_day() {
+    let loss = Loss { since: Some(1_000_000_000_900), within: Some(Duration::from_millis(32_100)) };
+    assert_eq!(lost("eu", loss), "the writes at eu of the last 33s, since 01:46:40 UTC");
 }
