@@ -14,6 +14,7 @@
 //! - `cluster`: runs all nodes of a cluster, with network, disks, clocks, clients and faults.
 //! - `world`: runs several clusters together. In `shards` they are shards, with the client's router and mover. In
 //!   `regions` they are regions, with the client's exchange and its leaderless calls.
+//! - `slow`: runs a cluster with slow links and disks under a steady load, and checks who leads.
 //! - `mutants`: switches on known bugs, each of which one of these tests must find.
 //!
 //! A seed determines everything. By default the tests try a sample. `QUORATE_EXHAUSTIVE=1` makes them try
@@ -35,6 +36,7 @@ mod regions;
 mod script;
 mod sessions;
 mod shards;
+mod slow;
 mod vanished;
 mod world;
 

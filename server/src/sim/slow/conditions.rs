@@ -1,0 +1,103 @@
+//! What the faults have made of each machine, and whether a node could lead all the same. No measurement or rank of
+//! a node enters here.
+
+use super::load::TIMEOUT;
+use super::plan::{Direction, Fault, Plan};
+use crate::sim::world::nodes::Place;
+use crate::sim::world::seed::{MILLISECOND, Moment, SECOND};
+
+/// Writes that begin this long after the last fault must succeed.
+pub(super) const RECOVERY_MAX: Moment = 10 * SECOND;
+
+/// A write may wait for two syncs, which must leave it plenty of time.
+const QUICK_SYNC: Moment = TIMEOUT / 8;
+
+#[derive(Clone, Default)]
+pub(super) struct Condition {
+    pub(super) has_fault: bool,
+    /// Bytes per second.
+    pub(super) outgoing: u64,
+    pub(super) incoming: u64,
+    pub(super) burst: Moment,
+    pub(super) distance: Moment,
+    pub(super) loss_percent: u64,
+    cut_from: Vec<Place>,
+    pub(super) sync: Moment,
+    pub(super) is_hung: bool,
+    pub(super) is_full: bool,
+}
+
+pub(super) struct Conditions<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) of: Vec<Condition>,
+}
+
+impl<'a> Conditions<'a> {
+    pub(super) fn healthy(plan: &'a Plan) -> Self {
+        let healthy = Condition {
+            outgoing: plan.bandwidth(100),
+            incoming: plan.bandwidth(100),
+            distance: plan.distance_ms * MILLISECOND,
+            sync: MILLISECOND,
+            ..Condition::default()
+        };
+        Self { plan, of: vec![healthy; plan.m] }
+    }
+
+    pub(super) fn add(&mut self, place: Place, fault: Fault) {
+        let its = &mut self.of[place];
+        its.has_fault = true;
+        match fault {
+            Fault::Bandwidth(direction, percent) => {
+                if direction != Direction::In {
+                    its.outgoing = self.plan.bandwidth(percent);
+                }
+                if direction != Direction::Out {
+                    its.incoming = self.plan.bandwidth(percent);
+                }
+            }
+            Fault::BurstSeconds(seconds) => its.burst = seconds * SECOND,
+            Fault::DistanceMs(more) => its.distance += more * MILLISECOND,
+            Fault::LossPercent(percent) => its.loss_percent = percent,
+            Fault::Cut(further) => its.cut_from.push((place + further) % self.plan.m),
+            Fault::SyncMs(time) => its.sync = time * MILLISECOND,
+            Fault::HungDisk => its.is_hung = true,
+            Fault::FullDisk => its.is_full = true,
+        }
+    }
+
+    pub(super) fn is_cut(&self, one: Place, other: Place) -> bool {
+        self.of[one].cut_from.contains(&other) || self.of[other].cut_from.contains(&one)
+    }
+
+    /// The time after which writes must succeed; none if no node could be elected and commit in time.
+    pub(super) fn bound(&self, leader: Option<Place>) -> Option<Moment> {
+        let drains = (0..self.plan.m).filter_map(|node| self.could_lead(node, leader == Some(node)));
+        drains.min().map(|drain| RECOVERY_MAX + drain)
+    }
+
+    /// How long the links that a node needs may take to drain; none if it could not lead.
+    fn could_lead(&self, node: Place, leads: bool) -> Option<Moment> {
+        let votes = |other: Place| {
+            let its = &self.of[other];
+            !its.is_hung && !its.is_full && its.loss_percent == 0 && !self.is_cut(node, other)
+        };
+        let stores =
+            |other: Place| votes(other) && self.of[other].sync <= QUICK_SYNC && self.drain(node, other) == 0;
+        let wait_for = |count: usize, helps: &dyn Fn(Place) -> bool| {
+            let helpers = (0..self.plan.m).filter(|other| helps(node) && helps(*other));
+            let mut drains: Vec<_> =
+                helpers.map(|its| self.drain(node, its).max(self.drain(its, node))).collect();
+            drains.sort_unstable();
+            drains.get(count - 1).copied()
+        };
+        let voters = if leads { 1 } else { self.plan.quorums().election_quorum().into() };
+        Some(wait_for(self.plan.n, &stores)?.max(wait_for(voters, &votes)?))
+    }
+
+    /// How long a link takes for the writes of one timeout; zero if it carries the load with half as much to spare.
+    fn drain(&self, from: Place, to: Place) -> Moment {
+        let rate = (self.of[from].outgoing / self.plan.sharers()).min(self.of[to].incoming);
+        if from == to || 2 * rate >= 3 * self.plan.load() { 0 } else { TIMEOUT * self.plan.load() / rate }
+    }
+}
