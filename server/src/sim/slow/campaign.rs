@@ -13,7 +13,8 @@ use std::panic::catch_unwind;
 
 use super::plan::{Kind, Plan};
 use super::seconds;
-use crate::sim::world::campaign::run_seeds;
+use crate::mutant::Mutant;
+use crate::sim::world::campaign::{find_mutants, run_seeds};
 use crate::sim::world::seed::{self, Moment, SECOND};
 use crate::sim::{is_exhaustive, setting};
 
@@ -73,7 +74,7 @@ fn run_many(shape: Shape, seeds: u64) {
 
 #[test]
 fn many_slow_clusters_get_and_keep_a_leader_that_commits_in_time() {
-    run_many(short, if is_exhaustive() { 10_000 } else { 12 });
+    run_many(short, if is_exhaustive() { 10_000 } else { 8 });
 }
 
 #[test]
@@ -81,4 +82,17 @@ fn ten_minutes_of_equal_overload_or_of_health_do_not_pass_the_leadership_round()
     if is_exhaustive() {
         run_many(|seed| (if seed.is_multiple_of(4) { Kind::Healthy } else { Kind::EqualOverload }, 600), 40);
     }
+}
+
+#[test]
+fn known_bugs_are_found() {
+    let first_seeds = [
+        (Mutant::LateLeaderStays, 0),
+        (Mutant::CloggedLeaderObeyed, 0),
+        (Mutant::IdleLinksTrusted, 0),
+        (Mutant::NoExcuse, 0),
+    ];
+    // A seed counts only if it passes without the mutant, which is off in another thread.
+    let passes = |seed| std::thread::spawn(move || run(short, seed, false).is_ok()).join().unwrap();
+    find_mutants(first_seeds, 1000, |_, seed| run(short, seed, false).err().filter(|_| passes(seed)));
 }

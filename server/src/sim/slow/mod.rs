@@ -20,6 +20,7 @@ use quorate_protocol::health::{Problem, ProblemKind};
 
 use super::world::nodes::Place;
 use super::world::seed::{MILLISECOND, Moment, SECOND, advance_to, below, note, now};
+use crate::replica::Time;
 use conditions::{Conditions, RECOVERY_MAX};
 use load::{Load, TIMEOUT, WRITES_PER_SECOND};
 use machine::{Machine, member};
@@ -179,7 +180,7 @@ impl Run<'_> {
             let (node, replica) = (&machine.process.node, machine.process.node.replica()?);
             let problems: Vec<_> = node.health().problems.iter().map(|its| its.kind).collect();
             let role = if replica.is_leader() { "LEADS" } else { "term" };
-            let rank = "";
+            let rank = node.timings(Time::from_micros(now())).rank;
             Some(format!(
                 "{role} {} {rank} {}/{} {problems:?}",
                 replica.term(),
