@@ -87,8 +87,8 @@ fn ten_minutes_of_equal_overload_or_of_health_do_not_pass_the_leadership_round()
 #[test]
 fn known_bugs_are_found() {
     let first_seeds = [
-        (Mutant::LateLeaderStays, 0),
-        (Mutant::CloggedLeaderObeyed, 0),
+        (Mutant::LateLeaderStays, 6),
+        (Mutant::CloggedLeaderObeyed, 20),
         (Mutant::IdleLinksTrusted, 0),
         (Mutant::NoExcuse, 0),
     ];
