@@ -50,8 +50,8 @@ impl Machine {
             caller.process.meet(&called.process.node.introduction()).unwrap();
             let Member { node, incarnation } = member(to);
             caller.process.node.note_version(node, REPLICA_VERSION);
+            caller.process.handle(Time::ZERO, Event::Connected(member(to)));
             caller.process.node.note_link(node, Some(LinkState::Up { address: String::new(), incarnation }));
-            caller.events.push(Event::Connected(member(to)));
             called.events.push(Event::Accepted(member(from)));
         }
         all

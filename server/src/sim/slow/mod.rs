@@ -65,6 +65,9 @@ fn run(plan: &Plan, length: Moment) -> Result<Option<Moment>, String> {
         assert!(now() < RECOVERY_MAX, "the healthy cluster takes no writes");
         run.pass(below(SECOND / 2));
     }
+    for machine in &run.machines {
+        assert_eq!(machine.process.node.health().problems, [], "a healthy node has no problem");
+    }
     run.add(&plan.first);
     if let Some((pause_ms, faults)) = &plan.second {
         run.pass(pause_ms * MILLISECOND);
