@@ -11,6 +11,10 @@ use thiserror::Error;
 use crate::message::bounded;
 use crate::{ConfigurationChange, Index, NodeId, SequenceNumber, SessionId, Term, limits};
 
+/// The `deadline_ms` of a ping that says: the client has given up calls, because this connection is too slow for them.
+/// Otherwise a leader would not know of the writes that never reach it.
+pub const CONGESTED_PING_MS: u32 = 1;
+
 /// One request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Request<'a> {

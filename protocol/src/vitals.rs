@@ -55,6 +55,8 @@ pub struct Vitals {
     pub clogged_leader: Option<NodeId>,
     /// The bytes per second that it gets from its leader, if it knows them.
     pub load: Option<u64>,
+    /// Whether it leads, and writes are late or refused.
+    pub is_overloaded: bool,
     /// The rank with which it may go on leading, and the load at which it got that excuse.
     pub excuse: Option<(Rank, u64)>,
     /// How long its recent syncs took.

@@ -98,6 +98,7 @@ pub(crate) struct Recorder {
     pub(crate) snapshots_discarded: usize,
     /// What the wall clock shows. It stands still unless the test sets it.
     pub(crate) wall_clock: Timestamp,
+    pub(crate) is_certificate_out_of_date: bool,
     /// Answers are counted only if a test sets this.
     pub(crate) calls: Option<Calls>,
 }
@@ -115,6 +116,7 @@ impl Recorder {
             torn_after: None,
             looks_for_room: Cell::new(0),
             snapshots_discarded: 0,
+            is_certificate_out_of_date: false,
             wall_clock: 1_000_000_000_000,
             calls: None,
         }
@@ -158,6 +160,10 @@ impl Effects for Recorder {
 
     fn respond_extension(&mut self, client: ClientId, response: &extension::Response<'_>) {
         self.recorded.push(Effect::Respond { client, message: encoded(response) });
+    }
+
+    fn is_certificate_out_of_date(&self) -> bool {
+        self.is_certificate_out_of_date
     }
 
     fn wall_clock(&self) -> Timestamp {

@@ -48,6 +48,8 @@ struct Lane {
 pub(super) struct Lanes {
     lanes: [Lane; 2],
     read_bytes: usize,
+    /// Whether a call has ended here since the last ping.
+    pub(super) has_refused: bool,
     /// The origin of the windows' times.
     began: Instant,
 }
@@ -63,6 +65,7 @@ impl Lanes {
             lanes: [ALLOWANCE, Allowance { floor: READ_BYTES_MIN, burst: 128 * READ_BYTES_MIN, ..ALLOWANCE }]
                 .map(lane),
             read_bytes: READ_BYTES_MIN,
+            has_refused: false,
             began: Instant::now(),
         }
     }
@@ -182,6 +185,7 @@ impl State {
         let (_, frame) = lane.held.pop_front().expect("it was just looked at");
         lane.held_bytes -= frame.len();
         if is_hopeless {
+            self.lanes.has_refused = true;
             self.slots.end(id, Answer::Hopeless, wakers);
         } else if is_wanted {
             lane.window.enter(time, id, Work { size, timeout, is_single: true, has_waited: true });

@@ -5,7 +5,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::limits;
-use quorate_protocol::request::Operation;
+use quorate_protocol::request::{CONGESTED_PING_MS, Operation};
 
 use super::handshake::ConnectError;
 use super::lanes::Lanes;
@@ -202,8 +202,9 @@ impl State {
     /// Sends a ping, unless one is unanswered.
     pub(super) fn ping(&mut self, now: Instant) {
         if self.liveness.ping.is_none() {
+            let deadline_ms = if std::mem::take(&mut self.lanes.has_refused) { CONGESTED_PING_MS } else { 0 };
             let start = self.queued_bytes;
-            self.liveness.ping = Some(Ping { id: self.tell(Operation::Ping), sent: now, start });
+            self.liveness.ping = Some(Ping { id: self.tell(Operation::Ping, deadline_ms), sent: now, start });
         }
     }
 
@@ -224,15 +225,15 @@ impl State {
     /// Asks the server to end a watch, or the wait of a write for more copies.
     pub(super) fn cancel(&mut self, request: u64) {
         if self.is_open {
-            self.tell(Operation::Cancel { request });
+            self.tell(Operation::Cancel { request }, 0);
         }
     }
 
     /// Queues a request that belongs to no call, so its answer will be dropped. Returns the request's id.
-    fn tell(&mut self, operation: Operation<'_>) -> u64 {
+    fn tell(&mut self, operation: Operation<'_>, deadline_ms: u32) -> u64 {
         let id = self.slots.insert(None);
         let before = self.output.len();
-        operation.encode(id, 0, &mut self.output);
+        operation.encode(id, deadline_ms, &mut self.output);
         self.queued(id, before);
         let nobody = self.slots.remove(id);
         debug_assert!(nobody.is_none());

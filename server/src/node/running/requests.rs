@@ -189,14 +189,21 @@ impl Running {
             Operation::Health => {
                 requester.tell_result(extension::Outcome::Health(self.health(base)), effects)
             }
-            Operation::Ping => requester.tell(Outcome::Pong, effects),
+            Operation::Ping => {
+                self.vitals.hear_ping(now, requester.timeout());
+                requester.tell(Outcome::Pong, effects);
+            }
         }
         Ok(())
     }
 
     pub(crate) fn health(&self, base: &Base) -> Health {
         let of_region = self.regions.problems(base, &self.replica);
-        health::of_running(base, &self.replica, self.vitals.problems().chain(of_region))
+        health::of_running(
+            base,
+            &self.replica,
+            self.vitals.problems(self.replica.is_leader()).chain(of_region),
+        )
     }
 
     pub(crate) fn status(&self, base: &Base, now: Time, histograms: bool, report: impl FnOnce(Status<'_>)) {

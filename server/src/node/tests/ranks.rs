@@ -1,6 +1,7 @@
 //! Tests of who leads, and of what nodes report, when one of them is slow or handicapped (R44, R45).
 
 use quorate_protocol::health::ProblemKind;
+use quorate_protocol::request::CONGESTED_PING_MS;
 use quorate_protocol::vitals::Rank;
 
 use super::failover::{cluster, leader_of, lose};
@@ -39,7 +40,7 @@ fn a_leader_with_a_slow_disk_says_so_and_gives_way() {
     assert_eq!(leader_of(&mut world, leader), Some(next));
     assert_eq!(reporting(&mut world, ProblemKind::SlowDisk), [leader]);
     world.machine(leader).sync = Duration::ZERO;
-    work(&mut world, 1);
+    work(&mut world, 2);
     assert_eq!((rank(&mut world, leader), reporting(&mut world, ProblemKind::SlowDisk)), (Rank::Fit, vec![]));
 }
 
@@ -173,4 +174,41 @@ fn a_follower_that_was_paused_does_not_take_old_messages_for_new() {
     world.deliver(3);
     let now = world.now;
     assert!(world.machine(3).node.behind(now) > Some(Duration::from_secs(19)));
+}
+
+#[test]
+fn calls_that_a_client_gives_up_count_against_a_leader_only_if_its_links_have_queues() {
+    for (deadline_ms, has_queues, stays) in
+        [(CONGESTED_PING_MS, true, false), (CONGESTED_PING_MS, false, true), (0, true, true)]
+    {
+        let (mut world, leader, followers) = cluster();
+        for _ in 0..60 {
+            let arrived = std::mem::take(&mut world.machine(leader).inbox);
+            let request = Request { id: 1, deadline_ms, operation: Operation::Ping }.into();
+            world.event(leader, Event::Request { client: 1, request });
+            world.request(leader, 1, 2, set("key", "value"));
+            world.advance(HEARTBEAT);
+            // The answers of the last heartbeat arrive only now.
+            let later = std::mem::replace(&mut world.machine(leader).inbox, arrived);
+            world.deliver(leader);
+            world.machine(leader).inbox = later;
+            followers.repeat(8).into_iter().for_each(|id| world.deliver(id));
+            world.ids().for_each(|id| world.work_log(id));
+            if !has_queues {
+                world.settle();
+            }
+        }
+        assert_eq!(leader_of(&mut world, leader) == Some(leader), stays);
+    }
+}
+
+#[test]
+fn a_leader_whose_certificate_has_expired_gives_way_only_to_a_node_with_a_valid_one() {
+    let (mut world, leader, [_, renewed]) = cluster();
+    world.ids().for_each(|id| world.machine(id).effects.is_certificate_out_of_date = true);
+    for next in [leader, renewed] {
+        work(&mut world, 3);
+        assert_eq!(leader_of(&mut world, leader), Some(next));
+        world.machine(renewed).effects.is_certificate_out_of_date = false;
+    }
 }

@@ -64,8 +64,9 @@ impl Link {
         self.round_trip.max(self.wait(now))
     }
 
-    pub(super) fn has_queue(&self, now: Time) -> bool {
-        self.delay(now) > self.distance.unwrap_or_default() + QUEUED
+    /// Whether messages wait on this link, and that matters beside the `sync` at its other end.
+    pub(super) fn has_queue(&self, now: Time, sync: Time) -> bool {
+        self.delay(now) > self.distance.unwrap_or_default() + QUEUED + sync / 2
     }
 
     pub(super) fn timings(&self, now: Time, node: NodeId) -> LinkTimings {

@@ -10,8 +10,9 @@ mod problems;
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::health::Problem;
+use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::peer::{ClockQuestion, Postscript, VITALS_VERSION};
+use quorate_protocol::request::CONGESTED_PING_MS;
 use quorate_protocol::vitals::{Rank, Timings, Vitals};
 use quorate_protocol::{NodeId, NodeSet};
 
@@ -38,6 +39,8 @@ pub(super) struct Monitor {
     /// The delay of the slowest recent write, and until when it counts.
     commit: (Time, Time),
     overloaded_until: Time,
+    /// Until when a client's word counts that its calls do not get through.
+    congested_until: Time,
     slowness: Slowness,
 }
 
@@ -86,6 +89,12 @@ impl Monitor {
         }
     }
 
+    pub(super) fn hear_ping(&mut self, now: Time, timeout: Time) {
+        if timeout == Time::from_millis(CONGESTED_PING_MS.into()) {
+            self.congested_until = now + WRITES_COUNT;
+        }
+    }
+
     /// Forgets a replica whose connection has ended.
     pub(super) fn forget(&mut self, node: NodeId, replica: &mut Replica) {
         self.links.remove(&node);
@@ -106,26 +115,44 @@ impl Monitor {
     pub(super) fn measure(&mut self, turn: &mut Turn<'_>, writes: Delays, effects: &mut impl Effects) {
         let (now, limit) = (turn.now, time_limit(turn.base.settings.election_timeout));
         self.sync = turn.base.storage.disk.sync_time(now);
-        if writes.longest >= self.commit.0 || now >= self.commit.1 {
-            self.commit = (writes.longest, now + WRITES_COUNT);
-        }
-        if writes.has_refused || writes.longest > limit {
-            self.overloaded_until = now + WRITES_COUNT;
-        }
-        let is_overloaded = turn.replica.is_leader() && now < self.overloaded_until;
-        let queued = self.links_where(|link| is_overloaded && link.has_queue(now));
-        let holds_up_writes = is_overloaded && has_slowest_disk(self.sync, turn.replica.survey());
+        let queued = self.survey_writes(turn, writes);
         self.survey_links(turn, queued);
-        let is_handicapped = holds_up_writes || effects.is_certificate_out_of_date();
-        self.survey_node(turn, is_handicapped);
+        let (leader, quorum) = (turn.replica.leader(), turn.replica.quorums().quorum());
+        let Survey { own, reports, .. } = turn.replica.survey();
+        // All disks store the same entries, so their times can be compared.
+        let faster = reports.values().filter(|its| its.sync < self.sync / 4).count();
+        let has_slowest_disk = self.sync > if own.is_overloaded { BUSY_SYNC } else { limit }
+            && faster >= reports.len().clamp(1, quorum.into());
+        // An overload outlasts a change of leader, so a follower keeps track of it.
+        let is_overloaded = own.is_overloaded
+            || leader.and_then(|node| reports.get(&node)).is_some_and(|its| its.is_overloaded);
+        self.survey_node(turn, has_slowest_disk || effects.is_certificate_out_of_date());
         self.test_links(turn, effects);
 
-        let disk = (self.sync > limit || holds_up_writes).then(|| problems::slow_disk(self.sync));
+        let disk = (self.sync > limit || has_slowest_disk).then(|| problems::slow_disk(self.sync));
         let links = self.links.iter().filter(|(_, link)| link.delay(now) > limit);
         let links =
             links.map(|(node, link)| problems::slow_link(*node, link.delay(now), link.silence(now) > limit));
-        let writes = is_overloaded.then(|| problems::slow_writes(self.commit.0, queued));
-        self.slowness.update(now, disk.into_iter().chain(links).chain(writes).collect());
+        let writes = is_overloaded.then(|| problems::slow_writes(queued));
+        self.slowness.update(now, disk.into_iter().chain(links).chain(writes));
+    }
+
+    /// Finds out whether this node leads and is overloaded. If so, returns the links on which its messages queue.
+    fn survey_writes(&mut self, Turn { now, replica, base }: &mut Turn<'_>, writes: Delays) -> NodeSet {
+        let (now, leads, survey) = (*now, replica.is_leader(), replica.survey());
+        if writes.longest >= self.commit.0 || now >= self.commit.1 {
+            self.commit = (writes.longest, now + WRITES_COUNT);
+        }
+        let sync = |node: &NodeId| survey.reports.get(node).map_or(Time::ZERO, |its| its.sync);
+        let queued = self.links.iter().filter(|(node, link)| link.has_queue(now, sync(node)));
+        let queued = NodeSet::from_iter(queued.map(|(node, _)| *node));
+        // If the links to most replicas are free, a client's link is slow at its own end.
+        let is_congested = now < self.congested_until && 2 * queued.len() > self.links.len();
+        if is_congested || writes.has_refused || writes.longest > time_limit(base.settings.election_timeout) {
+            self.overloaded_until = now + WRITES_COUNT;
+        }
+        survey.own.is_overloaded = leads && now < self.overloaded_until;
+        if survey.own.is_overloaded { queued } else { NodeSet::default() }
     }
 
     fn survey_links(&self, Turn { now, replica, base }: &mut Turn<'_>, queued: NodeSet) {
@@ -194,8 +221,8 @@ impl Monitor {
         self.links.iter().filter(|(_, link)| holds(link)).map(|(node, _)| *node).collect()
     }
 
-    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
-        self.slowness.problems()
+    pub(super) fn problems(&self, leads: bool) -> impl Iterator<Item = Problem> {
+        self.slowness.problems().filter(move |its| leads || its.kind != ProblemKind::SlowWrites)
     }
 
     pub(super) fn timings(&self, now: Time, replica: &Replica) -> Timings {
@@ -211,11 +238,6 @@ fn send_ballast(turn: &Turn<'_>, to: NodeId, bytes: Option<usize>, effects: &mut
     if let Some(bytes) = bytes {
         turn.base.members.tell(to, &Postscript::Ballast(turn.now, vec![0; bytes]), effects);
     }
-}
-
-/// Whether this node's syncs take four times as long as those of most others, which store the same entries.
-fn has_slowest_disk(sync: Time, Survey { reports, .. }: &Survey) -> bool {
-    sync > BUSY_SYNC && 2 * reports.values().filter(|its| its.sync < sync / 4).count() > reports.len()
 }
 
 /// Whether a memory limit like this node's is reached, while a `quorum` of the `others` has clearly more. Only a

@@ -8,6 +8,9 @@ use crate::replica::Time;
 /// A shorter slowness may be a single stall.
 const REPORT_AFTER: Time = Time::from_secs(2);
 
+/// A slowness is over once it has not been seen for this long. Lost packets and clients that back off leave gaps.
+const OVER_AFTER: Time = Time::from_millis(1500);
+
 /// What is slow now, and since when.
 #[derive(Debug, Default)]
 pub(super) struct Slowness(Vec<Finding>);
@@ -16,27 +19,35 @@ pub(super) struct Slowness(Vec<Finding>);
 struct Finding {
     problem: Problem,
     since: Time,
-    is_reported: bool,
+    seen: Time,
+}
+
+impl Finding {
+    fn has_lasted(&self) -> bool {
+        self.seen >= self.since + REPORT_AFTER
+    }
 }
 
 impl Slowness {
-    pub(super) fn update(&mut self, now: Time, problems: Vec<Problem>) {
-        let earlier = std::mem::take(&mut self.0);
+    pub(super) fn update(&mut self, now: Time, problems: impl Iterator<Item = Problem>) {
+        self.0.retain(|its| now < its.seen + OVER_AFTER);
         for problem in problems {
-            let same = earlier
-                .iter()
-                .find(|its| (its.problem.kind, its.problem.nodes) == (problem.kind, problem.nodes));
-            let since = same.map_or(now, |its| its.since);
-            let is_reported = now >= since + REPORT_AFTER;
-            if is_reported && !same.is_some_and(|its| its.is_reported) {
-                tracing::warn!("{}", problem.text);
+            let is_same =
+                |its: &&mut Finding| (its.problem.kind, its.problem.nodes) == (problem.kind, problem.nodes);
+            let Some(finding) = self.0.iter_mut().find(is_same) else {
+                self.0.push(Finding { problem, since: now, seen: now });
+                continue;
+            };
+            let had_lasted = finding.has_lasted();
+            (finding.problem, finding.seen) = (problem, now);
+            if finding.has_lasted() && !had_lasted {
+                tracing::warn!("{}", finding.problem.text);
             }
-            self.0.push(Finding { problem, since, is_reported });
         }
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
-        self.0.iter().filter(|its| its.is_reported).map(|its| its.problem.clone())
+        self.0.iter().filter(|its| its.has_lasted()).map(|its| its.problem.clone())
     }
 }
 
@@ -57,8 +68,8 @@ pub(super) fn slow_link(node: NodeId, delay: Time, is_silent: bool) -> Problem {
 }
 
 /// Messages queue on the links to the nodes in `queued`.
-pub(super) fn slow_writes(commit: Time, queued: NodeSet) -> Problem {
+pub(super) fn slow_writes(queued: NodeSet) -> Problem {
     let cause = if queued.is_empty() { "" } else { ", and queue on this node's links" };
-    let text = format!("writes are late or refused: they take up to {:.1} s{cause}", commit.as_secs_f32());
+    let text = format!("writes are late or refused{cause}");
     Problem::new(ProblemKind::SlowWrites, None, text)
 }

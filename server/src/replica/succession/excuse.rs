@@ -28,8 +28,11 @@ impl Replica {
     /// Notes that an operator has named this node as the next leader.
     pub(crate) fn note_chosen(&mut self, now: Time) {
         self.succession.suspect_until = Time::ZERO;
-        if let rank @ (Rank::Late | Rank::Handicapped) = self.rank(now, self.settings.node) {
-            self.excuse(now, rank, None);
+        let is_overloaded = self.leader.is_some_and(|leader| self.vitals_of(now, leader).is_overloaded);
+        match self.rank(now, self.settings.node) {
+            rank @ (Rank::Late | Rank::Handicapped) => self.excuse(now, rank, None),
+            _ if is_overloaded => self.excuse(now, Rank::Late, None),
+            _ => {}
         }
     }
 
@@ -47,15 +50,14 @@ impl Replica {
         let (leads, end_of_trial) = (self.is_leader(), self.end_of_trial(now));
         let Succession { excuse, survey, .. } = &mut self.succession;
         excuse.take_if(|its| now >= its.lapses || its.ends.is_some_and(|end| now >= end));
-        match (excuse.as_mut(), survey.load.unwrap_or(0)) {
-            (Some(its), _) if !leads => its.lapses = its.lapses.min(end_of_trial),
-            // A pause between two bursts proves nothing.
-            (Some(its), load) if load < its.load / 2 => its.lapses = its.lapses.max(end_of_trial),
-            (Some(its), load) => {
-                let share = passed.div_duration_f64(LOAD_LASTS).min(0.5);
-                its.load += (load.saturating_sub(its.load) as f64 * share) as u64;
+        if let Some(its) = excuse {
+            let (load, share) = (survey.load.unwrap_or(0), passed.div_duration_f64(LOAD_LASTS).min(0.5));
+            its.load += (load.saturating_sub(its.load) as f64 * share) as u64;
+            if !leads {
+                its.lapses = its.lapses.min(end_of_trial);
+            } else if survey.own.is_overloaded || load < its.load / 2 {
+                its.lapses = its.lapses.max(end_of_trial); // A pause between two bursts proves nothing.
             }
-            (None, _) => {}
         }
         let is_chosen = excuse.is_some_and(|its| its.ends.is_none());
         if !leads

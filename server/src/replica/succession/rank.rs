@@ -12,18 +12,15 @@ use crate::replica::{Replica, Time};
 /// The rank of a node with these vitals. One that `leads` needs no votes.
 fn rank(node: NodeId, vitals: &Vitals, leads: bool, voting: &Voting) -> Rank {
     let needs_own_disk = voting.all().any(|voters| voters.need_vote_of(node));
-    let has_slow_disk = vitals.slow.contains(node);
     let measured = if vitals.not_storing.contains(node)
         || !voting.commits_without(vitals.not_storing)
         || !leads && voting.lack_of_votes(vitals.not_voting).is_some()
     {
         Rank::Unable
     } else if !voting.commits_without(vitals.not_storing.union(vitals.slow))
-        || has_slow_disk && needs_own_disk
+        || needs_own_disk && vitals.slow.contains(node)
     {
         Rank::Late
-    } else if has_slow_disk {
-        Rank::Handicapped
     } else {
         Rank::Fit
     };
