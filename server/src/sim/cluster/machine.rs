@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
-use quorate_protocol::peer::POSTSCRIPT_VERSION;
-use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, REPLICA_VERSION, Term};
+use quorate_protocol::peer::{POSTSCRIPT_VERSION, VITALS_VERSION};
+use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet, REPLICA_VERSION, STEPS_VERSION, Term};
 
 use super::clocks::{Times, WallClock};
 use super::directories::Unused;
@@ -96,9 +96,9 @@ pub(super) struct Life {
 }
 
 impl Life {
-    /// Whether the node runs an earlier release.
+    /// Whether the node runs a release that knows no extensions.
     pub(super) fn is_older(&self) -> bool {
-        self.version < REPLICA_VERSION
+        self.version < STEPS_VERSION
     }
 
     /// Records the protocol version of a new connection to another node.
@@ -235,12 +235,13 @@ impl Machine {
         };
         let process = Process::new(&self.disk, opened, settings, plan.batch_bytes_max);
         self.lives += 1;
+        let lacks_vitals = self.lives == 1 && plan.without_vitals == Some(self.place);
         self.life = Some(Life {
             number: self.lives,
             version: plan
                 .older
                 .filter(|its| its.place == self.place)
-                .map_or(REPLICA_VERSION, |its| its.version),
+                .map_or(if lacks_vitals { VITALS_VERSION - 1 } else { REPLICA_VERSION }, |its| its.version),
             peers: process.node.member_addresses().keys().copied().collect(),
             process,
             disk: plan.disk,

@@ -87,7 +87,7 @@ impl Cluster {
             Some(MembershipChange::Configure(_) | MembershipChange::Settle) => {
                 version < CONFIGURATION_VERSION
             }
-            _ => entry.is_extension(),
+            _ => entry.is_extension() && version < STEPS_VERSION,
         };
         let unknown = entry::iterate(append.entries).flatten().find(is_unknown);
         let unknown = unknown.map(|entry| entry.index);

@@ -142,6 +142,8 @@ pub(super) struct Plan {
     pub(super) changes: Option<Moment>,
     /// The node that runs an earlier release; none once it is upgraded.
     pub(super) older: Option<OlderPlan>,
+    /// A node that sends and gets no vitals until its first restart.
+    pub(super) without_vitals: Option<Place>,
     pub(super) steps: Option<StepPlan>,
 }
 
@@ -166,6 +168,8 @@ impl Plan {
         if plan.m > 1 && random.below(5) == 0 {
             let (place, until) = (random.below(plan.m.into()) as Place, random.below(5 * SECOND));
             plan.older.get_or_insert(OlderPlan { place, version: STEPS_VERSION - 1, until });
+        } else if plan.older.is_none() && random.below(6) == 0 {
+            plan.without_vitals = Some(random.below(plan.m.into()) as Place);
         }
         plan
     }
@@ -225,6 +229,7 @@ impl Plan {
             },
             changes,
             older,
+            without_vitals: None,
             steps: None,
         };
         if seed % 7 == 5 {
