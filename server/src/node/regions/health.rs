@@ -142,7 +142,9 @@ impl Judge<'_> {
                 "{name} lags behind {other_name}, as its memory has been full: if this lasts, raise --memory-mib"
             )
         } else {
-            format!("{name} lags behind {other_name}: does `quorate regions replicate` run there?")
+            format!(
+                "{name} lags behind {other_name}: does `quorate regions replicate` run there, and is the link fast enough?"
+            )
         };
         found(ProblemKind::RegionLags, text)
     }
