@@ -17,6 +17,7 @@ pub use crate::cluster::deadline::{Deadline, within};
 use crate::model::credentials::AccessToken;
 pub use crate::model::lock;
 use crate::model::reply::{Records, Reply};
+use crate::model::settings::Settings;
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
@@ -69,6 +70,23 @@ pub fn router(client: &Client) -> &Router {
 /// How far the client has come in the log that has this key. A watch of the key can go on from there.
 pub fn token_of(client: &Client, key: &[u8]) -> SessionToken {
     SessionToken(client.handle.routing.at(router(client).owner(slot_of(key))).sessions.seen())
+}
+
+/// Whether all [`servers`] are nodes of one cluster. This needs no leader. A silent one counts if another names it.
+pub async fn is_one_cluster(client: &Client) -> bool {
+    let meet = async |address: &String| {
+        let node = client.changed(|its| Settings { servers: vec![address.clone()], discovers: false, ..its });
+        _ = node.ping().await;
+        node.known_nodes()
+    };
+    let met = join_all(servers(client).iter().map(meet).collect()).await;
+    let cluster = met.iter().find_map(|(cluster, _)| *cluster);
+    let is_named = |address| met.iter().flat_map(|(_, nodes)| nodes).any(|(_, its)| its == address);
+    cluster.is_some()
+        && met
+            .iter()
+            .zip(servers(client))
+            .all(|((its, _), address)| *its == cluster || its.is_none() && is_named(address))
 }
 
 /// The addresses with which the client was made.

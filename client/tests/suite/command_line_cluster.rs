@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use crate::programs::{
     NOTHING_DONE, OUTCOME_UNKNOWN, PATIENCE, Program, cluster, quorate, servers, wait_for,
 };
-use quorate_client::SessionToken;
+use quorate_client::{Client, SessionToken, internal};
 use quorate_server::testing::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
@@ -199,6 +199,15 @@ fn status_shows_sessions_and_watches(cluster: &TestCluster) {
     });
     watch.kill().unwrap();
     watch.wait().unwrap();
+}
+
+#[test]
+fn the_handshakes_alone_tell_whether_addresses_lead_to_one_cluster() {
+    let clusters = [(); 2].map(|()| TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap());
+    for other in [0, 1] {
+        let client = Client::connect([0, other].map(|at| servers(&clusters[at]))).unwrap();
+        assert_eq!(smol::block_on(internal::is_one_cluster(&client.with_deadline(PATIENCE))), other == 0);
+    }
 }
 
 fn a_hand_over_names_the_new_leader(cluster: &TestCluster) {

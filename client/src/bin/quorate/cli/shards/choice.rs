@@ -32,7 +32,15 @@ pub(in crate::cli) async fn choose(
             return Err(Failure::new(Exit::WrongUse, message));
         }
         None if is_about_one && is_change && internal::servers(client).len() > 1 => {
-            return only_one(client).await;
+            let chosen = only_one(client).await;
+            // A survey needs the leader, but a follower can pass this command on.
+            let goes_on = matches!(
+                (command, &chosen),
+                (Command::HandOver { .. }, Err(Failure { exit: Exit::Later, .. }))
+            ) && internal::is_one_cluster(&client.with_deadline(client.deadline() / 4)).await;
+            if !goes_on {
+                return chosen;
+            }
         }
         // The command is needed most when nodes fail, so it goes on without an answer.
         None if is_about_one => {
