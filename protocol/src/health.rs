@@ -72,7 +72,8 @@ pub enum ProblemKind {
     SlowDisk = 17,
     /// Another member has answered the node slowly or not at all for a while. Either end may be the cause.
     SlowLink = 18,
-    /// The node leads, and writes have been late or refused for lack of time for a while.
+    /// The node leads, and writes have been late or refused for lack of time for a while. The problem is about the
+    /// members to which its messages queue.
     SlowWrites = 19,
     /// A kind of a later release.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.

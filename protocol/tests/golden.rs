@@ -583,6 +583,14 @@ fn health_response() -> extension::Response<'static> {
     extension::Response::new(300, extension::Outcome::Health(Health::new(Incarnation(11), reached, problems)))
 }
 
+fn timings_response() -> extension::Response<'static> {
+    use quorate_protocol::vitals::{LinkTimings, Rank, Timings};
+    let (mut timings, time) = (Timings::default(), |seconds| std::time::Duration::new(seconds, 9));
+    (timings.rank, timings.sync, timings.commit) = (Rank::Late, time(3), time(4));
+    timings.links.push(LinkTimings::new(node(2), time(5), time(6)));
+    extension::Response::new(300, extension::Outcome::Timings(timings.into()))
+}
+
 #[test]
 fn extensions_are_unknown_to_earlier_releases_and_no_other_message_passes_for_one() {
     let unknown = Some(quorate_protocol::MessageError::Unknown);
@@ -646,6 +654,9 @@ fn goldens() -> Vec<Golden> {
     goldens.push(golden_user());
     goldens.push(golden("extension::Request::Health".into(), health_request()));
     goldens.push(golden("extension::Response::Health".into(), health_response()));
+    let timings = extension::Request::new(extension::Operation::Timings);
+    goldens.push(golden("extension::Request::Timings".into(), timings));
+    goldens.push(golden("extension::Response::Timings".into(), timings_response()));
     goldens.extend(extensions::goldens());
     goldens.extend(shards::goldens());
     goldens.extend(regions::goldens());

@@ -8,6 +8,7 @@ use quorate_protocol::health::Health;
 use quorate_protocol::request::{Operation, Token};
 use quorate_protocol::response::{Refusal, Role};
 use quorate_protocol::shard::{mark, shard_of};
+use quorate_protocol::vitals::Timings;
 use quorate_protocol::{ClusterId, ConfigurationChange, Members, NodeId, Term, extension};
 
 use crate::api::shards::routing::Routing;
@@ -244,6 +245,17 @@ impl Client {
     pub async fn health(&self) -> Result<Health, Error> {
         match self.ask_leader(extension::Operation::Health).await? {
             Reply::Health(health) => Ok(*health),
+            _ => Err(Error::BadAnswer),
+        }
+    }
+
+    /// Returns a node's rank, and the recent times of its disk, links and writes. The same node answers as for
+    /// [`warnings`](Self::warnings).
+    ///
+    /// Fails with [`Refusal::Unsupported`] if the node runs a release before 0.1.4.
+    pub async fn timings(&self) -> Result<Timings, Error> {
+        match self.ask_leader(extension::Operation::Timings).await? {
+            Reply::Timings(timings) => Ok(*timings),
             _ => Err(Error::BadAnswer),
         }
     }

@@ -9,6 +9,7 @@ use quorate_protocol::request::Token;
 use quorate_protocol::response::{
     self, Item, Outcome, Receipt, Refusal, Response, Status, Versioned, WriteResult,
 };
+use quorate_protocol::vitals::Timings;
 use quorate_protocol::{Index, Members, Term, extension, limits, shard};
 
 use crate::model::error::Appended;
@@ -197,6 +198,7 @@ pub(crate) enum Reply {
     Members(Box<Members>),
     Warnings(String),
     Health(Box<Health>),
+    Timings(Box<Timings>),
     Shard(Box<shard::Answer>),
     Region(Box<quorate_protocol::region::Answer>),
     /// A page of some slots, and the last key that it covers if more follow.
@@ -217,6 +219,7 @@ impl Reply {
     pub(crate) fn of_extension(outcome: extension::Outcome<'_>) -> Option<Self> {
         Some(match outcome {
             extension::Outcome::Health(health) => Self::Health(health.into()),
+            extension::Outcome::Timings(timings) => Self::Timings(timings),
             extension::Outcome::Written { receipt, result, found } => match (result.released(), found) {
                 (None, _) => Self::Added(receipt, result),
                 (result, None) => Self::Written(Written { receipt, result }),

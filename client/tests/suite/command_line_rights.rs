@@ -75,8 +75,8 @@ const REFUSED: &[(&str, &str, &str)] = &[
 ];
 
 /// The commands that need no right.
-const FOR_EVERY_USER: [&[&str]; 5] =
-    [&["status"], &["regions"], &["members"], &["shards"], &["shards", "slot", "b/1"]];
+const FOR_EVERY_USER: [&[&str]; 6] =
+    [&["status"], &["wait"], &["regions"], &["members"], &["shards"], &["shards", "slot", "b/1"]];
 
 /// The commands that connect to no node.
 const WITHOUT_CLUSTER: [&str; 2] = ["completions", "man"];

@@ -27,6 +27,7 @@ fn status_asks_the_members_that_were_not_named_and_its_json_only_the_others() {
     let json = quorate(&named, &["status", "--format", "json"]).printed();
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert!(json["incarnation"].is_string() && json["problems"].is_array(), "{json}");
+    assert!(json["timings"]["rank"].is_string() && text.contains("┆ rank"), "{json}\n{text}");
 }
 
 #[test]
@@ -42,4 +43,21 @@ fn a_node_that_was_removed_while_it_was_down_says_so() {
     wait_for("the cause", || {
         error(&ends_with(4, &alone, &["get", "a"])).contains("was removed").then_some(())
     });
+}
+
+#[test]
+fn a_script_can_wait_until_a_node_may_be_stopped_and_until_it_is_back() {
+    let mut cluster = cluster();
+    let (all, stopped) = (servers(&cluster), follower(&cluster));
+    let (id, other) = (stopped.to_string(), (stopped.get() % 3 + 1).to_string());
+    assert!(quorate(&all, &["wait", "--may-stop", &id]).printed().contains("may be stopped"));
+    cluster.kill(stopped).unwrap();
+    for (goal, node) in [("--may-stop", &other), ("--up", &id)] {
+        assert!(error(&ends_with(4, &all, &["wait", goal, node, "--within", "1ms"])).contains("gave up"));
+    }
+    cluster.restart(stopped).unwrap();
+    assert_eq!(
+        quorate(&servers(&cluster), &["wait"]).printed().trim(),
+        "all nodes are up, and have caught up"
+    );
 }

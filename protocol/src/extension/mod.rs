@@ -20,6 +20,7 @@ use crate::message::bounded;
 use crate::request::{Consistency, Range, SessionSequence, Token, WriteOptions};
 use crate::response::Receipt;
 use crate::shard::{self, Slots};
+use crate::vitals::Timings;
 use crate::{NodeId, limits, region};
 
 pub use record::{Change, Event, Item, Record, Timestamp, ValueKind};
@@ -132,6 +133,8 @@ pub enum Operation<'a> {
         /// The new leader; none if any replica may lead.
         to: Option<NodeId>,
     },
+    /// Asks for the node's rank and recent times. It needs the same right as the status.
+    Timings,
 }
 
 /// Up to [`limits::BATCH_MUTATIONS_MAX`] keys.
@@ -225,6 +228,8 @@ pub enum Outcome<'a> {
     },
     /// The answer to [`Operation::Region`].
     Region(Box<region::Answer>),
+    /// The answer to [`Operation::Timings`].
+    Timings(Box<Timings>),
 }
 
 /// What a log entry does. Replicas never read a clock of their own to apply it: it has the time of its leader.

@@ -54,6 +54,34 @@ groups:
           summary: "{{ $labels.instance }} and node {{ $labels.node }} run, but are not connected both ways"
           action: "'quorate status' says why: docs/monitoring.md#alerts"
 
+      - alert: QuorateLinkSlow
+        # Both ends report a slow link. So this names the nodes that most others find slow.
+        expr: |
+          count by (job, node) (avg_over_time(quorate_link_slow[2m]) > 0.5) == on (job) group_left
+            max by (job) (count by (job, node) (avg_over_time(quorate_link_slow[2m]) > 0.5))
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The link of node {{ $labels.node }} of {{ $labels.job }} loses packets, or is too slow for its load"
+          action: "Check the network of that machine, and its traffic: docs/monitoring.md#alerts"
+
+      - alert: QuorateDiskSlow
+        expr: avg_over_time(quorate_disk_slow[2m]) > 0.5
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is too slow to store writes in time"
+          action: "Find what else uses the disk, or replace it: docs/monitoring.md#alerts"
+
+      - alert: QuorateWritesSlow
+        # The sum outlasts a change of the leader.
+        expr: sum by (job) (avg_over_time(quorate_writes_slow[2m])) > 0.5
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes of {{ $labels.job }} are late or fail"
+          action: "'quorate status' names the slow node. If there is none, lower the load: docs/monitoring.md#alerts"
+
       - alert: QuorateFollowerBehind
         expr: quorate_follower_behind_seconds > 10
         for: 2m
@@ -83,7 +111,7 @@ groups:
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "The memory of {{ $labels.instance }} is at its limit, so it takes only deletes"
+          summary: "The memory of {{ $labels.instance }} is at its limit, so it refuses writes that need more"
           action: "Delete keys, or restart all nodes with more memory: docs/monitoring.md#alerts"
 
       - alert: QuorateMemoryNearlyFull

@@ -87,6 +87,29 @@ tests:
           - { labels: '{alertname="QuorateSlowLogSyncs"}', value: 1 }
           - { labels: '{alertname="QuorateWritesFail"}', value: 1 }
 
+  - name: slow links name their common end or else both ends, and a short slowness raises no alarm
+    interval: 15s
+    input_series:
+      - { series: 'quorate_link_slow{job="quorate", instance="a", node="3"}', values: "1x20" }
+      - { series: 'quorate_link_slow{job="quorate", instance="b", node="3"}', values: "1x20" }
+      - { series: 'quorate_link_slow{job="quorate", instance="c", node="1"}', values: "1x20" }
+      - { series: 'quorate_link_slow{job="quorate", instance="c", node="2"}', values: "1x20" }
+      - { series: 'quorate_link_slow{job="quorate-2", instance="d", node="2"}', values: "1x20" }
+      - { series: 'quorate_link_slow{job="quorate-2", instance="e", node="1"}', values: "1x20" }
+      - { series: 'quorate_disk_slow{job="quorate", instance="a"}', values: "1x17 0 1 1" }
+      - { series: 'quorate_disk_slow{job="quorate", instance="b"}', values: "0x17 1x2" }
+      - { series: 'quorate_writes_slow{job="quorate", instance="a"}', values: "1x16 0x3" }
+      - { series: 'quorate_writes_slow{job="quorate", instance="b"}', values: "0x16 1x3" }
+    promql_expr_test:
+      - expr: 'count by (alertname, job, instance, node) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="QuorateLinkSlow", job="quorate", node="3"}', value: 1 }
+          - { labels: '{alertname="QuorateLinkSlow", job="quorate-2", node="1"}', value: 1 }
+          - { labels: '{alertname="QuorateLinkSlow", job="quorate-2", node="2"}', value: 1 }
+          - { labels: '{alertname="QuorateDiskSlow", job="quorate", instance="a"}', value: 1 }
+          - { labels: '{alertname="QuorateWritesSlow", job="quorate"}', value: 1 }
+
   - name: a clock and resident memory raise an alarm only if they stay beyond their bounds
     interval: 15s
     input_series:

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::Health;
 use quorate_protocol::response::Status;
+use quorate_protocol::vitals::Timings;
 use quorate_protocol::{NodeSet, frame, parse, region};
 
 use super::EventLoop;
@@ -15,6 +16,7 @@ pub(crate) struct Figures {
     /// The status in its encoded form. The `Status` itself would borrow from the node.
     status: Vec<u8>,
     pub(crate) health: Health,
+    pub(crate) timings: Timings,
     /// The members whose links work only one way, if the node needs them to take over from its leader.
     pub(crate) needed_links: NodeSet,
     pub(crate) calls: CallFigures,
@@ -53,6 +55,7 @@ impl Figures {
         Self {
             status: encoded,
             health,
+            timings: Timings::default(),
             needed_links,
             calls,
             clients,
@@ -83,6 +86,7 @@ impl EventLoop {
             status,
             health: node.health(),
             needed_links: node.needed_links(now),
+            timings: node.timings(now),
             calls: effects.calls.figures().clone(),
             clients: ClientFigures { connections, connections_max, certificate_expiry },
             expiry: node.expiry_figures(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::health::{Problem, ProblemKind};
+use quorate_protocol::health::{Health, Problem, ProblemKind};
 use quorate_protocol::response::{Role, Status};
 
 use super::response::Response;
@@ -46,7 +46,10 @@ pub(super) fn ready(figures: &Figures) -> Vec<String> {
         // Links explain why a node gets no entries. Otherwise most of them do not matter here: one member that
         // is down must not make all others unready.
         let lacks_entries = lag(figures, &status).is_some();
+        // The leader stays ready however slow it is, so that an overload leaves clients a node to connect to.
+        let is_slow = status.role != Role::Leader && is_slow(&figures.health);
         let matters = |problem: &&Problem| match lacks_entries {
+            _ if is_slowness(problem) => lacks_entries || is_slow,
             true => problem.kind.is_of_link() || problem.kind == ProblemKind::Obstacle,
             false => problem.kind.is_of_link() && !problem.nodes.common(figures.needed_links).is_empty(),
         };
@@ -70,8 +73,21 @@ pub(super) fn follows(figures: &Figures) -> Vec<String> {
     let status = figures.status();
     out_of_service(figures).unwrap_or_else(|| match status.role {
         Role::Leader => vec!["this node leads".into()],
-        _ => Vec::from_iter(lag(figures, &status)),
+        _ => lag(figures, &status).map_or_else(Vec::new, |lag| {
+            let causes = figures.health.problems.iter().filter(|problem| is_slowness(problem));
+            [lag].into_iter().chain(causes.map(|problem| problem.text.clone())).collect()
+        }),
     })
+}
+
+fn is_slowness(problem: &Problem) -> bool {
+    matches!(problem.kind, ProblemKind::SlowDisk | ProblemKind::SlowLink)
+}
+
+/// Whether this node itself is slow. Slow links show that only if it has several, and no other.
+fn is_slow(health: &Health) -> bool {
+    let links = health.problems.iter().filter(|problem| problem.kind == ProblemKind::SlowLink).count();
+    health.problem(ProblemKind::SlowDisk).is_some() || links >= health.reached.len().max(2)
 }
 
 /// Why this node serves no clients at all; `None` if it does. Other reasons would only hide this one.

@@ -12,6 +12,7 @@ use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::{Health, ProblemKind};
 use quorate_protocol::region::{Stage, State};
 use quorate_protocol::response::{FollowerStatus, MessageCounts, Obstacle, Role, Status};
+use quorate_protocol::vitals::{Rank, Timings};
 
 use super::exposition::{Exposition, seconds};
 use crate::event_loop::figures::{ClientFigures, Figures};
@@ -24,6 +25,7 @@ pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> Str
     let mut text = Exposition::default();
     node(&mut text, status, &figures.health);
     health(&mut text, &figures.health);
+    timings(&mut text, &figures.timings);
     certificates(&mut text, tls, clients.certificate_expiry);
     connections(&mut text, clients);
     quorums(&mut text, status);
@@ -75,6 +77,10 @@ fn health(text: &mut Exposition, health: &Health) {
         .value(u8::from(has(ProblemKind::Outvoted)));
     text.gauge("quorate_clock_differs", "Whether this node's clock differs from those of other nodes.")
         .value(u8::from(has(ProblemKind::ClockDiffers)));
+    text.gauge("quorate_disk_slow", "Whether this node's disk has been slow for a while.")
+        .value(u8::from(has(ProblemKind::SlowDisk)));
+    text.gauge("quorate_writes_slow", "Whether this node leads, and writes have been late for a while.")
+        .value(u8::from(has(ProblemKind::SlowWrites)));
     let of_links = health.problems.iter().filter(|problem| problem.kind.is_of_link());
     let members = of_links.flat_map(|problem| problem.nodes.iter());
     let members: NodeSet = members.chain(health.reached.iter().map(|member| member.node)).collect();
@@ -82,6 +88,35 @@ fn health(text: &mut Exposition, health: &Health) {
     for node in members.iter() {
         linked
             .labelled(&[("node", node.to_string().as_str())], u8::from(health.link_problem(node).is_none()));
+    }
+    let mut slow =
+        text.gauge("quorate_link_slow", "Whether a member answers this node slowly or not at all.");
+    for node in members.iter() {
+        let is_slow =
+            health.problems.iter().any(|its| its.kind == ProblemKind::SlowLink && its.nodes.contains(node));
+        slow.labelled(&[("node", node.to_string().as_str())], u8::from(is_slow));
+    }
+}
+
+fn timings(text: &mut Exposition, timings: &Timings) {
+    let mut ranks = text.gauge("quorate_rank", "Whether this node has this rank: how well it would lead.");
+    for rank in [Rank::Unable, Rank::Late, Rank::Handicapped, Rank::Fit] {
+        ranks.labelled(&[("rank", rank.to_string().as_str())], u8::from(timings.rank == rank));
+    }
+    text.gauge("quorate_recent_sync_seconds", "How long the recent syncs took; 0 if there were none.")
+        .value(timings.sync.as_secs_f64());
+    text.gauge("quorate_recent_commit_seconds", "How long this leader's slowest recent write took, or 0.")
+        .value(timings.commit.as_secs_f64());
+    let mut trips = text.gauge(
+        "quorate_link_round_trip_seconds",
+        "The last round trip to a member, or the wait for its answer if that is longer.",
+    );
+    for link in &timings.links {
+        trips.labelled(&[("node", link.node.to_string().as_str())], link.round_trip.as_secs_f64());
+    }
+    let mut ages = text.gauge("quorate_link_answer_age_seconds", "How long ago a member last answered.");
+    for link in &timings.links {
+        ages.labelled(&[("node", link.node.to_string().as_str())], link.answer_age.as_secs_f64());
     }
 }
 

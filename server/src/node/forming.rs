@@ -2,6 +2,7 @@
 
 use quorate_protocol::extension;
 use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::vitals::{Rank, Timings};
 
 use super::base::Base;
 use super::effects::{ClientId, Effects};
@@ -45,6 +46,11 @@ fn answer(
         Operation::Warnings => base.tell_warnings(requester, effects),
         Operation::Health => {
             requester.tell_result(extension::Outcome::Health(health::of_forming(base)), effects)
+        }
+        Operation::Timings => {
+            let mut timings = Timings::default();
+            timings.rank = Rank::Unable;
+            requester.tell_result(extension::Outcome::Timings(timings.into()), effects)
         }
         Operation::Ping | Operation::Cancel { .. } => requester.tell(Outcome::Pong, effects),
         Operation::Write { options, write } => {

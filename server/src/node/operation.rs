@@ -35,6 +35,7 @@ pub(crate) enum Operation<'a> {
     },
     Warnings,
     Health,
+    Timings,
     Members,
     Admit {
         node: NodeId,
@@ -150,6 +151,7 @@ impl<'a> From<extension::Request<'a>> for Request<'a> {
         let of = |operation| Self { id, deadline_ms, is_extension: true, may_span_slots, operation };
         let operation = match operation {
             Sent::Health => Operation::Health,
+            Sent::Timings => Operation::Timings,
             Sent::Write { options, write } | Sent::WriteSlots { options, write } => {
                 Operation::Write { options, write }
             }

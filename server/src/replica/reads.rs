@@ -56,9 +56,7 @@ pub enum ReadError {
     NotLeader,
     /// The first entry of the leader's term is not committed, and too few replicas are reachable to commit it
     /// (R15).
-    #[error(
-        "the new leader reaches too few replicas to get ready for reads: start more of them, or try again"
-    )]
+    #[error("the new leader serves no reads until enough replicas run and have room: see 'quorate status'")]
     NotReady,
 }
 

@@ -13,6 +13,7 @@ use quorate_protocol::region::{Roster, Stage, State};
 use quorate_protocol::response::{
     DiskStatus, ElectionStatus, FollowerStatus, MessageCounts, Obstacle, Role, Status,
 };
+use quorate_protocol::vitals::LinkTimings;
 use quorate_protocol::{Durability, Incarnation, Leadership, Member, NodeId, Quorums};
 
 use super::health::{follows, leads, live, ready};
@@ -138,6 +139,10 @@ fn metrics_of_leader() -> String {
     let mut figures = Figures::of(&status, None);
     figures.health.reached.push(Member { node: node(1), incarnation: Incarnation(1) });
     figures.health.problems = vec![problem(ProblemKind::Diverged, 1), problem(ProblemKind::NotReached, 3)];
+    figures.health.problems.extend([problem(ProblemKind::SlowLink, 1), problem(ProblemKind::SlowWrites, 2)]);
+    let [sync, commit, round_trip, answer_age] = [125, 750, 625, 250].map(Duration::from_millis);
+    (figures.timings.sync, figures.timings.commit) = (sync, commit);
+    figures.timings.links.push(LinkTimings::new(node(1), round_trip, answer_age));
     let calls = &mut figures.calls;
     calls.answers.iter_mut().flatten().zip(1..).for_each(|(answers, count)| *answers = count);
     calls.write_us.saturating_record(100);
@@ -216,6 +221,29 @@ fn a_missing_link_is_a_reason_only_if_the_node_needs_it_or_gets_no_entries() {
     assert_eq!(ready(&figures), ["NotHeard 4"]);
     figures.behind = None;
     assert_eq!(ready(&figures)[1..], ["NotReached 3", "NotHeard 4"]);
+}
+
+#[test]
+fn a_slow_follower_is_not_ready_but_its_peers_and_an_overloaded_leader_are() {
+    use ProblemKind::{SlowDisk, SlowLink, SlowWrites};
+    let of = |role, behind, problems: &[(ProblemKind, u8)]| {
+        let mut figures = Figures::of(&Status { role, ..follower() }, Some(Duration::from_secs(behind)));
+        figures.health.reached =
+            [1, 3].map(|id| Member { node: node(id), incarnation: Incarnation(1) }).into();
+        figures.health.problems = problems.iter().map(|(kind, other)| problem(*kind, *other)).collect();
+        figures
+    };
+    assert_eq!(ready(&of(Role::Follower, 0, &[(SlowDisk, 2)])), ["SlowDisk 2"]);
+    assert_eq!(ready(&of(Role::Follower, 0, &[(SlowLink, 1), (SlowLink, 3)])), ["SlowLink 1", "SlowLink 3"]);
+    assert!(ready(&of(Role::Follower, 0, &[(SlowLink, 3)])).is_empty());
+    assert!(
+        ready(&of(Role::Leader, 0, &[(SlowDisk, 2), (SlowLink, 1), (SlowLink, 3), (SlowWrites, 2)]))
+            .is_empty()
+    );
+    assert!(follows(&of(Role::Follower, 0, &[(SlowDisk, 2)])).is_empty(), "its data is recent");
+    for check in [ready, follows] {
+        assert_eq!(check(&of(Role::Follower, 2, &[(SlowLink, 1)]))[1..], ["SlowLink 1"]);
+    }
 }
 
 #[test]

@@ -343,7 +343,10 @@ fn check_settled(now: Time, operation: &Operation<'_>, replica: &Replica) -> Res
 
 /// Whether no other node can answer an operation.
 pub(super) fn is_about_this_node(operation: &Operation<'_>) -> bool {
-    matches!(operation, Operation::Status { .. } | Operation::Warnings | Operation::Health)
+    matches!(
+        operation,
+        Operation::Status { .. } | Operation::Warnings | Operation::Health | Operation::Timings
+    )
 }
 
 /// Whether an operation changes something in the cluster.

@@ -193,6 +193,10 @@ impl Running {
                 self.vitals.hear_ping(now, requester.timeout());
                 requester.tell(Outcome::Pong, effects);
             }
+            Operation::Timings => {
+                let timings = self.vitals.timings(now, &self.replica);
+                requester.tell_result(extension::Outcome::Timings(timings.into()), effects);
+            }
         }
         Ok(())
     }

@@ -32,8 +32,10 @@ impl Slowness {
     pub(super) fn update(&mut self, now: Time, problems: impl Iterator<Item = Problem>) {
         self.0.retain(|its| now < its.seen + OVER_AFTER);
         for problem in problems {
-            let is_same =
-                |its: &&mut Finding| (its.problem.kind, its.problem.nodes) == (problem.kind, problem.nodes);
+            let is_same = |its: &&mut Finding| {
+                its.problem.kind == problem.kind
+                    && (problem.kind != ProblemKind::SlowLink || its.problem.nodes == problem.nodes)
+            };
             let Some(finding) = self.0.iter_mut().find(is_same) else {
                 self.0.push(Finding { problem, since: now, seen: now });
                 continue;
@@ -71,5 +73,5 @@ pub(super) fn slow_link(node: NodeId, delay: Time, is_silent: bool) -> Problem {
 pub(super) fn slow_writes(queued: NodeSet) -> Problem {
     let cause = if queued.is_empty() { "" } else { ", and queue on this node's links" };
     let text = format!("writes are late or refused{cause}");
-    Problem::new(ProblemKind::SlowWrites, None, text)
+    Problem::new(ProblemKind::SlowWrites, queued.iter(), text)
 }

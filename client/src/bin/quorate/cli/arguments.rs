@@ -72,7 +72,7 @@ pub(super) struct Arguments {
 
     /// Time limit of the command, for example 500ms, 2s or 1m. For `scan` and `export` it applies to each
     /// page, for `import` and `delete --prefix` to each batch, for `watch` to each connection to a node, for
-    /// `lock` to each request, and for a change of the members to each step
+    /// `lock` and `wait` to each request, and for a change of the members to each step
     #[arg(long, default_value = "2s", value_parser = duration, global = true, help_heading = EVERYWHERE)]
     pub(super) timeout: Duration,
 
@@ -81,7 +81,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "FILE", global = true, help_heading = EVERYWHERE)]
     pub(super) token_file: Option<PathBuf>,
 
-    /// In a sharded cluster: the shard for `status`, `members`, `quorum`, `transfer-leader` and `admit`, or whose users
+    /// In a sharded cluster: the shard for `status`, `wait`, `members`, `quorum`, `transfer-leader` and `admit`, or whose users
     /// are printed [default: that of --servers; `status` shows all]
     #[arg(long, value_name = "N", value_parser = shards::shard(), global = true, help_heading = EVERYWHERE)]
     pub(super) shard: Option<ShardId>,
@@ -326,12 +326,20 @@ pub(super) enum Command {
     },
     /// Print whether the cluster is healthy, and what blocks writes
     ///
-    /// Also prints the state of each node, and how far it lags behind the leader.
+    /// Also prints the state of each node, how far it lags behind the leader, its rank, and its recent times.
     Status {
         /// Also print the details of each node: its log, elections, clients, messages and followers
         #[arg(long, short)]
         verbose: bool,
     },
+    /// Wait until nodes are up, or until one may be stopped
+    ///
+    /// Without options, waits until all members are up, connected, and have caught up. Memory at its limit does not
+    /// hold it up. The condition must last for a second.
+    ///
+    /// The exit code is 4 if the time is over. It is 1 if waiting cannot help: the node is no member, or there are no
+    /// writes without it. JSON has `node` and `verdict`.
+    Wait(WaitArguments),
     /// Let a node with a new data directory vote again
     ///
     /// The node must have caught up.
@@ -430,6 +438,20 @@ pub(super) enum Command {
     Redis(RedisArguments),
     #[command(flatten)]
     Reference(Reference),
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct WaitArguments {
+    /// Wait until the others have caught up, and can elect a leader and commit in time without this node. It
+    /// reserves nothing, so stop one node at a time
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..=63), conflicts_with = "up")]
+    pub(super) may_stop: Option<u8>,
+    /// Wait only until this node is up, connected, and has caught up
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..=63))]
+    pub(super) up: Option<u8>,
+    /// Give up after this time
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
+    pub(super) within: Duration,
 }
 
 /// How many nodes must store a write before the command reports success.

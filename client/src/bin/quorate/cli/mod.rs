@@ -108,11 +108,14 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     if let Command::Redis(redis) = &arguments.command {
         return redis::run(arguments, redis, token.as_deref()).await.map(|()| ExitCode::SUCCESS);
     }
+    if let (Command::Status { .. } | Command::Wait(_), Some(shard)) = (&arguments.command, arguments.shard) {
+        let client = builder(arguments, token.as_deref()).servers(&arguments.servers).connect()?;
+        arguments.servers = internal::servers(&client.shards().client_of(shard).await?).to_vec();
+    }
+    if let Command::Wait(wait) = arguments.command {
+        return status::wait(arguments, token.as_deref(), wait, out).await.map(|()| ExitCode::SUCCESS);
+    }
     if let Command::Status { verbose } = arguments.command {
-        if let Some(shard) = arguments.shard {
-            let client = builder(arguments, token.as_deref()).servers(&arguments.servers).connect()?;
-            arguments.servers = internal::servers(&client.shards().client_of(shard).await?).to_vec();
-        }
         return status::run(arguments, token.as_deref(), verbose, out).await.map(|()| ExitCode::SUCCESS);
     }
     // A session makes it safe to send a write again, but to open and close it takes two more writes. So a
@@ -263,6 +266,7 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         #[cfg(feature = "redis")]
         Command::Redis(_) => unreachable!("done above"),
         Command::Status { .. }
+        | Command::Wait(_)
         | Command::Reference(_)
         | Command::Lock(_)
         | Command::Users(_)

@@ -76,6 +76,7 @@ impl Command {
             },
             Self::Import { .. }
             | Self::Status { .. }
+            | Self::Wait(_)
             | Self::Admit { .. }
             | Self::HandOver { .. }
             | Self::Members(_)

@@ -1,6 +1,6 @@
 //! The output of `quorate status --format json`: the complete status of each node.
 
-use quorate_client::Problem;
+use quorate_client::{LinkTimings, Problem, Timings};
 use quorate_protocol::Leadership;
 use quorate_protocol::response::{FollowerStatus, Status};
 use serde_json::{Value as Json, json};
@@ -17,6 +17,7 @@ pub(super) fn node(QueriedServer { server, answer, .. }: &QueriedServer) -> Json
                 json!(answer.health.as_ref().map(|health| health.incarnation.to_string()));
             let problems = answer.health.as_ref().map(|health| health.problems.iter().map(problem_json));
             status["problems"] = problems.map_or(Json::Null, Json::from_iter);
+            status["timings"] = answer.timings.as_ref().map_or(Json::Null, timings_json);
             status
         }
         Err(error) => json!({ "server": server, "reached": false, "error": error.to_string() }),
@@ -72,6 +73,22 @@ fn status_json(server: &str, status: &Status<'_>) -> Json {
 fn problem_json(problem: &Problem) -> Json {
     let nodes: Vec<_> = problem.nodes.iter().map(|node| node.get()).collect();
     json!({ "kind": problem.kind, "nodes": nodes, "text": problem.text })
+}
+
+fn timings_json(timings: &Timings) -> Json {
+    let link = |link: &LinkTimings| {
+        json!({
+            "node": link.node.get(),
+            "round_trip_us": link.round_trip.as_micros() as u64,
+            "answer_age_us": link.answer_age.as_micros() as u64,
+        })
+    };
+    json!({
+        "rank": timings.rank,
+        "sync_us": timings.sync.as_micros() as u64,
+        "commit_us": timings.commit.as_micros() as u64,
+        "links": Json::from_iter(timings.links.iter().map(link)),
+    })
 }
 
 fn clients_json(status: &Status<'_>) -> Json {

@@ -4,11 +4,15 @@
 //! follow ([`details`]). In a sharded cluster it does so for each shard ([`whole`]).
 
 mod details;
+mod goal;
 mod json;
 mod rows;
+mod slow;
 mod summary;
 #[cfg(test)]
 pub(super) mod tests;
+mod times;
+mod wait;
 mod whole;
 
 use std::collections::{BTreeMap, HashSet};
@@ -19,7 +23,7 @@ use async_net::TcpStream;
 use quorate_client::internal::Deadline;
 use quorate_client::{
     Builder, Client, Configuration, Error, ErrorKind, Health, NodeId, NodeSet, NodeStatus, Obstacle, Problem,
-    ProblemKind, Reason, Refusal, Role, Status,
+    ProblemKind, Reason, Refusal, Role, Status, Timings,
 };
 use quorate_protocol::ClusterId;
 use serde_json::Value as Json;
@@ -30,6 +34,7 @@ use super::builder;
 use super::exit::{Exit, Failure};
 
 pub(super) use self::summary::{checkpoint_words, entries_words, time};
+pub(super) use self::wait::wait;
 use self::whole::Whole;
 pub(super) use self::whole::show_shards;
 
@@ -71,6 +76,8 @@ struct Answer {
     warnings: Vec<String>,
     /// `None` if the node runs a release before 0.1.2.
     health: Option<Health>,
+    /// `None` if the node runs a release before 0.1.4.
+    timings: Option<Timings>,
 }
 
 impl Answer {
@@ -227,11 +234,15 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     // All requests together keep to the time limit of the command.
     let mut deadline = Deadline::after(client.deadline());
     let status = client.status(false).await?;
-    // Release 0.1.0 knows neither of these requests, and 0.1.1 only the first.
+    // Release 0.1.0 knows none of these requests, and 0.1.1 only the first.
     let warnings = supported(client.with_deadline(deadline.refresh()).warnings().await)?;
-    let health = match warnings {
-        Some(_) => supported(client.with_deadline(deadline.refresh()).health().await)?,
-        None => None,
+    let (health, timings) = match warnings {
+        Some(_) => {
+            let client = client.with_deadline(deadline.refresh());
+            let (health, timings) = future::zip(client.health(), client.timings()).await;
+            (supported(health)?, supported(timings)?)
+        }
+        None => (None, None),
     };
     let members = match health.as_ref().and_then(|health| health.problem(ProblemKind::Outvoted)) {
         Some(_) => None, // Such a node would refuse the request.
@@ -249,6 +260,7 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
         is_outside,
         warnings: warnings.unwrap_or_default(),
         health,
+        timings,
     })
 }
 

@@ -1,8 +1,9 @@
 //! Joins what the nodes report about themselves and about each other into one row for each data directory.
 
-use quorate_client::{Health, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role};
+use quorate_client::{Health, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role, Timings};
 use quorate_protocol::response::{FollowerStatus, Status};
 
+use super::slow::{NOTABLE, Slow};
 use super::summary::checkpoint_words;
 use super::{Answer, QueriedServer, obstacle, role};
 
@@ -11,6 +12,9 @@ pub(super) const UP: &str = "up";
 
 /// The state of a node that follows the leader, but could not be asked about its other links.
 pub(super) const UP_UNSEEN: &str = "up, not reached from here";
+
+/// The state of a follower that lacks entries only because its leader's link is slow.
+pub(super) const WAITS: &str = "waits for leader";
 
 /// A follower lags behind if it lacks an entry that is this old, in microseconds. The alert has the same limit.
 const LAG_US_MAX: u64 = 10_000_000;
@@ -27,6 +31,10 @@ pub(super) struct Row<'a> {
     pub(super) own: Option<Status<'a>>,
     /// The health that the node itself reports. Releases before 0.1.2 report none.
     pub(super) health: Option<&'a Health>,
+    pub(super) timings: Option<&'a Timings>,
+    has_slow_disk: bool,
+    /// Whether slow links are held against this node.
+    has_slow_link: bool,
     /// The status that the leader reports about this data directory.
     pub(super) seen: Option<FollowerStatus<'a>>,
     pub(super) is_learner: bool,
@@ -51,7 +59,14 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
         let is_outside = leader.map_or(answer.is_outside, |leader| !is_with(leader, answer))
             || answer.problem(ProblemKind::NotMember).is_some();
         let (own, health) = (answer.status.view(), answer.health.as_ref());
-        Some(Row { id: Some(own.node), own: Some(own), health, is_outside, ..row })
+        Some(Row {
+            id: Some(own.node),
+            own: Some(own),
+            health,
+            timings: answer.timings.as_ref(),
+            is_outside,
+            ..row
+        })
     };
     let mut rows: Vec<Row<'a>> = servers.iter().filter_map(row).collect();
     let mut missing: NodeSet = match leader {
@@ -81,13 +96,18 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
         }
         row.is_learner = answers().any(|answer| answer.learners.contains(id));
     }
+    let slow = Slow::among(&rows);
+    let is_leader_slow = leader.is_some_and(|leader| slow.links.contains(leader.status.view().node));
     for row in &mut rows {
+        if let Some(id) = row.id.filter(|_| !row.is_outside) {
+            (row.has_slow_disk, row.has_slow_link) = (slow.disks.contains(id), slow.links.contains(id));
+        }
         let differs = |answer: &Answer| {
             let others = answer.problem(ProblemKind::Diverged).map(|problem| problem.nodes);
             !row.is_outside && others.zip(row.id).is_some_and(|(others, id)| others.contains(id))
         };
         let link = leader.and_then(|leader| leader.health.as_ref()?.link_problem(row.id?));
-        row.state = row.own_state(answers().any(differs), link.map(|problem| problem.kind));
+        row.state = row.own_state(answers().any(differs), link.map(|problem| problem.kind), is_leader_slow);
     }
     let states: Vec<_> = rows.iter().map(|row| row.link_state(&rows)).collect();
     for (row, state) in rows.iter_mut().zip(states) {
@@ -110,6 +130,29 @@ impl Row<'_> {
         self.health?.problem(kind)
     }
 
+    /// Whether either end says that the link between two nodes is slow.
+    pub(super) fn has_slow_link_with(&self, other: &Row<'_>) -> bool {
+        self.finds_slow(other) || other.finds_slow(self)
+    }
+
+    /// Late writes are about the nodes to which the leader's messages queue. A short queue is not their cause.
+    fn finds_slow(&self, other: &Row<'_>) -> bool {
+        let mut links = self.timings.iter().flat_map(|timings| &timings.links);
+        let is_long = links.any(|link| Some(link.node) == other.id && link.round_trip > NOTABLE);
+        self.reports(other)
+            .any(|kind| kind == ProblemKind::SlowLink || kind == ProblemKind::SlowWrites && is_long)
+    }
+
+    /// Whether either end says that two nodes are not connected both ways.
+    pub(super) fn lacks_link_with(&self, other: &Row<'_>) -> bool {
+        self.reports(other).chain(other.reports(self)).any(ProblemKind::is_of_link)
+    }
+
+    fn reports(&self, about: &Row<'_>) -> impl Iterator<Item = ProblemKind> {
+        let problems = self.health.iter().flat_map(|health| &health.problems);
+        problems.filter(|its| about.id.is_some_and(|id| its.nodes.contains(id))).map(|its| its.kind)
+    }
+
     pub(super) fn role(&self) -> &'static str {
         match &self.own {
             Some(own) if self.is_outside && own.role != Role::Leader => "",
@@ -128,6 +171,7 @@ impl Row<'_> {
         match self.obstacle() {
             Some(Obstacle::DiskFull) => "full",
             Some(Obstacle::DiskStalled) => "stalled",
+            _ if self.has_slow_disk => "slow",
             _ if self.own.is_some() => "ok",
             _ => "",
         }
@@ -141,15 +185,19 @@ impl Row<'_> {
 
     /// Returns the state of the node, apart from its links to other followers. `differs` says whether another
     /// node has applied other entries, and `link` what is wrong with the leader's link to this node.
-    fn own_state(&self, differs: bool, link: Option<ProblemKind>) -> String {
+    fn own_state(&self, differs: bool, link: Option<ProblemKind>, is_leader_slow: bool) -> String {
         let has = |kind| self.problem(kind).is_some();
         let checkpoint = self.seen.as_ref().and_then(|seen| seen.checkpoint.as_ref());
+        let is_reachable = self.seen.is_some_and(|seen| seen.reachable);
         let words = match (&self.own, &self.seen, self.obstacle(), checkpoint) {
             _ if has(ProblemKind::Outvoted) => "stopped: data differs",
             _ if differs => "data differs",
             _ if self.is_outside => "not a member",
             _ if self.is_refused() || link == Some(ProblemKind::Refused) => "refused",
             _ if link == Some(ProblemKind::NotHeard) => "cannot reach leader",
+            (None, _, None, None) if self.has_slow_link && !is_reachable && link.is_none() => {
+                "down or slow link"
+            }
             (None, None, ..) => "not reached",
             (None, Some(seen), None, None) if !seen.reachable => "down",
             (Some(own), ..) if !own.formed => "waits for the others",
@@ -157,6 +205,14 @@ impl Row<'_> {
             (_, _, Some(found), _) => obstacle(found),
             (Some(own), ..) if own.repairing => "repairs its log",
             (.., Some(checkpoint)) => return checkpoint_words(checkpoint),
+            _ if self.has_slow_disk => "slow disk",
+            _ if self.has_slow_link => "slow link",
+            (Some(own), Some(seen), ..)
+                if is_leader_slow
+                    && (own.leader.is_none() || !is_reachable || seen.lag_now_us > LAG_US_MAX) =>
+            {
+                WAITS
+            }
             (Some(Status { leader: None, .. }), Some(_), ..) => "not reached by leader",
             (Some(Status { voting: false, .. }), ..)
             | (_, Some(FollowerStatus { voting: false, .. }), ..)
@@ -213,6 +269,10 @@ impl Row<'_> {
             ProblemKind::NotReached if other.is_learner && self.role() == role(Role::Leader) => false,
             ProblemKind::NotReached => other.own.is_none() && other.seen.is_none_or(|seen| !seen.reachable),
             ProblemKind::NotHeard => other.explains_link_to(self),
+            // The slow node's own reports would point at its healthy peers.
+            ProblemKind::SlowLink => {
+                !other.has_slow_link && other.reports(self).any(|kind| kind == problem.kind)
+            }
             _ => false,
         };
         let is_news = |problem: &&Problem| {

@@ -4,14 +4,18 @@ use std::time::Duration;
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
-use quorate_client::{Error, NodeSet, Problem, ProblemKind, Role};
+use quorate_client::{Error, NodeSet, Obstacle, Problem, ProblemKind, Role};
 use quorate_protocol::ClusterId;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
 
-use super::super::safety::{count, nodes as nodes_words};
-use super::rows::{Row, UP, UP_UNSEEN, rows};
-use super::{Answer, COLUMNS, NoAnswer, QueriedServer, obstacle, wrapped};
+use super::super::safety::{count, nodes as nodes_words, size};
+use super::rows::{Row, UP, UP_UNSEEN, WAITS, rows};
+use super::slow::Slow;
+use super::{Answer, COLUMNS, NoAnswer, QueriedServer, obstacle, times, wrapped};
+
+/// A leader reports full memory once it has refused a write. With this much room, smaller writes may still fit.
+const ROOM_BYTES_MIN: u64 = 4096;
 
 /// Returns a sentence, a table and the problems for each cluster. Then come the warnings of the nodes, and the
 /// errors of the servers that were not reached.
@@ -92,14 +96,14 @@ fn clusters(asked: &[QueriedServer]) -> Vec<Vec<&QueriedServer>> {
 }
 
 /// A cluster, as the servers that have answered describe it.
-struct Cluster<'a> {
+pub(super) struct Cluster<'a> {
     /// The status that the leader reports; `None` if it has not answered.
-    leader: Option<Status<'a>>,
-    rows: Vec<Row<'a>>,
+    pub(super) leader: Option<Status<'a>>,
+    pub(super) rows: Vec<Row<'a>>,
 }
 
 impl<'a> Cluster<'a> {
-    fn new(servers: &[&'a QueriedServer]) -> Self {
+    pub(super) fn new(servers: &[&'a QueriedServer]) -> Self {
         // Several nodes may report that they lead, because an old leader may not know about the new one. The
         // node with the highest term is the new leader.
         let answers = servers.iter().filter_map(|asked| asked.answer.as_ref().ok());
@@ -122,7 +126,7 @@ impl<'a> Cluster<'a> {
                 row.disk().into(),
             ]);
         }
-        format!("{}{table}\n{}", wrapped("", &self.verdict().1), self.causes())
+        format!("{}{table}\n{}{}", wrapped("", &self.verdict().1), times::text(&self.rows), self.causes())
     }
 
     /// Returns the problems that the nodes report, in their own words. Nodes that say the same share a line.
@@ -152,10 +156,15 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns a sentence that says whether the cluster accepts writes, and what is wrong with it.
-    fn verdict(&self) -> (Verdict, String) {
+    pub(super) fn verdict(&self) -> (Verdict, String) {
+        let slow = Slow::among(&self.rows);
         let (verdict, words) = match &self.leader {
-            Some(leader) => self.with_leader(leader),
-            None => (Verdict::Unusable, self.without_leader()),
+            Some(leader) => self.with_leader(leader, slow),
+            None => (Verdict::Unusable, self.without_leader(slow)),
+        };
+        let words = match (&verdict, slow.words()) {
+            (Verdict::Unusable, Some(slow)) => format!("{words}; {slow}"),
+            _ => words,
         };
         let kinds = [ProblemKind::Outvoted, ProblemKind::Diverged];
         match self.nodes(|row| kinds.iter().any(|kind| row.problem(*kind).is_some())).is_empty() {
@@ -167,9 +176,12 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    fn with_leader(&self, leader: &Status<'_>) -> (Verdict, String) {
+    fn with_leader(&self, leader: &Status<'_>, slow: Slow) -> (Verdict, String) {
         let leads = format!("node {} leads in term {}", leader.node, leader.term);
-        if let Some(found) = leader.obstacle {
+        let room = leader.memory_bytes_max.saturating_sub(leader.memory_bytes);
+        if let Some(found) =
+            leader.obstacle.filter(|its| *its != Obstacle::MemoryFull || room < ROOM_BYTES_MIN)
+        {
             let words = format!("takes no writes: {} at node {}; {leads}", obstacle(found), leader.node);
             return (Verdict::Unusable, words);
         }
@@ -182,8 +194,18 @@ impl<'a> Cluster<'a> {
                 format!("takes no writes: {needed} nodes must store a write, only {there} can; {leads}");
             return (Verdict::Unusable, words);
         }
+        if slow.are_writes_late {
+            return (
+                Verdict::HasProblems,
+                format!("writes are late or fail: {}; {leads}", slow.cause(leader.node)),
+            );
+        }
+        if leader.obstacle.is_some() {
+            let full = format!("memory full at node {}, with {} left", leader.node, size(room));
+            return (Verdict::HasProblems, format!("takes only writes that fit: {full}; {leads}"));
+        }
         // The leader reports on all members. So a server without a known node is no problem of the cluster.
-        let is_ill = |row: &Row<'_>| row.id.is_some() && ![UP, UP_UNSEEN].contains(&&*row.state);
+        let is_ill = |row: &Row<'_>| row.id.is_some() && ![UP, UP_UNSEEN, WAITS].contains(&&*row.state);
         let (ill, unseen) = (self.nodes(is_ill), self.nodes(|row| row.state == UP_UNSEEN));
         let all = usize::from(leader.quorums.replicas()) + self.nodes(|row| row.is_learner).len();
         let words = match self.rows.iter().find(|row| is_ill(row)) {
@@ -194,7 +216,11 @@ impl<'a> Cluster<'a> {
                     row.state
                 )
             }
-            Some(_) => format!("takes writes, but has problems (see {}); {leads}", nodes_words(ill.iter())),
+            Some(_) => {
+                let named = slow.words().filter(|_| ill.iter().all(|node| slow.contains(node)));
+                let which = named.unwrap_or_else(|| format!("see {}", nodes_words(ill.iter())));
+                format!("takes writes, but has problems ({which}); {leads}")
+            }
             None if !unseen.is_empty() => format!(
                 "takes writes, but {} could not be asked from here, so a problem may be hidden; {leads}",
                 nodes_words(unseen.iter())
@@ -211,7 +237,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Describes a cluster whose leader has not answered, or that has no leader.
-    fn without_leader(&self) -> String {
+    fn without_leader(&self, slow: Slow) -> String {
         let members = self.rows.iter().filter(|row| !row.is_outside).filter_map(|row| row.own.as_ref());
         let Some(newest) = members.max_by_key(|own| (own.term, own.formed, own.leader.is_some())) else {
             return match self.rows.iter().any(|row| row.own.is_some()) {
@@ -227,8 +253,14 @@ impl<'a> Cluster<'a> {
             if self.nodes(|row| row.problem(ProblemKind::Outvoted).is_some()).contains(*node) {
                 return format!("takes no writes: the leader, node {node}, has stopped serving");
             }
+            if self.nodes(|row| !row.is_outside && row.own.is_some()).contains(*node) {
+                return format!(
+                    "the leader is changing: others follow node {node}, which did not lead when it was asked"
+                );
+            }
             let leads = format!("node {node} leads in term {}", newest.term);
             return match self.rows.iter().any(|row| row.is_named && row.id == Some(*node)) {
+                _ if slow.links.contains(*node) => format!("{leads}, and has not answered in time"),
                 true => format!("{leads}, and was not reached: see the errors below"),
                 false => format!(
                     "{leads}, but advertises an address that cannot be reached from here, {address}: if it runs, \

@@ -1,5 +1,8 @@
 //! What `quorate status` prints for healthy clusters and for others.
 
+mod goals;
+mod slowness;
+
 use quorate_client::{
     Error, Health, HelloRefusal, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role, internal,
 };
@@ -108,6 +111,7 @@ fn answered(status: Status<'_>) -> QueriedServer {
             is_outside: false,
             warnings: Vec::new(),
             health: Some(health),
+            timings: None,
         }),
     }
 }
@@ -144,7 +148,10 @@ fn said(asked: &[QueriedServer]) -> (String, Vec<Vec<String>>) {
     let text = summary::text(asked);
     let is_row = |line: &&str| line.starts_with('│') && !line.contains("server");
     let cells = |line: &str| line.trim_matches('│').split('┆').map(|cell| cell.trim().to_owned()).collect();
-    (text.lines().next().unwrap().to_owned(), text.lines().filter(is_row).map(cells).collect())
+    (
+        text.lines().next().unwrap().to_owned(),
+        text.lines().take_while(|line| !line.starts_with('└')).filter(is_row).map(cells).collect(),
+    )
 }
 
 #[test]
@@ -458,4 +465,17 @@ fn a_server_that_is_given_twice_is_shown_once_except_in_json() {
     let servers = [2, 1, 2].map(address);
     assert!(super::to_ask(&servers, Format::Text).eq(&servers[..2]));
     assert!(super::to_ask(&servers, Format::Json).eq(&servers));
+}
+
+#[test]
+fn a_leader_that_has_refused_a_large_value_still_takes_writes_that_fit() {
+    let with_room = |bytes: u64| {
+        let full =
+            Status { obstacle: Some(Obstacle::MemoryFull), memory_bytes: (1 << 30) - bytes, ..status(1) };
+        judged(&[answered(full)]).0
+    };
+    assert!(
+        with_room(900 << 10).starts_with("takes only writes that fit: memory full at node 1, with 900.0 KiB")
+    );
+    assert!(with_room(0).starts_with("takes no writes: memory full at node 1"));
 }
