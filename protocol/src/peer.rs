@@ -96,8 +96,8 @@ pub enum Postscript {
     Vitals(ClockQuestion, Vitals),
     /// After [`PeerMessage::Stored`]: the sender's monotonic clock, and bytes that only test the link (R44).
     Ballast(Duration, #[serde(with = "serde_bytes")] Vec<u8>),
-    /// After [`PeerMessage::Stored`]: repeats the time of such ballast.
-    BallastArrived(Duration),
+    /// After [`PeerMessage::Stored`]: repeats the time of such ballast, and adds the receiver's monotonic clock.
+    BallastArrived(Duration, Duration),
     /// After [`PeerMessage::Stored`]: an operator has named the receiver to succeed the leader of this term (R45).
     Chosen(Term),
     /// After [`PeerMessage::Stored`]: a client of the sender asks for a leadership transfer.
@@ -112,7 +112,7 @@ impl Postscript {
             Self::WideChecksums { .. } | Self::ClockQuestion(_) | Self::ClockAnswer(..) => CLOCKS_VERSION,
             Self::Vitals(..)
             | Self::Ballast(..)
-            | Self::BallastArrived(_)
+            | Self::BallastArrived(..)
             | Self::Chosen(_)
             | Self::HandOver(_) => VITALS_VERSION,
         }
@@ -413,7 +413,10 @@ mod tests {
                 &[5, 4, 0, 1, 5, 6, 7, 2, 2, 4, 8, 16, 1, 5, 1, 9, 0, 1, 1, 10, 11, 12, 13, 1],
             ),
             (Some(Postscript::Ballast(Duration::new(1, 2), vec![0; 3])), &[5, 4, 0, 1, 6, 1, 2, 3, 0, 0, 0]),
-            (Some(Postscript::BallastArrived(Duration::new(1, 2))), &[5, 4, 0, 1, 7, 1, 2]),
+            (
+                Some(Postscript::BallastArrived(Duration::new(1, 2), Duration::ZERO)),
+                &[5, 4, 0, 1, 7, 1, 2, 0, 0],
+            ),
             (Some(Postscript::Chosen(3)), &[5, 4, 0, 1, 8, 3]),
         ] {
             let mut framed = Vec::new();

@@ -342,8 +342,9 @@ impl Window {
             }
             self.lone = Some((size, delay));
         } else if was_late && !is_shared && is_single && self.load.max(flight.load) - size <= floor {
-            // A trickle of other work may never leave the path empty. It costs one more round at most.
-            self.latency = self.latency.max(delay / 2.0);
+            // A trickle of other work may never leave the path empty. It costs one more round at most, but with
+            // half of the delay, a window of two pieces would never get room for a third.
+            self.latency = self.latency.max(0.75 * delay);
         }
         (self.latency, self.distance) = (self.latency.min(delay), self.distance.min(delay));
     }

@@ -20,8 +20,7 @@
 //!
 //! # Limits
 //!
-//! A candidate whose own disk is fast drops votes that take longer than 16 election timeouts. Disks that need
-//! seconds for a sync count as hung.
+//! A candidate drops votes that take longer than 10 s, or 16 election timeouts if the voter's release is before 0.1.3.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -179,8 +178,11 @@ impl Replica {
             return;
         }
         let Some(due) = self.election_due else { return self.restart_election_timer(now) };
-        if now < due + self.time_for_votes() {
+        if now < due {
             return;
+        }
+        if self.awaits_slow_votes(now) {
+            return self.restart_election_timer(now);
         }
         let may_ask = match self.held {
             Some(_) => self.may_promise() && self.is_voting(),

@@ -1,6 +1,7 @@
 //! Finds out whether an idle link would carry more than a late leader gets through (R44).
 //!
-//! A [`Test`] sends ever more ballast, until that is enough or begins to take time. So it never clogs a slow link.
+//! A [`Test`] sends ever more ballast, until that is enough or begins to take time. So it never clogs a slow link. It
+//! times only the way there, against empty ballast, as the way back may be the slow one.
 
 use quorate_protocol::peer::BALLAST_BYTES_MAX;
 
@@ -10,7 +11,7 @@ use crate::replica::Time;
 /// feeds two. So an equal machine may show twice the load.
 const ADVANTAGE: f64 = 2.5;
 
-const FIRST_BYTES: usize = 2 << 10;
+const FIRST_BYTES: usize = 512;
 
 /// A shorter delay may come from a late thread.
 const NOTICEABLE: Time = Time::from_millis(50);
@@ -31,34 +32,56 @@ const LOAD_COUNTS: Time = Time::from_secs(4);
 pub(super) struct Test {
     /// When the ballast that is on its way was sent, and its size.
     sent: Option<(Time, usize)>,
-    /// When the last test ended, and the bytes per second that it found.
-    result: Option<(Time, f64)>,
+    /// The shortest way of this test in seconds, plus the difference between the two clocks.
+    shortest: f64,
+    last: Option<Outcome>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Outcome {
+    at: Time,
+    bytes_per_second: f64,
+    load: u64,
 }
 
 impl Test {
+    /// The last outcome, unless the load has halved since. All links may have become slower then.
+    fn outcome(&self, load: u64) -> Option<Outcome> {
+        self.last.filter(|its| load >= its.load / 2)
+    }
+
     /// Begins a test if one is due. Returns the size of the ballast to send.
-    pub(super) fn begin(&mut self, now: Time) -> Option<usize> {
-        let last = self.sent.map(|(at, _)| at).or(self.result.map(|(at, _)| at));
-        last.is_none_or(|at| now >= at + PAUSE).then(|| self.sent.insert((now, FIRST_BYTES)).1)
+    pub(super) fn begin(&mut self, now: Time, load: u64) -> Option<usize> {
+        let last = self.sent.map(|(at, _)| at).or(self.outcome(load).map(|its| its.at));
+        last.is_none_or(|at| now >= at + PAUSE).then(|| self.sent.insert((now, 0)).1)
     }
 
     /// Notes that ballast has arrived. Returns the size of the next, unless the test is over.
-    pub(super) fn go_on(&mut self, now: Time, sent: Time, distance: Time, load: u64) -> Option<usize> {
+    pub(super) fn go_on(
+        &mut self,
+        now: Time,
+        [sent, arrived]: [Time; 2],
+        distance: Time,
+        load: u64,
+    ) -> Option<usize> {
         let (_, bytes) = self.sent.take_if(|(at, _)| *at == sent)?;
+        let way = arrived.as_secs_f64() - sent.as_secs_f64();
+        self.shortest = if bytes == 0 { way } else { self.shortest.min(way) };
         let (took, noticeable) =
-            (now.saturating_sub(sent + distance), NOTICEABLE + SLOW_START_ROUNDS * distance);
+            (way - self.shortest, (NOTICEABLE + SLOW_START_ROUNDS * distance).as_secs_f64());
         // A traffic shaper lets a short burst through at any speed.
-        let is_enough = bytes as f64 >= ADVANTAGE * load as f64 * (8 * noticeable).as_secs_f64();
+        let is_enough = bytes as f64 > ADVANTAGE * load as f64 * 8.0 * noticeable;
         if took >= noticeable || is_enough || bytes == BALLAST_BYTES_MAX {
-            self.result = Some((now, bytes as f64 / took.as_secs_f64()));
+            self.last = Some(Outcome { at: now, bytes_per_second: bytes as f64 / took, load });
             return None;
         }
-        let growth = if took < noticeable / 2 { 4 } else { 2 };
-        Some(self.sent.insert((now, BALLAST_BYTES_MAX.min(growth * bytes))).1)
+        let growth = if took < noticeable / 2.0 { 4 } else { 2 };
+        Some(self.sent.insert((now, (growth * bytes).clamp(FIRST_BYTES, BALLAST_BYTES_MAX))).1)
     }
 
     pub(super) fn beats(&self, now: Time, load: u64) -> bool {
-        self.result.is_some_and(|(at, rate)| now < at + 2 * PAUSE && rate >= ADVANTAGE * load as f64)
+        self.outcome(load)
+            .is_some_and(|its| now < its.at + 2 * PAUSE && its.bytes_per_second >= ADVANTAGE * load as f64)
     }
 }
 

@@ -11,6 +11,9 @@ use crate::replica::Time;
 /// In an overload, the log's window lets a queue grow to several times this delay.
 const QUEUED: Time = Time::from_millis(25);
 
+/// A replica that is silent for longer is not just storing a vote.
+const BUSY_MAX: Time = Time::from_secs(10);
+
 #[derive(Debug, Default)]
 pub(super) struct Link {
     first_question: Time,
@@ -58,6 +61,11 @@ impl Link {
     /// For how long no answer has come, although one was due.
     pub(super) fn silence(&self, now: Time) -> Time {
         self.wait(now).min(now.saturating_sub(self.answered))
+    }
+
+    /// Whether the replica has just stopped answering, as it does while it stores a vote.
+    pub(super) fn is_busy(&self, now: Time) -> bool {
+        self.awaited.is_some() && (ASK_EVERY..BUSY_MAX).contains(&now.saturating_sub(self.answered))
     }
 
     pub(super) fn delay(&self, now: Time) -> Time {

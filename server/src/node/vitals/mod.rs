@@ -77,11 +77,11 @@ impl Monitor {
                 link.take_answer(*now, Time::from_millis(question.asked_ms));
             }
             (Postscript::Ballast(sent, _), _) => {
-                base.members.tell(from, &Postscript::BallastArrived(*sent), effects)
+                base.members.tell(from, &Postscript::BallastArrived(*sent, *now), effects)
             }
-            (Postscript::BallastArrived(sent), Some(link)) => {
+            (Postscript::BallastArrived(sent, arrived), Some(link)) => {
                 let load = replica.survey().load.unwrap_or(u64::MAX);
-                let next = link.test.go_on(*now, *sent, link.distance.unwrap_or_default(), load);
+                let next = link.test.go_on(*now, [*sent, *arrived], link.distance.unwrap_or_default(), load);
                 send_ballast(turn, from, next, effects);
             }
             (Postscript::Chosen(term), _) if *term == replica.term() => replica.note_chosen(*now),
@@ -165,6 +165,7 @@ impl Monitor {
         let survey = replica.survey();
         survey.clogged = self.links_where(|link| link.wait(now) >= settling_time(timeout));
         survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.clogged);
+        survey.busy = self.links_where(|link| link.is_busy(now));
         survey.own.slow = self.links_where(|link| link.delay(now) > limit).union(queued);
         survey.own.load = to_leader.filter(shows_load).and(self.meter.load(now));
         let heard = survey.reports.iter().filter(|(node, _)| !survey.silent.contains(**node));
@@ -173,11 +174,11 @@ impl Monitor {
             self.links_where(|link| survey.load.is_some_and(|load| link.test.beats(now, load)));
     }
 
-    fn survey_node(&self, Turn { now, replica, base }: &mut Turn<'_>, is_handicapped: bool) {
+    fn survey_node(&self, Turn { replica, base, .. }: &mut Turn<'_>, is_handicapped: bool) {
         let Base { storage, settings, is_stopping, .. } = base;
         let (node, quorums, voters) = (replica.node(), replica.quorums(), replica.voting_nodes());
         let limit = time_limit(settings.election_timeout);
-        let Survey { own, reports, vote_time, .. } = replica.survey();
+        let Survey { own, reports, .. } = replica.survey();
         let others = || reports.iter().filter(|(node, _)| voters.contains(**node));
         own.sync = self.sync;
         if self.sync > limit {
@@ -192,19 +193,12 @@ impl Monitor {
         } else {
             Rank::Fit
         };
-        // A vote takes two syncs (R5), and its voter is silent meanwhile.
-        let times =
-            others().map(|(node, its)| (self.links.get(node), 2 * its.sync.min(settings.disk_timeout)));
-        let alive = times.filter(|(link, time)| link.is_some_and(|link| link.silence(*now) <= limit + *time));
-        let mut times: Vec<_> = alive.map(|(_, time)| time).chain([Time::ZERO]).collect();
-        times.sort_unstable();
-        *vote_time = times.get(usize::from(quorums.election_quorum()) - 1).copied().unwrap_or_default();
     }
 
     /// Tests the links to the other voters if the leader is late, or its link is too slow to say so.
     fn test_links(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
         let (now, replica) = (turn.now, &mut *turn.replica);
-        let Some(leader) = replica.recent_leader() else { return };
+        let Some((leader, load)) = replica.recent_leader().zip(replica.survey().load) else { return };
         let is_late = replica.survey().own.slow.contains(leader) || replica.late_leader(now).is_some();
         if !is_late || replica.is_leader() || !replica.is_elected() || !replica.is_voting() {
             return;
@@ -212,7 +206,7 @@ impl Monitor {
         let wanted = replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow);
         for (node, link) in &mut self.links {
             if wanted.contains(*node) && turn.replica.survey().reports.contains_key(node) {
-                send_ballast(turn, *node, link.test.begin(now), effects);
+                send_ballast(turn, *node, link.test.begin(now, load), effects);
             }
         }
     }

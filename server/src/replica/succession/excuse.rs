@@ -19,7 +19,9 @@ pub(super) struct Excuse {
     pub(super) rank: Rank,
     pub(super) load: u64,
     /// When the excuse ends, unless it is needed before.
-    pub(super) lapses: Time,
+    lapses: Time,
+    /// For how long it has been needed.
+    used: Time,
     /// When it ends in any case. An operator's choice has no end.
     ends: Option<Time>,
 }
@@ -38,7 +40,7 @@ impl Replica {
 
     fn excuse(&mut self, now: Time, rank: Rank, ends: Option<Time>) {
         let (load, lapses) = (self.succession.survey.load.unwrap_or(0), self.end_of_trial(now));
-        self.succession.excuse = Some(Excuse { rank, load, lapses, ends });
+        self.succession.excuse = Some(Excuse { rank, load, lapses, used: Time::ZERO, ends });
     }
 
     /// By then, a leader that begins now has shown whether it needs its excuse.
@@ -67,6 +69,18 @@ impl Replica {
         {
             self.excuse(now, Rank::Late, Some(now + MEMORY));
         }
+    }
+
+    /// Whether this leader may stay although it is outranked. An excuse that is needed for long outlasts calm times.
+    pub(super) fn use_excuse(&mut self, now: Time, passed: Time) -> bool {
+        let is_excused = self.is_excused(now, self.settings.node);
+        if let Some(its) = self.succession.excuse.as_mut().filter(|_| is_excused) {
+            its.used += passed;
+            if its.used >= settling_time(self.settings.election_timeout) {
+                its.lapses = now + MEMORY;
+            }
+        }
+        is_excused
     }
 
     pub(super) fn is_excused(&self, now: Time, leader: NodeId) -> bool {

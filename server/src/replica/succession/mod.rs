@@ -60,8 +60,8 @@ pub(crate) struct Survey {
     pub(crate) wrong_clocks: NodeSet,
     /// The bytes per second that the leader gets through to a follower.
     pub(crate) load: Option<u64>,
-    /// How long enough voters need to store their votes.
-    pub(crate) vote_time: Time,
+    /// The nodes that may be storing a vote.
+    pub(crate) busy: NodeSet,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -116,6 +116,9 @@ impl Replica {
         if is_stuck && self.best_other_rank(now) > Rank::Unable {
             return self.fall_silent(now, "this node's disk does not answer");
         }
+        if !better.is_empty() && self.use_excuse(now, passed) {
+            better.clear();
+        }
         let Succession { outranked, suspect_until, .. } = &mut self.succession;
         match rank {
             Rank::Late if !better.is_empty() => *suspect_until = now + MEMORY,
@@ -128,9 +131,7 @@ impl Replica {
         *outranked = settling_time(timeout).min(*outranked + passed);
         let (has_lasted, own) = (*outranked == settling_time(timeout), self.vitals_of(now, node));
         let is_out_of_order = own.ceiling == Rank::Unable || own.not_storing.contains(node);
-        if has_lasted && self.is_excused(now, node) {
-            self.succession.excuse.iter_mut().for_each(|its| its.lapses = now + MEMORY);
-        } else if has_lasted || is_out_of_order && better[0].0 > Rank::Late {
+        if has_lasted || is_out_of_order && better[0].0 > Rank::Late {
             self.attempt_transfer(now, rank, &better);
         }
     }
@@ -215,12 +216,14 @@ impl Replica {
             && self.best_other_rank(now) > self.rank(now, self.settings.node)
     }
 
-    /// How much longer this node waits for the end of an election in which it has voted.
-    pub(super) fn time_for_votes(&self) -> Time {
+    /// Whether this node has voted in an election that needs a busy node. Another term would only keep that busy.
+    pub(super) fn awaits_slow_votes(&self, now: Time) -> bool {
         let is_open = match &self.role {
             Role::Candidate(candidate) => !candidate.pre_vote,
             _ => self.promise.voted_for.is_some() && self.terms.last_term() < self.promise.term,
         };
-        if is_open { self.succession.survey.vote_time } else { Time::ZERO }
+        let (absent, busy) = (self.own_vitals(now).not_voting, self.succession.survey.busy);
+        let suffice = |without| self.voting.lack_of_votes(without).is_none();
+        is_open && suffice(absent.without(busy)) && !suffice(absent.union(busy))
     }
 }

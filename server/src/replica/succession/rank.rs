@@ -38,14 +38,16 @@ impl Replica {
             && let Some(leader) = self.late_leader(now)
             && !is_on(Mutant::IdleLinksTrusted)
         {
-            let untested = self.nodes().without(vitals.tested).without(node.into());
-            vitals.slow = vitals.slow.union(untested);
+            let is_needed =
+                !self.voting.commits_without(vitals.not_storing.union(vitals.slow).union(leader.into()));
+            vitals.slow = vitals.slow.union(self.nodes().without(vitals.tested).without(node.into()));
             // Only a change of leader can show what the link to this one carries once it is idle.
-            if !self.voting.commits_without(vitals.not_storing.union(leader.into()))
-                && !self.vitals_of(now, leader).slow.contains(leader)
-                && vitals.load.is_some()
-            {
-                vitals.slow.remove(leader);
+            if node == self.settings.node || self.succession.survey.reports.contains_key(&node) {
+                vitals.not_voting.remove(leader);
+                vitals.not_storing.remove(leader);
+                if is_needed && !self.vitals_of(now, leader).slow.contains(leader) {
+                    vitals.slow.remove(leader);
+                }
             }
         }
         rank(node, &vitals, leads, &self.voting)

@@ -56,7 +56,7 @@ impl<'a> Conditions<'a> {
                     its.incoming = self.plan.bandwidth(percent);
                 }
             }
-            Fault::BurstSeconds(seconds) => its.burst = seconds * SECOND,
+            Fault::BurstMs(time) => its.burst = time * MILLISECOND,
             Fault::DistanceMs(more) => its.distance += more * MILLISECOND,
             Fault::LossPercent(percent) => its.loss_percent = percent,
             Fault::Cut(further) => its.cut_from.push((place + further) % self.plan.m),
@@ -76,8 +76,11 @@ impl<'a> Conditions<'a> {
         drains.min().map(|drain| RECOVERY_MAX + drain)
     }
 
-    /// How long the links that a node needs may take to drain; none if it could not lead.
+    /// How long the links that a node needs may take to drain, and the disks to store a vote; none if it could not lead.
     fn could_lead(&self, node: Place, leads: bool) -> Option<Moment> {
+        if 2 * self.of[node].incoming < 3 * self.plan.load() {
+            return None; // The clients would not get through.
+        }
         let votes = |other: Place| {
             let its = &self.of[other];
             !its.is_hung && !its.is_full && its.loss_percent == 0 && !self.is_cut(node, other)
@@ -86,8 +89,9 @@ impl<'a> Conditions<'a> {
             |other: Place| votes(other) && self.of[other].sync <= QUICK_SYNC && self.drain(node, other) == 0;
         let wait_for = |count: usize, helps: &dyn Fn(Place) -> bool| {
             let helpers = (0..self.plan.m).filter(|other| helps(node) && helps(*other));
-            let mut drains: Vec<_> =
-                helpers.map(|its| self.drain(node, its).max(self.drain(its, node))).collect();
+            let mut drains: Vec<_> = helpers
+                .map(|its| self.drain(node, its).max(self.drain(its, node)) + 2 * self.of[its].sync)
+                .collect();
             drains.sort_unstable();
             drains.get(count - 1).copied()
         };

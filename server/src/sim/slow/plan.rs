@@ -27,8 +27,8 @@ pub(super) enum Direction {
 pub(super) enum Fault {
     /// Its bandwidth is this percentage of the healthy one.
     Bandwidth(Direction, u64),
-    /// It may send the bytes of this many seconds at once, if it has saved them up.
-    BurstSeconds(u64),
+    /// It may send the bytes of this many milliseconds at once, if it has saved them up.
+    BurstMs(u64),
     DistanceMs(u64),
     LossPercent(u64),
     /// Nothing passes between it and the node that is this many places further.
@@ -127,11 +127,13 @@ fn slow_nodes(m: usize) -> Faults {
 }
 
 fn equal_overload(m: usize, headroom: u64) -> Faults {
-    let links = Fault::Bandwidth(one_of(&[Direction::Out, Direction::Both]), (20 + below(70)) / headroom);
+    let percent = 20 + below(70);
+    let links = Fault::Bandwidth(one_of(&[Direction::Out, Direction::Both]), percent / headroom);
     let faults = match below(3) {
         0 => vec![Fault::SyncMs(300 + below(1500))],
         1 => vec![links],
-        _ => vec![links, Fault::BurstSeconds(1 + below(8))],
+        // A new leader carries the load for up to 3 s. If it did for much longer, it would really do better.
+        _ => vec![links, Fault::BurstMs((1 + below(8)) * 375 * (100 - percent) / percent)],
     };
     (0..m).flat_map(|node| faults.iter().map(move |fault| (node, *fault))).collect()
 }
