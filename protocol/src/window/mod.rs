@@ -36,6 +36,10 @@ const HEAD_START: Duration = Duration::from_millis(120);
 /// Work that takes less than this shows no congestion.
 const QUICK: Duration = Duration::from_millis(25);
 
+/// The share of a delay that counts as latency, if there was only a trickle of other work. That costs one more round at
+/// most. But with half of the delay, a window of two pieces would never get room for a third.
+const TRICKLE_SHARE: f64 = 0.75;
+
 type Seconds = f64;
 
 /// The amounts that a window allows without a measurement, in the unit of [`Work::size`].
@@ -220,6 +224,11 @@ impl Window {
         self.flights.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.entered))
     }
 
+    /// The longest delay that the latency may explain.
+    pub fn delay_without_queue(&self) -> Duration {
+        Duration::from_secs_f64(self.latency / TRICKLE_SHARE)
+    }
+
     /// Whether the oldest work has clearly missed its target.
     fn is_overdue(&self, now: Duration) -> bool {
         self.flights.front().is_some_and(|oldest| {
@@ -342,9 +351,8 @@ impl Window {
             }
             self.lone = Some((size, delay));
         } else if was_late && !is_shared && is_single && self.load.max(flight.load) - size <= floor {
-            // A trickle of other work may never leave the path empty. It costs one more round at most, but with
-            // half of the delay, a window of two pieces would never get room for a third.
-            self.latency = self.latency.max(0.75 * delay);
+            // A trickle of other work may never leave the path empty.
+            self.latency = self.latency.max(TRICKLE_SHARE * delay);
         }
         (self.latency, self.distance) = (self.latency.min(delay), self.distance.min(delay));
     }

@@ -181,7 +181,7 @@ impl Replica {
         if now < due {
             return;
         }
-        if self.awaits_slow_votes(now) {
+        if self.bears_with_leader(now) || self.awaits_slow_votes(now) {
             return self.restart_election_timer(now);
         }
         let may_ask = match self.held {

@@ -283,7 +283,7 @@ impl Replica {
     /// timeout (Raft's CheckQuorum, R10). Another leader may have been elected, and clients should look for
     /// it.
     pub(super) fn step_down_if_alone(&mut self, now: Time) {
-        let (timeout, is_elected) = (self.settings.election_timeout, self.is_elected());
+        let (timeout, is_elected) = (self.silence_max(), self.is_elected());
         let Role::Leader(leader) = &mut self.role else { return };
         let since = *leader.since.get_or_insert(now);
         if !is_elected || now.saturating_sub(since) < timeout {

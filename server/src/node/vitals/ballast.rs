@@ -91,13 +91,13 @@ pub(super) struct LoadMeter {
     /// When the present interval began. Only an append ends it, so that a long one is not cut in two.
     pub(super) began: Time,
     bytes: usize,
-    /// The load in the last interval with entries, and its end.
-    last: Option<(u64, Time)>,
+    /// The load in the last two intervals with entries, and their ends. The writes may have filled only a part of one.
+    last: [Option<(u64, Time)>; 2],
 }
 
 impl LoadMeter {
     pub(super) fn load(&self, now: Time) -> Option<u64> {
-        self.last.filter(|(_, at)| now < *at + LOAD_COUNTS).map(|(load, _)| load)
+        self.last.iter().flatten().filter(|(_, at)| now < *at + LOAD_COUNTS).map(|(load, _)| *load).max()
     }
 
     #[inline]
@@ -105,7 +105,8 @@ impl LoadMeter {
         self.bytes += bytes;
         if now >= self.began + LOAD_INTERVAL {
             if self.bytes > 0 {
-                self.last = Some(((self.bytes as f64 / (now - self.began).as_secs_f64()) as u64, now));
+                let load = self.bytes as f64 / (now - self.began).as_secs_f64();
+                self.last = [self.last[1], Some((load as u64, now))];
             }
             (self.began, self.bytes) = (now, 0);
         }

@@ -16,7 +16,7 @@ const BUSY_MAX: Time = Time::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Link {
-    first_question: Time,
+    pub(super) first_question: Time,
     last_question: Time,
     /// When the oldest question without an answer was asked.
     pub(super) awaited: Option<Time>,
@@ -72,9 +72,10 @@ impl Link {
         self.round_trip.max(self.wait(now))
     }
 
-    /// Whether messages wait on this link, and that matters beside the `sync` at its other end.
-    pub(super) fn has_queue(&self, now: Time, sync: Time) -> bool {
-        self.delay(now) > self.distance.unwrap_or_default() + QUEUED + sync / 2
+    /// Whether messages wait on this link, and that matters beside the `sync` at its other end. A `lone`
+    /// write that takes as long shows that the route has become longer.
+    pub(super) fn has_queue(&self, now: Time, sync: Time, lone: Time) -> bool {
+        self.delay(now) > QUEUED + lone.max(self.distance.unwrap_or_default() + sync / 2)
     }
 
     pub(super) fn timings(&self, now: Time, node: NodeId) -> LinkTimings {

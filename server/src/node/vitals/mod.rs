@@ -22,7 +22,7 @@ use super::writes::Delays;
 use crate::replica::{Replica, Survey, Time, settling_time, time_limit};
 use ballast::LoadMeter;
 use link::Link;
-use problems::Slowness;
+use problems::{REPORT_AFTER, Slowness};
 
 /// A slow or refused write counts for this long.
 const WRITES_COUNT: Time = Time::from_secs(1);
@@ -98,6 +98,7 @@ impl Monitor {
     /// Forgets a replica whose connection has ended.
     pub(super) fn forget(&mut self, node: NodeId, replica: &mut Replica) {
         self.links.remove(&node);
+        self.slowness.forget_link(node);
         let Survey { reports, silent, clogged, .. } = replica.survey();
         reports.remove(&node);
         silent.remove(node);
@@ -130,11 +131,30 @@ impl Monitor {
         self.test_links(turn, effects);
 
         let disk = (self.sync > limit || has_slowest_disk).then(|| problems::slow_disk(self.sync));
-        let links = self.links.iter().filter(|(_, link)| link.delay(now) > limit);
-        let links =
-            links.map(|(node, link)| problems::slow_link(*node, link.delay(now), link.silence(now) > limit));
         let writes = is_overloaded.then(|| problems::slow_writes(queued));
-        self.slowness.update(now, disk.into_iter().chain(links).chain(writes));
+        self.slowness.forget_old(now);
+        disk.into_iter().chain(writes).for_each(|problem| self.slowness.note(now, problem, REPORT_AFTER));
+        self.note_slow_links(turn);
+        turn.replica.survey().is_strained =
+            self.slowness.problems().any(|its| its.kind == ProblemKind::SlowWrites);
+    }
+
+    fn note_slow_links(&mut self, Turn { now, replica, base }: &Turn<'_>) {
+        let (now, timeout) = (*now, base.settings.election_timeout);
+        let limit = time_limit(timeout);
+        for (&node, link) in &self.links {
+            let unheard = replica
+                .follower(node)
+                .and_then(|its| its.heard)
+                .map(|at| now.saturating_sub(at.max(link.first_question)));
+            // Such a follower is about to count as unreachable, and must not be blamed for its leader's link.
+            if let Some(time) = unheard.filter(|time| *time > timeout * 5 / 6) {
+                self.slowness.note(now, problems::slow_link(node, time, true), Time::ZERO);
+            } else if link.delay(now) > limit {
+                let problem = problems::slow_link(node, link.delay(now), link.silence(now) > limit);
+                self.slowness.note(now, problem, REPORT_AFTER);
+            }
+        }
     }
 
     /// Finds out whether this node leads and is overloaded. If so, returns the links on which its messages queue.
@@ -144,7 +164,9 @@ impl Monitor {
             self.commit = (writes.longest, now + WRITES_COUNT);
         }
         let sync = |node: &NodeId| survey.reports.get(node).map_or(Time::ZERO, |its| its.sync);
-        let queued = self.links.iter().filter(|(node, link)| link.has_queue(now, sync(node)));
+        // Even a lone write waits on a link that clients fill.
+        let lone = if now < self.congested_until { Time::ZERO } else { writes.lone };
+        let queued = self.links.iter().filter(|(node, link)| link.has_queue(now, sync(node), lone));
         let queued = NodeSet::from_iter(queued.map(|(node, _)| *node));
         // If the links to most replicas are free, a client's link is slow at its own end.
         let is_congested = now < self.congested_until && 2 * queued.len() > self.links.len();

@@ -6,7 +6,7 @@ use quorate_protocol::{NodeId, NodeSet};
 use crate::replica::Time;
 
 /// A shorter slowness may be a single stall.
-const REPORT_AFTER: Time = Time::from_secs(2);
+pub(super) const REPORT_AFTER: Time = Time::from_secs(2);
 
 /// A slowness is over once it has not been seen for this long. Lost packets and clients that back off leave gaps.
 const OVER_AFTER: Time = Time::from_millis(1500);
@@ -20,36 +20,34 @@ struct Finding {
     problem: Problem,
     since: Time,
     seen: Time,
-}
-
-impl Finding {
-    fn has_lasted(&self) -> bool {
-        self.seen >= self.since + REPORT_AFTER
-    }
+    is_reported: bool,
 }
 
 impl Slowness {
-    pub(super) fn update(&mut self, now: Time, problems: impl Iterator<Item = Problem>) {
-        self.0.retain(|its| now < its.seen + OVER_AFTER);
-        for problem in problems {
-            let is_same = |its: &&mut Finding| {
-                its.problem.kind == problem.kind
-                    && (problem.kind != ProblemKind::SlowLink || its.problem.nodes == problem.nodes)
-            };
-            let Some(finding) = self.0.iter_mut().find(is_same) else {
-                self.0.push(Finding { problem, since: now, seen: now });
-                continue;
-            };
-            let had_lasted = finding.has_lasted();
-            (finding.problem, finding.seen) = (problem, now);
-            if finding.has_lasted() && !had_lasted {
-                tracing::warn!("{}", finding.problem.text);
-            }
+    /// Notes a problem, which is reported once it has lasted for `patience`.
+    pub(super) fn note(&mut self, now: Time, problem: Problem, patience: Time) {
+        let is_same = |its: &Problem| {
+            its.kind == problem.kind && (its.kind != ProblemKind::SlowLink || its.nodes == problem.nodes)
+        };
+        let earlier = self.0.iter().position(|its| is_same(&its.problem)).map(|at| self.0.remove(at));
+        let (since, was_reported) = earlier.map_or((now, false), |its| (its.since, its.is_reported));
+        let is_reported = was_reported || now >= since + patience;
+        if is_reported && !was_reported {
+            tracing::warn!("{}", problem.text);
         }
+        self.0.push(Finding { problem, since, seen: now, is_reported });
+    }
+
+    pub(super) fn forget_old(&mut self, now: Time) {
+        self.0.retain(|its| now < its.seen + OVER_AFTER);
+    }
+
+    pub(super) fn forget_link(&mut self, node: NodeId) {
+        self.0.retain(|its| its.problem.kind != ProblemKind::SlowLink || !its.problem.nodes.contains(node));
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
-        self.0.iter().filter(|its| its.has_lasted()).map(|its| its.problem.clone())
+        self.0.iter().filter(|its| its.is_reported).map(|its| its.problem.clone())
     }
 }
 

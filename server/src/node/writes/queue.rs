@@ -42,6 +42,8 @@ pub(crate) enum Verdict {
 pub(crate) struct Delays {
     /// The longest time in the queue plus the longest in the log.
     pub(crate) longest: Time,
+    /// How long a lone write may take.
+    pub(crate) lone: Time,
     /// Whether a write was refused for overload.
     pub(crate) has_refused: bool,
 }
@@ -288,9 +290,13 @@ impl WriteQueue {
 
     /// The delays since the last call, with those of the writes that are under way.
     pub(crate) fn take_delays(&mut self, now: Time) -> Delays {
-        let Delays { longest, has_refused } = std::mem::take(&mut self.delays);
+        let Delays { longest, has_refused, .. } = std::mem::take(&mut self.delays);
         let waits = self.waiting.values().map(|writes| writes[0].requester.age(now));
-        Delays { longest: longest.max(self.window.age(now)) + waits.max().unwrap_or_default(), has_refused }
+        Delays {
+            longest: longest.max(self.window.age(now)) + waits.max().unwrap_or_default(),
+            lone: self.window.delay_without_queue(),
+            has_refused,
+        }
     }
 
     /// Forgets what was measured, because a leadership has ended.

@@ -11,13 +11,18 @@ use crate::replica::{Replica, Time};
 /// A leader whose load falls by this factor has a new problem.
 const COLLAPSE: u64 = 4;
 
+/// If a leader gets this many times its predecessor's load through, the nodes are not alike, and the tests were right.
+const GAIN: u64 = 2;
+
 /// A higher load counts in full once it has lasted about this long.
 const LOAD_LASTS: Time = Time::from_secs(4);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Excuse {
     pub(super) rank: Rank,
+    /// The highest load that has lasted, and that of the predecessor.
     pub(super) load: u64,
+    first_load: u64,
     /// When the excuse ends, unless it is needed before.
     lapses: Time,
     /// For how long it has been needed.
@@ -40,7 +45,8 @@ impl Replica {
 
     fn excuse(&mut self, now: Time, rank: Rank, ends: Option<Time>) {
         let (load, lapses) = (self.succession.survey.load.unwrap_or(0), self.end_of_trial(now));
-        self.succession.excuse = Some(Excuse { rank, load, lapses, used: Time::ZERO, ends });
+        self.succession.excuse =
+            Some(Excuse { rank, load, first_load: load, lapses, used: Time::ZERO, ends });
     }
 
     /// By then, a leader that begins now has shown whether it needs its excuse.
@@ -73,7 +79,10 @@ impl Replica {
 
     /// Whether this leader may stay although it is outranked. An excuse that is needed for long outlasts calm times.
     pub(super) fn use_excuse(&mut self, now: Time, passed: Time) -> bool {
-        let is_excused = self.is_excused(now, self.settings.node);
+        let Succession { excuse, survey, .. } = &self.succession;
+        let has_gained =
+            excuse.is_some_and(|its| its.ends.is_some() && survey.load.unwrap_or(0) / GAIN > its.first_load);
+        let is_excused = !has_gained && self.is_excused(now, self.settings.node);
         if let Some(its) = self.succession.excuse.as_mut().filter(|_| is_excused) {
             its.used += passed;
             if its.used >= settling_time(self.settings.election_timeout) {

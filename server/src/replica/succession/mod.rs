@@ -60,6 +60,8 @@ pub(crate) struct Survey {
     pub(crate) wrong_clocks: NodeSet,
     /// The bytes per second that the leader gets through to a follower.
     pub(crate) load: Option<u64>,
+    /// Whether the cluster has been overloaded for a while.
+    pub(crate) is_strained: bool,
     /// The nodes that may be storing a vote.
     pub(crate) busy: NodeSet,
 }
@@ -207,6 +209,18 @@ impl Replica {
 
     fn best_other_rank(&self, now: Time) -> Rank {
         self.heard(now).map(|member| self.rank(now, member.node)).max().unwrap_or(Rank::Unable)
+    }
+
+    /// How long a leader and its followers bear each other's silence. Full links drop packets, and TCP then pauses for
+    /// longer than an election timeout. No election cures that.
+    pub(super) fn silence_max(&self) -> Time {
+        self.settings.election_timeout
+            * if self.succession.survey.is_strained { HEAD_START_TIMEOUTS } else { 1 }
+    }
+
+    pub(super) fn bears_with_leader(&self, now: Time) -> bool {
+        self.leader.is_some_and(|leader| !self.has_deserted(leader, self.promise.term))
+            && self.heard_leader.is_some_and(|heard| now < heard + self.silence_max())
     }
 
     /// Whether this node leaves the election to one of a higher rank.

@@ -118,7 +118,7 @@ impl Replica {
     pub(super) fn heard(&self, now: Time) -> impl Iterator<Item = Member> {
         let connected = self.connected.iter().map(|(&node, &incarnation)| Member { node, incarnation });
         connected.filter(move |member| match self.follower(member.node) {
-            Some(progress) => progress.is_heard(now, self.settings.election_timeout),
+            Some(progress) => progress.is_heard(now, self.silence_max()),
             None => !self.succession.survey.silent.contains(member.node),
         })
     }

@@ -85,8 +85,16 @@ impl<'a> Conditions<'a> {
             let its = &self.of[other];
             !its.is_hung && !its.is_full && its.loss_percent == 0 && !self.is_cut(node, other)
         };
-        let stores =
-            |other: Place| votes(other) && self.of[other].sync <= QUICK_SYNC && self.drain(node, other) == 0;
+        // A test that a lossy or narrow third node spoils looks like equal overload. So a node that sends slowly is then
+        // not tried as the partner.
+        let spoils_tests =
+            self.of.iter().any(|its| its.loss_percent > 0 || its.incoming < self.plan.bandwidth(100));
+        let stores = |other: Place| {
+            votes(other)
+                && self.of[other].sync <= QUICK_SYNC
+                && self.drain(node, other) == 0
+                && !(spoils_tests && self.drain(other, node) > 0)
+        };
         let wait_for = |count: usize, helps: &dyn Fn(Place) -> bool| {
             let helpers = (0..self.plan.m).filter(|other| helps(node) && helps(*other));
             let mut drains: Vec<_> = helpers
