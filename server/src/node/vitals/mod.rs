@@ -39,8 +39,8 @@ pub(super) struct Monitor {
     /// The delay of the slowest recent write, and until when it counts.
     commit: (Time, Time),
     overloaded_until: Time,
-    /// Until when a client's word counts that its calls do not get through.
-    congested_until: Time,
+    /// Until when a call counts that this node has refused, or that a client could not get through.
+    failing_until: Time,
     slowness: Slowness,
 }
 
@@ -91,7 +91,7 @@ impl Monitor {
 
     pub(super) fn hear_ping(&mut self, now: Time, timeout: Time) {
         if timeout == Time::from_millis(CONGESTED_PING_MS.into()) {
-            self.congested_until = now + WRITES_COUNT;
+            self.failing_until = now + WRITES_COUNT;
         }
     }
 
@@ -164,12 +164,15 @@ impl Monitor {
             self.commit = (writes.longest, now + WRITES_COUNT);
         }
         let sync = |node: &NodeId| survey.reports.get(node).map_or(Time::ZERO, |its| its.sync);
-        // Even a lone write waits on a link that clients fill.
-        let lone = if now < self.congested_until { Time::ZERO } else { writes.lone };
+        if writes.has_refused {
+            self.failing_until = now + WRITES_COUNT;
+        }
+        // A lone write is also slow if it is large, or clients fill the link. That doubt ends once calls fail.
+        let lone = if now < self.failing_until { Time::ZERO } else { writes.lone };
         let queued = self.links.iter().filter(|(node, link)| link.has_queue(now, sync(node), lone));
         let queued = NodeSet::from_iter(queued.map(|(node, _)| *node));
         // If the links to most replicas are free, a client's link is slow at its own end.
-        let is_congested = now < self.congested_until && 2 * queued.len() > self.links.len();
+        let is_congested = now < self.failing_until && 2 * queued.len() > self.links.len();
         if is_congested || writes.has_refused || writes.longest > time_limit(base.settings.election_timeout) {
             self.overloaded_until = now + WRITES_COUNT;
         }
