@@ -34,6 +34,8 @@ pub(super) struct Test {
     sent: Option<(Time, usize)>,
     /// The shortest way of this test in seconds, plus the difference between the two clocks.
     shortest: f64,
+    /// How often this test has sent the largest ballast. On a long route, TCP needs several to get up to speed.
+    largest: u32,
     last: Option<Outcome>,
 }
 
@@ -71,7 +73,8 @@ impl Test {
             (way - self.shortest, (NOTICEABLE + SLOW_START_ROUNDS * distance).as_secs_f64());
         // A traffic shaper lets a short burst through at any speed.
         let is_enough = bytes as f64 > ADVANTAGE * load as f64 * 8.0 * noticeable;
-        if took >= noticeable || is_enough || bytes == BALLAST_BYTES_MAX {
+        self.largest = if bytes == BALLAST_BYTES_MAX { self.largest + 1 } else { 0 };
+        if took >= noticeable || is_enough || self.largest == SLOW_START_ROUNDS {
             self.last = Some(Outcome { at: now, bytes_per_second: bytes as f64 / took, load });
             return None;
         }

@@ -11,9 +11,6 @@ use crate::replica::Time;
 /// In an overload, the log's window lets a queue grow to several times this delay.
 const QUEUED: Time = Time::from_millis(25);
 
-/// A replica that is silent for longer is not just storing a vote.
-const BUSY_MAX: Time = Time::from_secs(10);
-
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) first_question: Time,
@@ -50,7 +47,7 @@ impl Link {
     #[inline]
     pub(super) fn date(&self, now: Time) -> Time {
         // The next question is late if this process was paused.
-        let next_question = self.answered - self.round_trip + 2 * ASK_EVERY;
+        let next_question = self.handled() + 2 * ASK_EVERY;
         self.awaited.unwrap_or(now).min(next_question)
     }
 
@@ -63,9 +60,10 @@ impl Link {
         self.wait(now).min(now.saturating_sub(self.answered))
     }
 
-    /// Whether the replica has just stopped answering, as it does while it stores a vote.
-    pub(super) fn is_busy(&self, now: Time) -> bool {
-        self.awaited.is_some() && (ASK_EVERY..BUSY_MAX).contains(&now.saturating_sub(self.answered))
+    /// The replica has handled all that was sent to it by this time.
+    #[inline]
+    pub(super) fn handled(&self) -> Time {
+        self.answered - self.round_trip
     }
 
     pub(super) fn delay(&self, now: Time) -> Time {

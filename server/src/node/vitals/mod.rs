@@ -19,7 +19,7 @@ use quorate_protocol::{NodeId, NodeSet};
 use super::base::{Base, Turn};
 use super::effects::Effects;
 use super::writes::Delays;
-use crate::replica::{Replica, Survey, Time, settling_time, time_limit};
+use crate::replica::{Promise, Replica, Survey, Time, settling_time, time_limit};
 use ballast::LoadMeter;
 use link::Link;
 use problems::{REPORT_AFTER, Slowness};
@@ -29,6 +29,9 @@ const WRITES_COUNT: Time = Time::from_secs(1);
 
 /// Faster syncs are not the cause of an overload.
 const BUSY_SYNC: Time = Time::from_millis(50);
+
+/// A replica that is silent for longer is not just storing a vote.
+const VOTE_TIME_MAX: Time = Time::from_secs(10);
 
 /// The recent measurements of a node.
 #[derive(Debug, Default)]
@@ -41,6 +44,8 @@ pub(super) struct Monitor {
     overloaded_until: Time,
     /// Until when a call counts that this node has refused, or that a client could not get through.
     failing_until: Time,
+    /// This node's term and vote, and since when.
+    promised: (Promise, Time),
     slowness: Slowness,
 }
 
@@ -180,9 +185,13 @@ impl Monitor {
         if survey.own.is_overloaded { queued } else { NodeSet::default() }
     }
 
-    fn survey_links(&self, Turn { now, replica, base }: &mut Turn<'_>, queued: NodeSet) {
+    fn survey_links(&mut self, Turn { now, replica, base }: &mut Turn<'_>, queued: NodeSet) {
         let (now, timeout) = (*now, base.settings.election_timeout);
         let limit = time_limit(timeout);
+        if self.promised.0 != replica.promised() {
+            self.promised = (replica.promised(), now);
+        }
+        let (_, voted) = self.promised;
         // While a long append arrives, the last interval says nothing about the link.
         let shows_load =
             |link: &&Link| link.awaited.is_none_or(|at| now < at + limit || self.meter.began > at + limit);
@@ -190,7 +199,7 @@ impl Monitor {
         let survey = replica.survey();
         survey.clogged = self.links_where(|link| link.wait(now) >= settling_time(timeout));
         survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.clogged);
-        survey.busy = self.links_where(|link| link.is_busy(now));
+        survey.busy = self.links_where(|link| link.handled() < voted && now < voted + VOTE_TIME_MAX);
         survey.own.slow = self.links_where(|link| link.delay(now) > limit).union(queued);
         survey.own.load = to_leader.filter(shows_load).and(self.meter.load(now));
         let heard = survey.reports.iter().filter(|(node, _)| !survey.silent.contains(**node));

@@ -27,7 +27,7 @@ pub(super) struct Excuse {
     lapses: Time,
     /// For how long it has been needed.
     used: Time,
-    /// When it ends in any case. An operator's choice has no end.
+    /// When it ends in any case. A rank that an operator has accepted has no end.
     ends: Option<Time>,
 }
 
@@ -38,7 +38,7 @@ impl Replica {
         let is_overloaded = self.leader.is_some_and(|leader| self.vitals_of(now, leader).is_overloaded);
         match self.rank(now, self.settings.node) {
             rank @ (Rank::Late | Rank::Handicapped) => self.excuse(now, rank, None),
-            _ if is_overloaded => self.excuse(now, Rank::Late, None),
+            _ if is_overloaded => self.excuse(now, Rank::Late, Some(now + MEMORY)),
             _ => {}
         }
     }
@@ -77,12 +77,13 @@ impl Replica {
         }
     }
 
-    /// Whether this leader may stay although it is outranked. An excuse that is needed for long outlasts calm times.
-    pub(super) fn use_excuse(&mut self, now: Time, passed: Time) -> bool {
+    /// Whether this leader may stay although a follower ranks `best`. An excuse that is needed for long outlasts calm times.
+    pub(super) fn use_excuse(&mut self, now: Time, passed: Time, best: Rank) -> bool {
         let Succession { excuse, survey, .. } = &self.succession;
         let has_gained =
             excuse.is_some_and(|its| its.ends.is_some() && survey.load.unwrap_or(0) / GAIN > its.first_load);
-        let is_excused = !has_gained && self.is_excused(now, self.settings.node);
+        // Larger values look like a gain, too. So that is no reason to try an earlier leader again.
+        let is_excused = !(has_gained && best == Rank::Fit) && self.is_excused(now, self.settings.node);
         if let Some(its) = self.succession.excuse.as_mut().filter(|_| is_excused) {
             its.used += passed;
             if its.used >= settling_time(self.settings.election_timeout) {

@@ -62,7 +62,7 @@ pub(crate) struct Survey {
     pub(crate) load: Option<u64>,
     /// Whether the cluster has been overloaded for a while.
     pub(crate) is_strained: bool,
-    /// The nodes that may be storing a vote.
+    /// The nodes that have answered nothing that was sent after this node's vote. They may be storing their own.
     pub(crate) busy: NodeSet,
 }
 
@@ -103,6 +103,11 @@ impl Replica {
         } else {
             (self.succession.outranked, self.succession.tried, self.succession.poll) = Default::default();
             self.desert_if_clogged(now);
+            // Once the slow vote is given, the winner needs time to say so.
+            let Survey { busy, silent, .. } = self.succession.survey;
+            if !busy.common(silent).is_empty() && self.awaits_slow_votes(now) {
+                self.restart_election_timer(now);
+            }
         }
     }
 
@@ -118,7 +123,7 @@ impl Replica {
         if is_stuck && self.best_other_rank(now) > Rank::Unable {
             return self.fall_silent(now, "this node's disk does not answer");
         }
-        if !better.is_empty() && self.use_excuse(now, passed) {
+        if !better.is_empty() && self.use_excuse(now, passed, better[0].0) {
             better.clear();
         }
         let Succession { outranked, suspect_until, .. } = &mut self.succession;
@@ -160,7 +165,7 @@ impl Replica {
     /// The followers that could take over now, by their rank and then by the length of their log.
     pub(super) fn successors(&self, now: Time) -> Vec<(Rank, NodeId)> {
         let able = self.followers().filter(|(_, its)| {
-            its.voting && its.is_reachable(now, self.settings.election_timeout) && its.obstacle.is_none()
+            its.voting && its.is_reachable(now, self.silence_max()) && its.obstacle.is_none()
         });
         let mut ranked: Vec<_> = able.map(|(node, _)| (self.rank(now, node), node)).collect();
         ranked.sort_by_key(|(rank, node)| Reverse((*rank, self.follower(*node).map(|its| its.durable))));
@@ -226,7 +231,7 @@ impl Replica {
     /// Whether this node leaves the election to one of a higher rank.
     pub(super) fn lets_others_go_first(&self, now: Time) -> bool {
         let since = self.heard_leader.max(self.succession.led).or(self.started).unwrap_or(now);
-        now < since + HEAD_START_TIMEOUTS * self.shortest_timeout()
+        now < since + self.silence_max() + (HEAD_START_TIMEOUTS - 1) * self.shortest_timeout()
             && self.best_other_rank(now) > self.rank(now, self.settings.node)
     }
 
@@ -236,7 +241,8 @@ impl Replica {
             Role::Candidate(candidate) => !candidate.pre_vote,
             _ => self.promise.voted_for.is_some() && self.terms.last_term() < self.promise.term,
         };
-        let (absent, busy) = (self.own_vitals(now).not_voting, self.succession.survey.busy);
+        let (absent, busy) =
+            (self.vitals_of(now, self.settings.node).not_voting, self.succession.survey.busy);
         let suffice = |without| self.voting.lack_of_votes(without).is_none();
         is_open && suffice(absent.without(busy)) && !suffice(absent.union(busy))
     }

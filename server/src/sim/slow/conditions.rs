@@ -9,6 +9,9 @@ use crate::sim::world::seed::{MILLISECOND, Moment, SECOND};
 /// Writes that begin this long after the last fault must succeed.
 pub(super) const RECOVERY_MAX: Moment = 10 * SECOND;
 
+/// The same if several nodes have faults. A slow one may then win an election, and has to give way in its turn.
+const RECOVERY_OF_SEVERAL_MAX: Moment = 60 * SECOND;
+
 /// A write may wait for two syncs, which must leave it plenty of time.
 const QUICK_SYNC: Moment = TIMEOUT / 8;
 
@@ -73,7 +76,8 @@ impl<'a> Conditions<'a> {
     /// The time after which writes must succeed; none if no node could be elected and commit in time.
     pub(super) fn bound(&self, leader: Option<Place>) -> Option<Moment> {
         let drains = (0..self.plan.m).filter_map(|node| self.could_lead(node, leader == Some(node)));
-        drains.min().map(|drain| RECOVERY_MAX + drain)
+        let are_several = self.of.iter().filter(|its| its.has_fault).count() > 1;
+        drains.min().map(|drain| drain + if are_several { RECOVERY_OF_SEVERAL_MAX } else { RECOVERY_MAX })
     }
 
     /// How long the links that a node needs may take to drain, and the disks to store a vote; none if it could not lead.

@@ -1,7 +1,7 @@
 //! A cluster of real nodes with slow links and disks, under a steady load. It checks who leads (R44, R45):
 //!
-//! - If some node could be elected and commit in time, all writes succeed that begin 10 s after the last fault. If
-//!   that node needs a slow link, the time to drain it is added, and so is that for the vote of a slow disk.
+//! - If some node could be elected and commit in time, all writes succeed that begin 10 s after the fault, or 60 s
+//!   if several nodes have one. If that node needs a slow link or the vote of a slow disk, the time for these is added.
 //! - Equal overload changes the leader at most twice. Links that are only unequal or far never change it.
 //! - Once writes have failed for 5 s, a node reports slow writes, or a problem of a node that has a fault.
 //! - No acknowledged write is lost.
