@@ -256,6 +256,12 @@ impl Window {
         self.congestion.get_or_insert_default().last_wait = now;
     }
 
+    /// Allows no burst for a while, as the path is likely to be slow.
+    pub fn expect_congestion(&mut self, now: Duration) {
+        self.note_waiting(now);
+        self.congestion.get_or_insert_default().is_proven = true;
+    }
+
     /// Decides whether to refuse waiting work that has only this time `left`.
     pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration) -> bool {
         let target = self.target(timeout);

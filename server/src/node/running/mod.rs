@@ -346,6 +346,12 @@ impl Running {
         if is_sweep && !base.is_failing() {
             let delays = self.writes.queue.take_delays(now);
             self.vitals.measure(&mut Turn { now, replica: &mut self.replica, base }, delays, effects);
+            // Writes pile up during a change of leader. In one burst, they would clog a slow link for seconds.
+            if self.vitals.has_seen_lateness(now)
+                && (!self.replica.leads_quorum(now) || self.replica.is_handing_over())
+            {
+                self.writes.queue.expect_congestion(now);
+            }
         }
         self.compare_clocks(base, now, effects);
         self.step(base, now, Input::Tick);

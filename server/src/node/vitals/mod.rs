@@ -30,6 +30,9 @@ const WRITES_COUNT: Time = Time::from_secs(1);
 /// Faster syncs are not the cause of an overload.
 const BUSY_SYNC: Time = Time::from_millis(50);
 
+/// A late leader counts for this long, which outlasts its replacement.
+const LATENESS_COUNTS: Time = Time::from_secs(10);
+
 /// A replica that is silent for longer is not just storing a vote.
 const VOTE_TIME_MAX: Time = Time::from_secs(10);
 
@@ -44,6 +47,9 @@ pub(super) struct Monitor {
     overloaded_until: Time,
     /// Until when a call counts that this node has refused, or that a client could not get through.
     failing_until: Time,
+    late_until: Time,
+    /// Since when the link to the leader has been slow.
+    slow_since: Option<Time>,
     /// This node's term and vote, and since when.
     promised: (Promise, Time),
     slowness: Slowness,
@@ -133,7 +139,11 @@ impl Monitor {
         let is_overloaded = own.is_overloaded
             || leader.and_then(|node| reports.get(&node)).is_some_and(|its| its.is_overloaded);
         self.survey_node(turn, has_slowest_disk || effects.is_certificate_out_of_date());
-        self.test_links(turn, effects);
+        // The leader's link may be too slow to say that it is late.
+        if self.slow_since.is_some() || turn.replica.late_leader(now).is_some() {
+            self.late_until = now + LATENESS_COUNTS;
+            self.test_links(turn, effects);
+        }
 
         let disk = (self.sync > limit || has_slowest_disk).then(|| problems::slow_disk(self.sync));
         let writes = is_overloaded.then(|| problems::slow_writes(queued));
@@ -192,10 +202,10 @@ impl Monitor {
             self.promised = (replica.promised(), now);
         }
         let (_, voted) = self.promised;
-        // While a long append arrives, the last interval says nothing about the link.
-        let shows_load =
-            |link: &&Link| link.awaited.is_none_or(|at| now < at + limit || self.meter.began > at + limit);
         let to_leader = replica.recent_leader().and_then(|leader| self.links.get(&leader));
+        self.slow_since = to_leader.filter(|link| link.delay(now) > limit).and(self.slow_since.or(Some(now)));
+        // While the first long append arrives, the last interval says nothing about the link.
+        let shows_load = |link: &&Link| link.wait(now) <= limit || Some(self.meter.began) > self.slow_since;
         let survey = replica.survey();
         survey.clogged = self.links_where(|link| link.wait(now) >= settling_time(timeout));
         survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.clogged);
@@ -229,12 +239,11 @@ impl Monitor {
         };
     }
 
-    /// Tests the links to the other voters if the leader is late, or its link is too slow to say so.
+    /// Tests the links to the other voters, except that to the leader.
     fn test_links(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
         let (now, replica) = (turn.now, &mut *turn.replica);
         let Some((leader, load)) = replica.recent_leader().zip(replica.survey().load) else { return };
-        let is_late = replica.survey().own.slow.contains(leader) || replica.late_leader(now).is_some();
-        if !is_late || replica.is_leader() || !replica.is_elected() || !replica.is_voting() {
+        if replica.is_leader() || !replica.is_elected() || !replica.is_voting() {
             return;
         }
         let wanted = replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow);
@@ -243,6 +252,10 @@ impl Monitor {
                 send_ballast(turn, *node, link.test.begin(now, load), effects);
             }
         }
+    }
+
+    pub(super) fn has_seen_lateness(&self, now: Time) -> bool {
+        now < self.late_until
     }
 
     fn links_where(&self, holds: impl Fn(&Link) -> bool) -> NodeSet {

@@ -299,6 +299,10 @@ impl WriteQueue {
         }
     }
 
+    pub(crate) fn expect_congestion(&mut self, now: Time) {
+        self.window.expect_congestion(now);
+    }
+
     /// Forgets what was measured, because a leadership has ended.
     pub(crate) fn reset_window(&mut self) {
         (self.window, self.admitted) = (Window::new(ALLOWANCE, Time::ZERO), 0);

@@ -47,6 +47,7 @@ impl Replica {
                 vitals.not_storing.remove(leader);
                 if is_needed && !self.vitals_of(now, leader).slow.contains(leader) {
                     vitals.slow.remove(leader);
+                    vitals.ceiling = vitals.ceiling.min(Rank::Handicapped);
                 }
             }
         }

@@ -79,7 +79,8 @@ impl Plan {
             headroom,
             distance_ms: one_of(&[0, 0, 0, 5, 20]),
             first,
-            second: has_second.then(|| (below(12_000), vec![(victim(m), fault(m))])),
+            // Before that, a new leader that becomes slow looks like one that is equally overloaded (R45).
+            second: has_second.then(|| (12_000 + below(4000), vec![(victim(m), fault(m))])),
         }
     }
 
