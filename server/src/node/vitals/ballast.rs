@@ -16,6 +16,9 @@ const FIRST_BYTES: usize = 512;
 /// A shorter delay may come from a late thread.
 const NOTICEABLE: Time = Time::from_millis(50);
 
+/// Ballast for this time is enough. A traffic shaper lets less through at any speed, and more could clog its link.
+const ENOUGH: Time = Time::from_millis(400);
+
 /// TCP may need this many more round trips for ballast that has grown fourfold.
 const SLOW_START_ROUNDS: u32 = 3;
 
@@ -71,15 +74,14 @@ impl Test {
         self.shortest = if bytes == 0 { way } else { self.shortest.min(way) };
         let (took, noticeable) =
             (way - self.shortest, (NOTICEABLE + SLOW_START_ROUNDS * distance).as_secs_f64());
-        // A traffic shaper lets a short burst through at any speed.
-        let is_enough = bytes as f64 > ADVANTAGE * load as f64 * 8.0 * noticeable;
+        let enough = (ADVANTAGE * load as f64 * ENOUGH.as_secs_f64().max(2.0 * noticeable)) as usize;
         self.largest = if bytes == BALLAST_BYTES_MAX { self.largest + 1 } else { 0 };
-        if took >= noticeable || is_enough || self.largest == SLOW_START_ROUNDS {
+        if took >= noticeable || bytes >= enough.max(FIRST_BYTES) || self.largest == SLOW_START_ROUNDS {
             self.last = Some(Outcome { at: now, bytes_per_second: bytes as f64 / took, load });
             return None;
         }
         let growth = if took < noticeable / 2.0 { 4 } else { 2 };
-        Some(self.sent.insert((now, (growth * bytes).clamp(FIRST_BYTES, BALLAST_BYTES_MAX))).1)
+        Some(self.sent.insert((now, enough.min(growth * bytes).clamp(FIRST_BYTES, BALLAST_BYTES_MAX))).1)
     }
 
     pub(super) fn beats(&self, now: Time, load: u64) -> bool {

@@ -11,6 +11,9 @@ pub(super) const REPORT_AFTER: Time = Time::from_secs(2);
 /// A slowness is over once it has not been seen for this long. Lost packets and clients that back off leave gaps.
 const OVER_AFTER: Time = Time::from_millis(1500);
 
+/// A slowness that returns within this time, as after an election, is reported again at once.
+const RELAPSE_WITHIN: Time = Time::from_secs(10);
+
 /// What is slow now, and since when.
 #[derive(Debug, Default)]
 pub(super) struct Slowness(Vec<Finding>);
@@ -21,6 +24,7 @@ struct Finding {
     since: Time,
     seen: Time,
     is_reported: bool,
+    is_over: bool,
 }
 
 impl Slowness {
@@ -35,11 +39,14 @@ impl Slowness {
         if is_reported && !was_reported {
             tracing::warn!("{}", problem.text);
         }
-        self.0.push(Finding { problem, since, seen: now, is_reported });
+        self.0.push(Finding { problem, since, seen: now, is_reported, is_over: false });
     }
 
     pub(super) fn forget_old(&mut self, now: Time) {
-        self.0.retain(|its| now < its.seen + OVER_AFTER);
+        self.0.retain_mut(|its| {
+            its.is_over = now >= its.seen + OVER_AFTER;
+            !its.is_over || its.is_reported && now < its.seen + RELAPSE_WITHIN
+        });
     }
 
     pub(super) fn forget_link(&mut self, node: NodeId) {
@@ -47,7 +54,7 @@ impl Slowness {
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
-        self.0.iter().filter(|its| its.is_reported).map(|its| its.problem.clone())
+        self.0.iter().filter(|its| its.is_reported && !its.is_over).map(|its| its.problem.clone())
     }
 }
 

@@ -15,7 +15,7 @@ const COLLAPSE: u64 = 4;
 const GAIN: u64 = 2;
 
 /// A higher load counts in full once it has lasted about this long.
-const LOAD_LASTS: Time = Time::from_secs(4);
+const LOAD_LASTS: Time = Time::from_secs(16);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Excuse {
@@ -63,7 +63,7 @@ impl Replica {
             its.load += (load.saturating_sub(its.load) as f64 * share) as u64;
             if !leads {
                 its.lapses = its.lapses.min(end_of_trial);
-            } else if survey.own.is_overloaded || load < its.load / 2 {
+            } else if survey.own.is_overloaded || load < its.first_load / 2 {
                 its.lapses = its.lapses.max(end_of_trial); // A pause between two bursts proves nothing.
             }
         }
@@ -77,20 +77,22 @@ impl Replica {
         }
     }
 
-    /// Whether this leader may stay although a follower ranks `best`. An excuse that is needed for long outlasts calm times.
-    pub(super) fn use_excuse(&mut self, now: Time, passed: Time, best: Rank) -> bool {
-        let Succession { excuse, survey, .. } = &self.succession;
-        let has_gained =
-            excuse.is_some_and(|its| its.ends.is_some() && survey.load.unwrap_or(0) / GAIN > its.first_load);
-        // Larger values look like a gain, too. So that is no reason to try an earlier leader again.
-        let is_excused = !(has_gained && best == Rank::Fit) && self.is_excused(now, self.settings.node);
-        if let Some(its) = self.succession.excuse.as_mut().filter(|_| is_excused) {
+    /// Removes the `better` nodes against which this leader is excused. An excuse that is needed for long outlasts calm
+    /// times.
+    pub(super) fn use_excuse(&mut self, now: Time, passed: Time, better: &mut Vec<(Rank, NodeId)>) {
+        if !better.is_empty()
+            && self.is_excused(now, self.settings.node)
+            && let Some(its) = &mut self.succession.excuse
+        {
+            let has_gained =
+                its.ends.is_some() && self.succession.survey.load.unwrap_or(0) / GAIN > its.first_load;
+            // Larger values look like a gain, too. So that is no reason to try an earlier leader again.
+            better.retain(|(rank, _)| has_gained && *rank == Rank::Fit);
             its.used += passed;
             if its.used >= settling_time(self.settings.election_timeout) {
                 its.lapses = now + MEMORY;
             }
         }
-        is_excused
     }
 
     pub(super) fn is_excused(&self, now: Time, leader: NodeId) -> bool {

@@ -123,9 +123,7 @@ impl Replica {
         if is_stuck && self.best_other_rank(now) > Rank::Unable {
             return self.fall_silent(now, "this node's disk does not answer");
         }
-        if !better.is_empty() && self.use_excuse(now, passed, better[0].0) {
-            better.clear();
-        }
+        self.use_excuse(now, passed, &mut better);
         let Succession { outranked, suspect_until, .. } = &mut self.succession;
         match rank {
             Rank::Late if !better.is_empty() => *suspect_until = now + MEMORY,

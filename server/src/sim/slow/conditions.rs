@@ -9,7 +9,7 @@ use crate::sim::world::seed::{MILLISECOND, Moment, SECOND};
 /// Writes that begin this long after the last fault must succeed.
 pub(super) const RECOVERY_MAX: Moment = 10 * SECOND;
 
-/// The same if several nodes have faults. A slow one may then win an election, and has to give way in its turn.
+/// The same after several faults. A slow node may then win an election, and has to give way in its turn.
 const RECOVERY_OF_SEVERAL_MAX: Moment = 60 * SECOND;
 
 /// A write may wait for two syncs, which must leave it plenty of time.
@@ -75,8 +75,12 @@ impl<'a> Conditions<'a> {
 
     /// The time after which writes must succeed; none if no node could be elected and commit in time.
     pub(super) fn bound(&self, leader: Option<Place>) -> Option<Moment> {
+        // A lossy leader gets most of the load through, and a successor must carry 2.5 times that (R44).
+        if self.plan.headroom < 3 && self.of.iter().any(|its| its.loss_percent > 0) {
+            return None;
+        }
         let drains = (0..self.plan.m).filter_map(|node| self.could_lead(node, leader == Some(node)));
-        let are_several = self.of.iter().filter(|its| its.has_fault).count() > 1;
+        let are_several = self.plan.has_several_faults();
         drains.min().map(|drain| drain + if are_several { RECOVERY_OF_SEVERAL_MAX } else { RECOVERY_MAX })
     }
 
@@ -87,18 +91,14 @@ impl<'a> Conditions<'a> {
         }
         let votes = |other: Place| {
             let its = &self.of[other];
-            !its.is_hung && !its.is_full && its.loss_percent == 0 && !self.is_cut(node, other)
+            let is_out = its.is_hung
+                || its.is_full
+                || its.loss_percent > 0
+                || its.has_fault && self.plan.has_several_faults();
+            !is_out && !self.is_cut(node, other)
         };
-        // A test that a lossy or narrow third node spoils looks like equal overload. So a node that sends slowly is then
-        // not tried as the partner.
-        let spoils_tests =
-            self.of.iter().any(|its| its.loss_percent > 0 || its.incoming < self.plan.bandwidth(100));
-        let stores = |other: Place| {
-            votes(other)
-                && self.of[other].sync <= QUICK_SYNC
-                && self.drain(node, other) == 0
-                && !(spoils_tests && self.drain(other, node) > 0)
-        };
+        let stores =
+            |other: Place| votes(other) && self.of[other].sync <= QUICK_SYNC && self.drain(node, other) == 0;
         let wait_for = |count: usize, helps: &dyn Fn(Place) -> bool| {
             let helpers = (0..self.plan.m).filter(|other| helps(node) && helps(*other));
             let mut drains: Vec<_> = helpers

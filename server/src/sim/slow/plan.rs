@@ -50,7 +50,7 @@ pub(super) struct Plan {
     /// Whether all links of a node share its bandwidth.
     pub(super) is_shared: bool,
     /// How many times the load a healthy leader could send.
-    headroom: u64,
+    pub(super) headroom: u64,
     pub(super) distance_ms: u64,
     pub(super) first: Faults,
     /// Further faults, and the milliseconds from the first until then.
@@ -82,6 +82,10 @@ impl Plan {
             // Before that, a new leader that becomes slow looks like one that is equally overloaded (R45).
             second: has_second.then(|| (12_000 + below(4000), vec![(victim(m), fault(m))])),
         }
+    }
+
+    pub(super) fn has_several_faults(&self) -> bool {
+        self.first.len() > 1 || self.second.is_some()
     }
 
     pub(super) fn quorums(&self) -> Quorums {

@@ -194,9 +194,11 @@ impl Members {
         self.clocks.readings.take(now, from, question, answer);
     }
 
-    /// Sends a postscript that belongs to no message.
+    /// Sends a postscript that belongs to no message, if the replica can read it.
     pub(crate) fn tell(&self, to: NodeId, postscript: &Postscript, effects: &mut impl Effects) {
-        if let Some(cluster) = self.identity().cluster_id() {
+        if let Some(cluster) = self.identity().cluster_id()
+            && !self.links.versions.is_older(to, postscript.version())
+        {
             effects.send(to, &PeerMessage::Stored(cluster), Some(postscript));
         }
     }
