@@ -84,12 +84,15 @@ impl Replica {
             && self.is_excused(now, self.settings.node)
             && let Some(its) = &mut self.succession.excuse
         {
-            let has_gained =
-                its.ends.is_some() && self.succession.survey.load.unwrap_or(0) / GAIN > its.first_load;
+            // At first, a traffic shaper lets through what the idle node has saved up.
+            let settling = settling_time(self.settings.election_timeout);
+            let has_gained = its.used >= 3 * settling
+                && its.ends.is_some()
+                && self.succession.survey.load.unwrap_or(0) / GAIN > its.first_load;
             // Larger values look like a gain, too. So that is no reason to try an earlier leader again.
             better.retain(|(rank, _)| has_gained && *rank == Rank::Fit);
             its.used += passed;
-            if its.used >= settling_time(self.settings.election_timeout) {
+            if its.used >= settling {
                 its.lapses = now + MEMORY;
             }
         }

@@ -544,7 +544,7 @@ fn a_leader_with_a_full_disk_first_asks_the_follower_that_has_all_entries() {
 
 #[test]
 fn a_clogged_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links() {
-    for is_tested in [false, true] {
+    let check = |is_tested: bool| {
         let mut cluster = without(3, 2, &[]);
         cluster.turn(2, |replica, _| {
             let survey = replica.survey();
@@ -556,5 +556,7 @@ fn a_clogged_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links
         let index = cluster.propose(b"value").unwrap();
         cluster.settle();
         assert_eq!(cluster.replica(2).last() < index, is_tested);
-    }
+    };
+    shows(Mutant::IdleLinksTrusted, || check(false));
+    shows(Mutant::CloggedLeaderObeyed, || check(true));
 }
