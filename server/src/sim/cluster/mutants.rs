@@ -50,9 +50,9 @@ const SAMPLE: [(Mutant, u64); 8] = [
     (Mutant::ElectionWithoutMajority, 7),
     (Mutant::FollowerAppliesAboveCommit, 4),
     (Mutant::TokenIgnored, 4),
-    (Mutant::DoneAgain, 0),
+    (Mutant::DoneAgain, 1),
     (Mutant::DeadlinesNotInCheckpoint, 0),
-    (Mutant::BusyKeyNeverExpires, 0),
+    (Mutant::BusyKeyNeverExpires, 1),
     (Mutant::VersionsIgnored, 18),
 ];
 

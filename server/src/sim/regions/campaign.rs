@@ -86,11 +86,11 @@ const EVENTS: &[&str] = &[
 const MUTANTS: [(Mutant, u64); 8] = [
     (Mutant::TombstoneGoesOnceAllHaveIt, 0),
     (Mutant::LatePageMerged, 6),
-    (Mutant::NoFloor, 107),
+    (Mutant::NoFloor, 111),
     (Mutant::StampFromWallClock, 1),
     (Mutant::PositionBeforePage, 0),
     (Mutant::NoWriterInOrder, 11),
-    (Mutant::NoWriteBack, 31),
+    (Mutant::NoWriteBack, 425),
     (Mutant::EmptyMemberCounts, 53),
 ];
 

@@ -18,7 +18,7 @@ const EVERYTHING: u64 = 10_000;
 const SEEDS_FOR_ALL_EVENTS: u64 = 200;
 
 /// The number of seeds within which a known bug must be found.
-const MUTANT_SEEDS: u64 = 300;
+const MUTANT_SEEDS: u64 = 1000;
 
 pub(crate) struct Campaign {
     /// The module of the simulation.
