@@ -135,7 +135,9 @@ impl Replica {
         }
         *outranked = settling_time(timeout).min(*outranked + passed);
         let (has_lasted, own) = (*outranked == settling_time(timeout), self.vitals_of(now, node));
-        let is_out_of_order = own.ceiling == Rank::Unable || own.not_storing.contains(node);
+        // In an overload, each disk stalls for a moment in its turn.
+        let may_pass = self.obstacle == Some(Obstacle::DiskStalled) && self.succession.survey.is_strained;
+        let is_out_of_order = own.ceiling == Rank::Unable || own.not_storing.contains(node) && !may_pass;
         if has_lasted || is_out_of_order && better[0].0 > Rank::Late {
             self.attempt_transfer(now, rank, &better);
         }

@@ -560,3 +560,14 @@ fn a_clogged_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links
     shows(Mutant::IdleLinksTrusted, || check(false));
     shows(Mutant::CloggedLeaderObeyed, || check(true));
 }
+
+#[test]
+fn in_an_overload_a_leader_gives_way_only_for_a_stall_that_lasts() {
+    let mut cluster = without(3, 2, &[]);
+    cluster.turn(1, |replica, _| replica.survey().is_strained = true);
+    cluster.set_obstacle(1, Some(Obstacle::DiskStalled));
+    pass(&mut cluster, 10);
+    assert_eq!(cluster.replica(2).leader(), Some(node(1)));
+    pass(&mut cluster, 30);
+    assert!(cluster.replica(2).is_leader());
+}

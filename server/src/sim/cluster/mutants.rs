@@ -16,6 +16,7 @@
 //!   second one (`replica/tests/late_answers.rs`).
 //! - `AdmitsWhileHandingOver`: it only costs less than a second without a leader
 //!   (`replica/tests/successors.rs`).
+//! - `StandsUnasked`: only a node of an older release is asked to count pre-votes (`replica/tests/successors.rs`).
 //! - `FormedPeerIgnored`: a single message must be lost while the cluster forms, and no node may restart
 //!   later (`node/tests/half_formed.rs`).
 //! - `CheckpointBelowNewest`: the next start gives up the older checkpoint, and nothing else is lost
@@ -56,7 +57,7 @@ const SAMPLE: [(Mutant, u64); 8] = [
     (Mutant::VersionsIgnored, 18),
 ];
 
-const MUTANTS: [Mutant; 35] = [
+const MUTANTS: [Mutant; 34] = [
     Mutant::AckBeforeSync,
     Mutant::SegmentNameNotSynced,
     Mutant::CheckpointNameNotSynced,
@@ -85,7 +86,6 @@ const MUTANTS: [Mutant; 35] = [
     Mutant::ElectionsWithoutPatience,
     Mutant::OwnDiskWithoutBound,
     Mutant::SilenceIsForGood,
-    Mutant::StandsUnasked,
     Mutant::AdmitsWithFullDisk,
     Mutant::TokenIgnored,
     Mutant::DoneAgain,
