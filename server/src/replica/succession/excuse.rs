@@ -36,8 +36,10 @@ impl Replica {
     pub(crate) fn note_chosen(&mut self, now: Time) {
         self.succession.suspect_until = Time::ZERO;
         let is_overloaded = self.leader.is_some_and(|leader| self.vitals_of(now, leader).is_overloaded);
+        let has_own_handicap = self.vitals_of(now, self.settings.node).ceiling == Rank::Handicapped;
         match self.rank(now, self.settings.node) {
-            rank @ (Rank::Late | Rank::Handicapped) => self.excuse(now, rank, None),
+            Rank::Late => self.excuse(now, Rank::Late, None),
+            Rank::Handicapped if has_own_handicap => self.excuse(now, Rank::Handicapped, None),
             _ if is_overloaded => self.excuse(now, Rank::Late, Some(now + MEMORY)),
             _ => {}
         }
@@ -80,26 +82,28 @@ impl Replica {
     /// Removes the `better` nodes against which this leader is excused. An excuse that is needed for long outlasts calm
     /// times.
     pub(super) fn use_excuse(&mut self, now: Time, passed: Time, better: &mut Vec<(Rank, NodeId)>) {
-        if !better.is_empty()
-            && self.is_excused(now, self.settings.node)
-            && let Some(its) = &mut self.succession.excuse
-        {
-            // At first, a traffic shaper lets through what the idle node has saved up.
-            let settling = settling_time(self.settings.election_timeout);
-            let has_gained = its.used >= 3 * settling
-                && its.ends.is_some()
-                && self.succession.survey.load.unwrap_or(0) / GAIN > its.first_load;
-            // Larger values look like a gain, too. So that is no reason to try an earlier leader again.
-            better.retain(|(rank, _)| has_gained && *rank == Rank::Fit);
-            its.used += passed;
-            if its.used >= settling {
-                its.lapses = now + MEMORY;
-            }
+        let (node, settling) = (self.settings.node, settling_time(self.settings.election_timeout));
+        let counts = |its: &Excuse| !better.is_empty() && self.excuses(now, node, its.rank, its.first_load);
+        let Some(mut its) = self.succession.excuse.filter(counts) else { return };
+        // At first, a traffic shaper lets through what the idle node has saved up.
+        let has_gained = its.used >= 3 * settling
+            && its.ends.is_some()
+            && self.succession.survey.load.unwrap_or(0) / GAIN > its.first_load;
+        // The load also rises and falls with the size of values. So that is no reason to try an earlier leader again.
+        let has_changed = has_gained || !self.is_excused(now, node);
+        better.retain(|(rank, _)| has_changed && *rank == Rank::Fit);
+        its.used += passed;
+        if its.used >= settling {
+            its.lapses = now + MEMORY;
         }
+        self.succession.excuse = Some(its);
     }
 
     pub(super) fn is_excused(&self, now: Time, leader: NodeId) -> bool {
-        let Some((rank, earlier_load)) = self.vitals_of(now, leader).excuse else { return false };
+        self.vitals_of(now, leader).excuse.is_some_and(|(rank, load)| self.excuses(now, leader, rank, load))
+    }
+
+    fn excuses(&self, now: Time, leader: NodeId, rank: Rank, earlier_load: u64) -> bool {
         let has_collapsed = self.succession.survey.load.is_some_and(|load| load < earlier_load / COLLAPSE);
         rank == self.rank(now, leader) && !(rank == Rank::Late && has_collapsed) && !is_on(Mutant::NoExcuse)
     }

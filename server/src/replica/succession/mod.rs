@@ -78,7 +78,7 @@ pub(super) struct Succession {
     suspect_until: Time,
     /// The recent transfers, and when the last began. Those that succeed count, as the leadership may come back.
     attempts: (u32, Time),
-    /// How many of them were in this leadership.
+    /// How many of them were since this leader was last fit.
     tried: usize,
     /// The leader whose appends this node drops.
     deserted: Option<(NodeId, Term)>,
@@ -115,6 +115,9 @@ impl Replica {
         let (node, timeout) = (self.settings.node, self.settings.election_timeout);
         let rank = self.rank(now, node);
         self.poll_older(now, rank);
+        if rank == Rank::Fit && self.succession.outranked.is_zero() {
+            self.succession.tried = 0;
+        }
         let stays = rank == Rank::Fit || rank == Rank::Late && is_on(Mutant::LateLeaderStays);
         let mut better = if stays { Vec::new() } else { self.successors(now) };
         better.retain(|(its, _)| *its > rank);

@@ -3,6 +3,7 @@
 use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::peer::{Append, PeerMessage, RequestVote, TimeoutNow, Vote};
 use quorate_protocol::response::Obstacle;
+use quorate_protocol::vitals::Vitals;
 
 use super::super::{AdmitError, HandOverError, Message, Promise, ProposeError};
 use super::cluster::Cluster;
@@ -570,4 +571,64 @@ fn in_an_overload_a_leader_gives_way_only_for_a_stall_that_lasts() {
     assert_eq!(cluster.replica(2).leader(), Some(node(1)));
     pass(&mut cluster, 30);
     assert!(cluster.replica(2).is_leader());
+}
+
+#[test]
+fn a_transfer_that_failed_long_ago_does_not_make_a_short_stall_cost_the_leadership() {
+    let mut cluster = without(3, 2, &[]);
+    cluster.propose(b"value").unwrap();
+    cluster.set_obstacle(1, Some(Obstacle::DiskFull));
+    for _ in 0..101 {
+        cluster.advance(HEARTBEAT);
+        cluster.pairs().into_iter().for_each(|(from, to)| cluster.deliver(from, to));
+        cluster.set_obstacle(1, None);
+    }
+    pass(&mut cluster, 1);
+    cluster.turn(1, |replica, _| replica.survey().is_strained = true);
+    cluster.set_obstacle(1, Some(Obstacle::DiskStalled));
+    pass(&mut cluster, 3);
+    assert!(cluster.replica(1).is_leader());
+}
+
+/// Makes whoever leads late, while the others' links pass their tests. Returns the last leader.
+fn overload(cluster: &mut Cluster, load: u64, heartbeats: usize) -> Option<u8> {
+    for _ in 0..heartbeats {
+        let reports = [1, 2, 3].map(|id| (node(id), cluster.replica(id).vitals_of(cluster.now, node(id))));
+        for id in 1..=3 {
+            cluster.turn(id, |replica, _| {
+                let (others, is_overloaded) = (replica.nodes().without(node(id).into()), replica.is_leader());
+                let survey = replica.survey();
+                survey.reports = reports.into_iter().filter(|(from, _)| others.contains(*from)).collect();
+                (survey.load, survey.own) = (Some(load), Vitals::default());
+                survey.own.is_overloaded = is_overloaded;
+                *if is_overloaded { &mut survey.own.slow } else { &mut survey.own.tested } = others;
+            });
+        }
+        pass(cluster, 1);
+    }
+    cluster.leader()
+}
+
+#[test]
+fn values_that_grow_and_shrink_in_an_overload_do_not_send_the_leadership_round() {
+    let mut cluster = without(3, 2, &[]);
+    let mut cycle = || {
+        overload(&mut cluster, 1_000, 200);
+        overload(&mut cluster, 40_000, 60);
+        cluster.replica(1).term()
+    };
+    let terms = [(); 6].map(|()| cycle());
+    assert_eq!(terms[2], terms[5], "{terms:?}");
+}
+
+#[test]
+fn a_chosen_leader_stays_in_an_overload_although_writes_need_its_predecessor() {
+    let mut cluster = without(3, 3, &[]);
+    overload(&mut cluster, 1_000, 5);
+    cluster.turn(2, |replica, now| {
+        replica.survey().own.tested.remove(node(1));
+        replica.note_chosen(now);
+    });
+    cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+    assert_eq!(overload(&mut cluster, 1_000, 200), Some(2));
 }
