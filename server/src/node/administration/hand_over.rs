@@ -89,7 +89,14 @@ impl HandOvers {
             let outcome = match replica.leader() {
                 _ if replica.is_handing_over() && replica.term() == *term => return true,
                 Some(leader) if leader == *from && replica.is_leader() => {
-                    not_ready("no other replica became leader: try again")
+                    let lacks = |node| Some((node, replica.commit().saturating_sub(replica.follower(node)?.durable)));
+                    match to.and_then(lacks) {
+                        Some((node, entries @ 1..)) => not_ready(&format!(
+                            "node {node} has not caught up in time (entries behind: {entries}): wait for it, or let \
+                             the leader choose another node"
+                        )),
+                        _ => not_ready("no other replica became leader: try again"),
+                    }
                 }
                 Some(_) if replica.term() == *term && now < *until => return true,
                 Some(leader) if leader == *from => not_ready(&format!(

@@ -75,6 +75,23 @@ fn a_hand_over_to_a_replica_that_is_gone_says_so_although_another_could_lead() {
 }
 
 #[test]
+fn a_hand_over_to_a_replica_that_does_not_catch_up_names_its_lag() {
+    let (mut world, leader) = World::elected(3, 2);
+    let slow = leader % 3 + 1;
+    world.request(leader, 1, 1, set("key", "value"));
+    world.deliver(slow);
+    world.machine(slow).commands.clear();
+    world.only_answer(leader).receipt();
+    wait_patiently(&mut world, leader, 1, Operation::HandOver { to: Some(node_id(slow)) });
+    for _ in 0..35 {
+        world.advance(HEARTBEAT);
+        world.settle();
+    }
+    let told = world.only_answer(leader).refusal().to_string();
+    assert!(told.contains(&format!("node {slow} has not caught up in time (entries behind: 1)")), "{told}");
+}
+
+#[test]
 fn a_hand_over_is_not_called_done_while_nobody_is_known_to_lead() {
     let (mut world, leader) = World::elected(3, 2);
     wait_patiently(&mut world, leader, 1, Operation::HandOver { to: None });

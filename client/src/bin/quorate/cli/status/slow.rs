@@ -63,7 +63,8 @@ impl Slow {
             // Only the leader's link carries the whole load, so it fills first also if all links are alike.
             Some(_) if self.disks.is_empty() && self.links.contains(leader) => {
                 let ends = nodes(self.links.iter());
-                format!("the cluster is overloaded, as the link of {ends} is too slow for this load")
+                let (links, are) = if self.links.len() == 1 { ("link", "is") } else { ("links", "are") };
+                format!("the cluster is overloaded, as the {links} of {ends} {are} too slow for this load")
             }
             Some(words) => words,
         }
