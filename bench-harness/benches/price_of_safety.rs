@@ -55,7 +55,7 @@ impl Storage {
         let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let settings = LogSettings { durability, ..LogSettings::default() };
         let (mut log, _) = Log::open(Arc::new(RealDisk), directory.path().to_owned(), settings, 0).unwrap();
-        log.prepare_ahead().unwrap();
+        log.start_background().unwrap();
         Self { log: Some(log), _directory: Some(directory), ..Self::memory() }
     }
 

@@ -75,6 +75,10 @@ pub enum ProblemKind {
     /// The node leads, and writes have been late or refused for lack of time for a while. The problem is about the
     /// members to which its messages queue.
     SlowWrites = 19,
+    /// The node's disk is too small for its data, or nearly so.
+    DiskLow = 20,
+    /// The node's last checkpoint has failed, so its log grows.
+    CheckpointFails = 21,
     /// A kind of a later release.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]

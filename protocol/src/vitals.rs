@@ -67,7 +67,7 @@ pub struct Vitals {
     pub is_memory_full: bool,
 }
 
-/// A node's recent times, for operators.
+/// A node's recent times and its disk space, for operators.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Timings {
@@ -80,6 +80,22 @@ pub struct Timings {
     /// Its links to the connected members.
     #[serde(deserialize_with = "bounded::<_, _, { limits::REPLICAS_MAX as usize }>")]
     pub links: Vec<LinkTimings>,
+    /// Its disk space.
+    pub space: DiskSpace,
+}
+
+/// The space on a node's disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DiskSpace {
+    /// What is free; `None` if the disk does not say.
+    pub free_bytes: Option<u64>,
+    /// What is free, plus the node's log and checkpoints.
+    pub usable_bytes: Option<u64>,
+    /// What should be usable for the present data.
+    pub needed_bytes: u64,
+    /// The checkpoints that have failed since the node has started.
+    pub failed_checkpoints: u64,
 }
 
 /// How quickly another member answers a node. The node asks four times a second.

@@ -587,6 +587,9 @@ fn timings_response() -> extension::Response<'static> {
     use quorate_protocol::vitals::{LinkTimings, Rank, Timings};
     let (mut timings, time) = (Timings::default(), |seconds| std::time::Duration::new(seconds, 9));
     (timings.rank, timings.sync, timings.commit) = (Rank::Late, time(3), time(4));
+    let space = &mut timings.space;
+    (space.free_bytes, space.usable_bytes, space.needed_bytes, space.failed_checkpoints) =
+        (Some(7), Some(8), 10, 11);
     timings.links.push(LinkTimings::new(node(2), time(5), time(6)));
     extension::Response::new(300, extension::Outcome::Timings(timings.into()))
 }

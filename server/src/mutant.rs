@@ -71,10 +71,8 @@ pub(crate) enum Mutant {
     /// The file `newest` still names a log segment while that segment is removed. After a crash, the node
     /// then believes that it has lost the segment.
     NewestNotLowered,
-    /// The file for the next log segment is used before it has its full length.
-    PreparedTakenEarly,
-    /// The file for the next log segment is still being filled with zeros while it is already in use.
-    PreparedFilledInUse,
+    /// A small batch carries the rest of an earlier one behind it, in place of zeros.
+    OldBytesInZeros,
     /// The file of an old log segment is used again with the same stamp.
     GenerationKept,
     /// A leader reads entries from its log's files for a follower, and sends them although they may have been

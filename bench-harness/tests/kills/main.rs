@@ -51,8 +51,6 @@ const CLUSTERS: [(u8, u8); 4] = [(1, 1), (3, 1), (3, 2), (3, 3)];
 const OPTIONS: [&str; 6] =
     ["--segment-mib", "1", "--checkpoint-mib", "1", "--checkpoint-mib-per-second", "8"];
 
-const SEGMENT_BYTES: u64 = 1 << 20;
-
 const CHAINS: u64 = 8;
 
 /// Some kills are aimed at a moment that may never come, such as the start of a new segment. After this time,
@@ -295,7 +293,7 @@ impl Run {
         for victim in victims {
             self.cluster.kill(*victim).unwrap();
             let said = self.outputs[usize::from(*victim) - 1].take();
-            self.tally.look_at(&said, &self.cluster.data_directory(*victim), SEGMENT_BYTES);
+            self.tally.look_at(&said, &self.cluster.data_directory(*victim));
         }
         self.tally.kills += victims.len() as u64;
         match victims {

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 const SEGMENT_HEADER_BYTES: usize = 4096;
 const BATCH_HEADER_BYTES: usize = 64;
 const SECTOR_BYTES: usize = 512;
-const SEGMENT_MAGIC: &[u8] = b"QRTLOGSG";
 const BATCH_MAGIC: &[u8] = b"BtQ\xA5";
 const KIND_TRUNCATION: u32 = 3;
 
@@ -28,8 +27,6 @@ pub(crate) struct Tally {
     pub(crate) all: u64,
     /// Kills while a checkpoint was being written.
     pub(crate) checkpoint: u64,
-    /// Kills while the next segment was being filled with zeros.
-    pub(crate) preparation: u64,
     /// Kills while the log changed to a new segment. The segment then had its header but not its name, or its
     /// name but no batch.
     pub(crate) roll: u64,
@@ -52,7 +49,6 @@ impl std::ops::AddAssign for Tally {
         self.follower += other.follower;
         self.all += other.all;
         self.checkpoint += other.checkpoint;
-        self.preparation += other.preparation;
         self.roll += other.roll;
         self.truncation += other.truncation;
         self.recovery += other.recovery;
@@ -67,14 +63,13 @@ impl fmt::Display for Tally {
         write!(
             f,
             "{} kills: {} of a leader alone, {} of a follower alone, {} times all nodes together; inside a \
-             checkpoint {}, the preparation of a segment {}, a roll {}, a truncation {}, a recovery {}; starts that \
+             checkpoint {}, a roll {}, a truncation {}, a recovery {}; starts that \
              found a torn write {}, that wrote again {}; truncations {}",
             self.kills,
             self.leader,
             self.follower,
             self.all,
             self.checkpoint,
-            self.preparation,
             self.roll,
             self.truncation,
             self.recovery,
@@ -94,7 +89,6 @@ impl Tally {
             ("a follower", self.follower),
             ("all nodes", self.all),
             ("a checkpoint", self.checkpoint),
-            ("the preparation of a segment", self.preparation),
             ("a roll", self.roll),
             ("a truncation", self.truncation),
             ("a recovery", self.recovery),
@@ -104,8 +98,8 @@ impl Tally {
     }
 
     /// Counts at which kind of moment a kill has hit a node. `said` is what the node has printed since its
-    /// start, and `directory` is its data directory with segments of `segment_bytes` bytes.
-    pub(crate) fn look_at(&mut self, said: &str, directory: &Path, segment_bytes: u64) {
+    /// start, and `directory` is its data directory.
+    pub(crate) fn look_at(&mut self, said: &str, directory: &Path) {
         self.read(said);
         if !said.contains(RECOVERED) {
             // The files may still be in the state that the previous kill left, so they do not count for this
@@ -115,7 +109,6 @@ impl Tally {
         }
         self.checkpoint += u64::from(in_checkpoint(directory));
         self.roll += u64::from(in_roll(directory));
-        self.preparation += u64::from(in_preparation(directory, segment_bytes));
         self.truncation += u64::from(ends_with_truncation(directory));
     }
 
@@ -137,17 +130,9 @@ pub(crate) fn in_checkpoint(directory: &Path) -> bool {
 /// batch.
 pub(crate) fn in_roll(directory: &Path) -> bool {
     let log = directory.join("log");
-    let prepared = File::open(log.join("next.tmp")).is_ok_and(|mut file| {
-        let mut magic = [0; SEGMENT_MAGIC.len()];
-        file.read_exact(&mut magic).is_ok() && magic == SEGMENT_MAGIC
-    });
     // The first segment of a log has no batch before its first entry, so it does not count.
     let is_first = names(&log).iter().filter(|name| name.ends_with(".log")).count() == 1;
-    prepared || log.join("roll.tmp").exists() || (!is_first && last_kind(&log).is_some_and(|kind| kind == 0))
-}
-
-fn in_preparation(directory: &Path, segment_bytes: u64) -> bool {
-    fs::metadata(directory.join("log/next.tmp")).is_ok_and(|file| file.len() < segment_bytes)
+    log.join("roll.tmp").exists() || (!is_first && last_kind(&log).is_some_and(|kind| kind == 0))
 }
 
 fn ends_with_truncation(directory: &Path) -> bool {

@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use super::CheckpointHeader;
 use crate::store::stored::{ATTRIBUTES_BYTES, attributes, stored_bytes, unpack};
-use crate::store::{Done, Session};
+use crate::store::{Done, Session, Store};
 
 pub(super) use contents::Contents;
 
@@ -58,6 +58,14 @@ const RESULT_BYTES: usize = 33;
 const TERM_BYTES: usize = 16;
 const MEMBER_BYTES: usize = 9;
 const TERMS_PER_BLOCK: usize = 4096;
+
+/// About the size that a checkpoint of the store would have, if all its keys had a TTL.
+pub(crate) fn expected_bytes(store: &Store) -> u64 {
+    let records = store.keys() * (RECORD_HEADER_BYTES + ATTRIBUTES_BYTES) as u64;
+    let sessions =
+        store.sessions() * SESSION_HEADER_BYTES as u64 + store.session_results() * RESULT_BYTES as u64;
+    store.bytes() + records + sessions
+}
 
 const _: () = assert!(limits::KEY_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(PAYLOAD_BYTES_MAX <= u32::MAX as usize);

@@ -109,10 +109,13 @@ use crate::disk::{self, Disk, is_shortage};
 
 pub(crate) use block::next_block;
 pub use block::{Block, Item};
+pub(crate) use format::expected_bytes;
 pub use format::{BLOCK_BYTES, BlockProblem, encode_record, encode_session};
 pub use outgoing::Outgoing;
 pub(crate) use reader::read_intact;
-pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
+pub use reader::{Damage, Loaded, Skipped, find_newest, load, remove_skipped, verify};
+#[cfg(test)]
+pub(crate) use tests::load_newest;
 pub(crate) use thread::CancelledCheckpoint;
 pub use thread::{BlockPace, CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
 pub use writer::CheckpointWriter;

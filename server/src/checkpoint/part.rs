@@ -66,6 +66,10 @@ pub fn open(
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(failed("open", &path)(error)),
     }
+    // A part that fills the disk would keep the node from freeing its log by a checkpoint of its own.
+    if disk.free_bytes(directory).is_ok_and(|free| free < total_bytes) {
+        return Err(failed("create", &path)(io::ErrorKind::StorageFull.into()));
+    }
     disk.create(&path).map_err(failed("create", &path))?;
     Ok(0)
 }

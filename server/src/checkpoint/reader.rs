@@ -89,19 +89,16 @@ pub enum Damage {
     Hash,
 }
 
-/// Finds the newest intact checkpoint, and passes its content to `on_item`: first the number of keys, then
-/// the sessions, ordered by id, then the records, ordered by key. Returns `None` if there is no checkpoint.
+/// Finds the newest intact checkpoint. Returns `None` if there is no checkpoint.
 /// Damaged checkpoints are skipped, and listed in [`Loaded::skipped`]. Unfinished checkpoints are removed.
 /// The name of the loaded file is made durable, so that the caller can remove older checkpoints.
 ///
 /// `owner` describes the expected cluster, as far as it is known. This returns an error if it finds a
-/// checkpoint of another cluster or of another program version, because the operator must act. After any
-/// error, the caller must discard the items that it has received.
-pub fn load_newest(
+/// checkpoint of another cluster or of another program version, because the operator must act.
+pub fn find_newest(
     disk: &dyn Disk,
     directory: &Path,
     owner: Owner,
-    mut on_item: impl FnMut(Item<'_>),
 ) -> Result<Option<Loaded>, CheckpointError> {
     remove_temporary_files(disk, directory)?;
     let mut skipped = Vec::new();
@@ -111,8 +108,6 @@ pub fn load_newest(
         match Reader::open(&*file, index).and_then(Reader::check) {
             Ok((header, info)) => {
                 owner.check(&path, &header, &info)?;
-                let done = hand_out(&*file, index, |item| item.map(&mut on_item));
-                done.map_err(|damage| CheckpointError::Changed { path, damage })?;
                 remove_parts(disk, directory, |part| part <= index)?;
                 // If an earlier process was killed after it renamed the file, the new name may be only in the
                 // page cache. The name must be durable before the caller removes older checkpoints, or log
@@ -127,6 +122,20 @@ pub fn load_newest(
         }
     }
     if skipped.is_empty() { Ok(None) } else { Err(CheckpointError::AllDamaged(skipped)) }
+}
+
+/// Passes the content of a checkpoint that was [found](find_newest) to `on_item`: first the number of keys, then the
+/// sessions, ordered by id, then the records, ordered by key. After an error, the caller must discard these items.
+pub fn load(
+    disk: &dyn Disk,
+    directory: &Path,
+    index: Index,
+    mut on_item: impl FnMut(Item<'_>),
+) -> Result<(), CheckpointError> {
+    let path = path(directory, index);
+    let file = disk.open_read(&path).map_err(failed("open", &path))?;
+    hand_out(&*file, index, |item| item.map(&mut on_item))
+        .map_err(|damage| CheckpointError::Changed { path, damage })
 }
 
 /// Checks the complete file of the checkpoint at `index`, and changes nothing. The checkpoint may belong to
@@ -161,7 +170,7 @@ pub(crate) fn read_intact(
     }
 }
 
-/// Removes the damaged checkpoints that [`load_newest`] has skipped, so that they do not count towards
+/// Removes the damaged checkpoints that [`find_newest`] has skipped, so that they do not count towards
 /// [`KEPT`](super::KEPT). A read error may be temporary. So an unreadable file is read twice more, and is
 /// removed only if the disk fails both times.
 pub fn remove_skipped(disk: &dyn Disk, directory: &Path, skipped: &[Skipped]) -> Result<(), CheckpointError> {

@@ -113,6 +113,17 @@ fn names(directory: &Path) -> Vec<String> {
     RealDisk.list(directory).unwrap()
 }
 
+/// Finds and loads the newest checkpoint, as a start does.
+pub(crate) fn load_newest(
+    disk: &dyn Disk,
+    directory: &Path,
+    owner: Owner,
+    on_item: impl FnMut(Item<'_>),
+) -> Result<Option<Loaded>, CheckpointError> {
+    let found = find_newest(disk, directory, owner)?;
+    found.map(|its| super::load(disk, directory, its.info.index, on_item).map(|()| its)).transpose()
+}
+
 #[test]
 fn what_is_written_is_loaded() {
     let directory = TempDir::new().unwrap();

@@ -33,6 +33,7 @@ mod schedule;
 mod serve;
 mod settings;
 mod signals;
+mod started;
 
 #[doc(hidden)]
 pub use quorate_command_line::reference;

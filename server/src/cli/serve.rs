@@ -9,9 +9,9 @@ use std::process::ExitCode;
 use quorate_protocol::{Leadership, Quorums};
 
 use super::log_output::{Failure, LogOutput, run_with_log};
-use super::settings::Plan;
+use super::settings::{MemoryBound, Plan};
 use super::signals::stop_request;
-use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, allocator, notify};
+use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, allocator, notify, started};
 use crate::directory::{self, DirectorySettings, Identity};
 use crate::net::address::joined;
 use crate::node::NodeError;
@@ -39,8 +39,21 @@ pub(super) fn serve(plan: Plan, remarks: &[String]) -> ExitCode {
 }
 
 fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
-    let Plan { mut server, unfinished_bytes_max, shard, listen, peer_address, advertise, http, tls } = plan;
-    server.tls = tls.load(&server).map_err(|error| (error.to_string(), EXIT_WRONG_SETTING))?;
+    let Plan {
+        mut server,
+        unfinished_bytes_max,
+        shard,
+        listen,
+        peer_address,
+        advertise,
+        http,
+        tls,
+        started_file,
+    } = plan;
+    let has_run = started_file.map_or(Ok(false), |file| started::check(file, &server.data))?;
+    // Certificates that have worked may be on storage that is away for a while.
+    let without_tls = if has_run { EXIT_FAILURE } else { EXIT_WRONG_SETTING };
+    server.tls = tls.load(&server).map_err(|error| (error.to_string(), without_tls))?;
     let listen_peers = server.listen_peers.clone().or_else(|| peer_address.clone());
     // A cluster of one also starts without a port for replicas, because no other replica has to connect to
     // it.
@@ -72,7 +85,10 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
             }
         }
         server.node.advertise = advertise.unwrap_or_else(|| clients.to_string());
-        server.started = notify::started;
+        server.started = || {
+            started::record();
+            notify::started();
+        };
         announce(&server, clients);
         let addresses = iter::once(clients).chain(listeners.peer_addresses().map_err(unknown)?).collect();
         if let Some(warning) = unencrypted(server.tls.as_ref(), addresses) {
@@ -80,7 +96,12 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         }
         server::run(ExtendedSettings { server, unfinished_bytes_max, shard }, listeners, shutdown)
     };
-    run().map_err(|error| (error.to_string(), exit_code(&error)))
+    run().map_err(|error| {
+        if exit_code(&error) == EXIT_DISK && !matches!(error, ServerError::Node(NodeError::DiskTimeout(_))) {
+            started::record_failure(&error.to_string());
+        }
+        (error.to_string(), exit_code(&error))
+    })
 }
 
 /// Checks that clients, replicas and metrics have a port each, and names the settings of those that share one.
@@ -156,6 +177,9 @@ fn announce(server: &ServerSettings, clients: SocketAddr) {
              reads without asking them again",
             lease.as_millis()
         );
+    }
+    if let Some(warning) = MemoryBound::of_machine(Some(server.node.memory_bytes_max)).warning() {
+        tracing::warn!("{warning}");
     }
     match server.node.memory_bytes_max {
         u64::MAX => tracing::warn!(

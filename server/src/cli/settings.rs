@@ -5,6 +5,7 @@
 
 mod host_name;
 mod join;
+mod memory;
 mod monitoring;
 mod tls;
 
@@ -26,12 +27,13 @@ use rustix::system::uname;
 
 use super::{WrongSetting, wrong};
 use crate::directory::DirectorySettings;
-use crate::machine;
 use crate::net::UNFINISHED_BYTES_MAX;
 use crate::node::NodeSettings;
 use crate::server::{self, ServerSettings};
 use monitoring::MonitoringSettings;
 use tls::TlsFlags;
+
+pub(super) use memory::MemoryBound;
 
 /// The server's default settings, from which most flags take their defaults. The identity is only a
 /// placeholder.
@@ -49,6 +51,9 @@ static DEFAULTS: LazyLock<ServerSettings> = LazyLock::new(|| {
 
 /// The name of a cluster if the operator sets none.
 pub(super) const CLUSTER: &str = "quorate";
+
+/// The default history for watches has room for the changes of the largest entry.
+const HISTORY_BYTES_MIN: usize = 4 << 20;
 
 /// All settings. Each can be set by flag, environment variable or file.
 #[derive(Args, Clone, Debug)]
@@ -88,6 +93,10 @@ struct ReplicaSettings {
     /// The directory for this replica's data
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA", default_value = "quorate-data")]
     data: PathBuf,
+    /// For supervisors: a file that the replica creates once it runs. While it exists, the replica does not start
+    /// without its data
+    #[arg(long, value_name = "FILE", env = "QUORATE_STARTED_FILE")]
+    started_file: Option<PathBuf>,
     /// The address at which this replica listens for clients
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_LISTEN", default_value = "127.0.0.1:7401")]
     listen: String,
@@ -172,9 +181,9 @@ struct DiskSettings {
     /// Milliseconds without an answer of the disk after which the replica stops
     #[arg(long, value_name = "MS", env = "QUORATE_DISK_TIMEOUT_MS", default_value_t = Number::ms(DEFAULTS.node.disk_timeout))]
     disk_timeout_ms: Number,
-    /// Size of a log file in MiB
-    #[arg(long, value_name = "MIB", env = "QUORATE_SEGMENT_MIB", default_value_t = Number::mib(DEFAULTS.segment_bytes))]
-    segment_mib: Number,
+    /// Size of a log file in MiB [default: 64, or less if memory is short]
+    #[arg(long, value_name = "MIB", env = "QUORATE_SEGMENT_MIB")]
+    segment_mib: Option<Number>,
     /// MiB of log between two checkpoints. If the store's size is more, both now and at the last checkpoint,
     /// the smaller of these sizes counts instead
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB", default_value_t = Number::mib(DEFAULTS.node.checkpoint_interval_bytes))]
@@ -198,13 +207,14 @@ struct MachineSettings {
     /// 1.15 times as much, plus its buffers [default: three quarters of what the machine or its cgroup has]
     #[arg(long, value_name = "MIB", env = "QUORATE_MEMORY_MIB")]
     memory_mib: Option<Number>,
-    /// MiB of memory, beside the store, for the latest changes, from which watches are served; 0: no watches
-    #[arg(long, value_name = "MIB", env = "QUORATE_WATCH_HISTORY_MIB", default_value_t = Number::mib(DEFAULTS.node.watch_history_bytes as u64))]
-    watch_history_mib: Number,
+    /// MiB of memory, beside the store, for the latest changes, from which watches are served; 0: no watches [default: 16,
+    /// or less if memory is short]
+    #[arg(long, value_name = "MIB", env = "QUORATE_WATCH_HISTORY_MIB")]
+    watch_history_mib: Option<Number>,
     /// MiB of memory, beside the store, for requests that have arrived only in part. Above it, the clients that
-    /// have been silent longest lose their connection
-    #[arg(long, value_name = "MIB", env = "QUORATE_UNFINISHED_MIB", default_value_t = Number::mib(UNFINISHED_BYTES_MAX as u64))]
-    unfinished_mib: Number,
+    /// have been silent longest lose their connection [default: 256, or less if memory is short]
+    #[arg(long, value_name = "MIB", env = "QUORATE_UNFINISHED_MIB")]
+    unfinished_mib: Option<Number>,
     /// Microseconds for which a replica polls for more traffic before its thread sleeps. Writes are faster,
     /// but a CPU core is busy. The default is 0 where a cgroup limits the CPU
     #[arg(long, value_name = "US", env = "QUORATE_BUSY_POLL_US", default_value_t = Number(DEFAULTS.busy_poll.as_micros() as u32))]
@@ -237,6 +247,10 @@ impl Number {
 
     fn as_mib(self) -> u64 {
         u64::from(self.0) << 20
+    }
+
+    fn as_buffer(self) -> usize {
+        usize::try_from(self.as_mib()).unwrap_or(usize::MAX)
     }
 }
 
@@ -275,6 +289,7 @@ pub(super) struct Plan {
     pub(super) http: Option<String>,
     /// The directory with the certificates, which are not loaded yet.
     pub(super) tls: TlsFlags,
+    pub(super) started_file: Option<PathBuf>,
 }
 
 impl Settings {
@@ -302,8 +317,10 @@ impl Settings {
         server.peers = replicas.into_iter().filter_map(|(node, address)| Some((node, address?))).collect();
         server.connections_max = positive("connections", self.replica.connections)?.0 as usize;
         self.timing.apply(&mut server)?;
-        self.disk.apply(&mut server)?;
-        self.machine.apply(&mut server)?;
+        let store = self.machine.memory_mib.map(|mib| positive("memory-mib", mib)).transpose()?;
+        let memory = MemoryBound::of_machine(store.map(Number::as_mib));
+        self.disk.apply(memory, &mut server)?;
+        self.machine.apply(memory, &mut server)?;
         let http = self.monitoring.apply(&mut server)?;
         server.listen_peers = self.replica.listen_peers;
         if let (Some(address), None, None) = (&server.listen_peers, &peer_address, &server.join) {
@@ -313,12 +330,23 @@ impl Settings {
             ));
         }
         let (listen, advertise) = (self.replica.listen, self.replica.advertise);
-        let unfinished = positive("unfinished-mib", self.machine.unfinished_mib)?;
-        let unfinished_bytes_max = usize::try_from(unfinished.as_mib()).unwrap_or(usize::MAX);
+        let unfinished =
+            self.machine.unfinished_mib.map(|mib| positive("unfinished-mib", mib)).transpose()?;
+        let unfinished_bytes_max = unfinished.map_or(memory.fit(UNFINISHED_BYTES_MAX), Number::as_buffer);
         let Number(shard @ 1..=SHARD_MAX) = self.cluster.shard else {
             return wrong(format!("--shard is {}: use a number from 1 to {SHARD_MAX}", self.cluster.shard));
         };
-        Ok(Plan { server, unfinished_bytes_max, shard, listen, peer_address, advertise, http, tls: self.tls })
+        Ok(Plan {
+            server,
+            unfinished_bytes_max,
+            shard,
+            listen,
+            peer_address,
+            advertise,
+            http,
+            tls: self.tls,
+            started_file: self.replica.started_file,
+        })
     }
 
     /// Refuses quotes and line ends in names and addresses. Such characters get there only by mistake, for
@@ -493,7 +521,7 @@ impl TimingSettings {
 }
 
 impl DiskSettings {
-    fn apply(&self, server: &mut ServerSettings) -> Result<(), WrongSetting> {
+    fn apply(&self, memory: MemoryBound, server: &mut ServerSettings) -> Result<(), WrongSetting> {
         let Self { disk_stall_ms: stall, disk_timeout_ms: timeout, segment_mib, .. } = *self;
         if stall.0 == 0 || timeout.0 < stall.0 {
             return wrong(format!(
@@ -501,6 +529,9 @@ impl DiskSettings {
                  and the timeout no shorter than the stall time"
             ));
         }
+        // Backups and starts read a whole segment into memory.
+        let segment_mib =
+            segment_mib.unwrap_or(Number::mib(memory.fit(server.segment_bytes as usize) as u64));
         if !(1..=1024).contains(&segment_mib.0) {
             return wrong(format!("--segment-mib is {segment_mib}: give 1 to 1024"));
         }
@@ -522,7 +553,7 @@ impl DiskSettings {
 }
 
 impl MachineSettings {
-    fn apply(&self, server: &mut ServerSettings) -> Result<(), WrongSetting> {
+    fn apply(&self, memory: MemoryBound, server: &mut ServerSettings) -> Result<(), WrongSetting> {
         let busy_poll = Duration::from_micros(self.busy_poll_us.0.into());
         if busy_poll > server::BUSY_POLL_MAX {
             return wrong(format!(
@@ -532,20 +563,15 @@ impl MachineSettings {
             ));
         }
         server.busy_poll = busy_poll;
-        server.node.memory_bytes_max = match self.memory_mib {
-            Some(count) => positive("memory-mib", count)?.as_mib(),
-            None => default_memory_bytes_max(),
-        };
-        server.node.watch_history_bytes =
-            usize::try_from(self.watch_history_mib.as_mib()).unwrap_or(usize::MAX);
+        let node = &mut server.node;
+        node.memory_bytes_max = memory.store;
+        for bytes in [&mut node.uncommitted_bytes_max, &mut node.window_bytes_max, &mut node.tail_bytes_max] {
+            *bytes = memory.fit(*bytes);
+        }
+        let history = memory.fit(node.watch_history_bytes).max(HISTORY_BYTES_MIN);
+        node.watch_history_bytes = self.watch_history_mib.map_or(history, Number::as_buffer);
         Ok(())
     }
-}
-
-/// Three quarters of the machine's memory. The rest is for connections, for entries that followers still
-/// need, and for the kernel's cache.
-pub(super) fn default_memory_bytes_max() -> u64 {
-    machine::memory_bytes().map_or(u64::MAX, |bytes| bytes / 4 * 3)
 }
 
 fn node_id(flag: &str, id: u8) -> Result<NodeId, WrongSetting> {

@@ -59,8 +59,8 @@ impl LockPlace {
     pub(crate) fn error(&self) -> DirectoryError {
         let source = io::Error::other(
             "this directory, or the file LOCK in it, was deleted, moved or replaced while this node ran, so \
-             new writes would be lost. Put the directory back before you start the node again: otherwise it \
-             begins with an empty one",
+             new writes would be lost. Put the directory back before you start the node again, and stop its \
+             supervisor meanwhile: otherwise it begins with an empty or incomplete one",
         );
         DirectoryError::Io { doing: "continue in", path: self.directory.clone(), source }
     }

@@ -112,6 +112,10 @@ impl<H: Hook> Disk for H {
         self.around(Call::Read, path, || self.inner().file_id(path))
     }
 
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
+        self.inner().free_bytes(directory)
+    }
+
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
         let sync = || if H::SYNCS { self.inner().sync_directory(path) } else { Ok(()) };
         self.around(Call::SyncDirectory, path, sync)
@@ -138,6 +142,10 @@ impl<H: Hook> DiskFile for HookedFile<H> {
 
     fn length(&self) -> io::Result<u64> {
         self.hook.around(Call::Read, &self.path, || self.file.length())
+    }
+
+    fn links(&self) -> io::Result<u64> {
+        self.file.links()
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {

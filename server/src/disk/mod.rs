@@ -107,6 +107,11 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     fn file_id(&self, _path: &Path) -> io::Result<Option<FileId>> {
         Ok(None)
     }
+
+    /// The bytes that are free for this directory, as `df` shows them. Returns an error if this disk does not know.
+    fn free_bytes(&self, _directory: &Path) -> io::Result<u64> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// An open file. All methods may be called from several threads.
@@ -129,6 +134,11 @@ pub trait DiskFile: Send + Sync {
     /// Extends the file with zeros to `length`. If the file system supports it, this also reserves the space,
     /// so that later writes below `length` cannot run out of space.
     fn allocate(&self, length: u64) -> io::Result<()>;
+
+    /// The number of names that the file has.
+    fn links(&self) -> io::Result<u64> {
+        Ok(1)
+    }
 
     /// Writes all of `bytes`. After an error, some of them may have been written.
     fn write_all_at(&self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {

@@ -89,6 +89,14 @@ impl Disk for RealDisk {
         let file = repeat(|| fs::metadata(path))?;
         Ok(Some(FileId { device: file.dev(), inode: file.ino() }))
     }
+
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
+        match retry_on_intr(|| rustix::fs::statvfs(directory))? {
+            // ramfs, a tmpfs without a limit, and some FUSE file systems report only zeros.
+            its if its.f_blocks == 0 => Err(io::ErrorKind::Unsupported.into()),
+            its => Ok(its.f_bavail.saturating_mul(its.f_frsize)),
+        }
+    }
 }
 
 /// The options that open a file for reading and writing, and make it private if it is new.
@@ -184,6 +192,10 @@ impl DiskFile for File {
 
     fn length(&self) -> io::Result<u64> {
         Ok(repeat(|| self.metadata())?.len())
+    }
+
+    fn links(&self) -> io::Result<u64> {
+        Ok(repeat(|| self.metadata())?.nlink())
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {

@@ -224,6 +224,12 @@ impl Effects for IoEffects {
         });
     }
 
+    fn measure_disk(&mut self) {
+        let (disk, directory, inbox) =
+            (self.writer.disk.clone(), self.writer.directory.clone(), self.inbox.clone());
+        in_background(move || inbox.push(Event::FreeSpace(disk.free_bytes(&directory).ok())));
+    }
+
     fn discard(&mut self, store: Store) {
         in_background(move || drop(store));
     }

@@ -12,7 +12,7 @@ use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::{Health, ProblemKind};
 use quorate_protocol::region::{Stage, State};
 use quorate_protocol::response::{FollowerStatus, MessageCounts, Obstacle, Role, Status};
-use quorate_protocol::vitals::{Rank, Timings};
+use quorate_protocol::vitals::{DiskSpace, Rank, Timings};
 
 use super::exposition::{Exposition, seconds};
 use crate::event_loop::figures::{ClientFigures, Figures};
@@ -26,6 +26,7 @@ pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> Str
     node(&mut text, status, &figures.health);
     health(&mut text, &figures.health);
     timings(&mut text, &figures.timings);
+    space(&mut text, figures.timings.space);
     certificates(&mut text, tls, clients.certificate_expiry);
     connections(&mut text, clients);
     quorums(&mut text, status);
@@ -96,6 +97,18 @@ fn health(text: &mut Exposition, health: &Health) {
             health.problems.iter().any(|its| its.kind == ProblemKind::SlowLink && its.nodes.contains(node));
         slow.labelled(&[("node", node.to_string().as_str())], u8::from(is_slow));
     }
+}
+
+fn space(text: &mut Exposition, space: DiskSpace) {
+    if let Some((free, usable)) = space.free_bytes.zip(space.usable_bytes) {
+        text.gauge("quorate_disk_free_bytes", "The free space on the disk.").value(free);
+        text.gauge("quorate_disk_usable_bytes", "The free space, plus the log and the checkpoints.")
+            .value(usable);
+    }
+    text.gauge("quorate_disk_needed_bytes", "The usable space that the present data needs.")
+        .value(space.needed_bytes);
+    text.counter("quorate_checkpoint_failures_total", "Checkpoints that could not be written.")
+        .value(space.failed_checkpoints);
 }
 
 fn timings(text: &mut Exposition, timings: &Timings) {

@@ -14,7 +14,7 @@
 //!   the node has reused the file. The complete copy is tried again.
 //!
 //! The number of attempts is limited. If the last attempt still finds a problem, the log is damaged. Files
-//! that the node prepares for future segments are not copied. The copy contains everything that the node had
+//! that the node keeps for future segments are not copied. The copy contains everything that the node had
 //! written before the copy began.
 
 use std::io;
@@ -26,6 +26,7 @@ use quorate_protocol::{Index, Term};
 use super::format::{BatchKind, SegmentHeader};
 use super::inspect::{LogItem, check_entries};
 use super::newest;
+use super::pack::Packer;
 use super::scan::{Scan, damaged, open_shared, read_header, segment_first};
 use super::{LogError, segment_name};
 use crate::disk::{Disk, DiskFile};
@@ -48,7 +49,7 @@ pub(crate) struct Copied {
     /// The highest recorded commit index.
     pub(crate) commit: Index,
     pub(crate) segments: usize,
-    /// The number of copied bytes, without the unused space at the end of the segments.
+    /// The size of the copy.
     pub(crate) bytes: u64,
 }
 
@@ -76,17 +77,18 @@ pub(crate) fn copy(
     let first = sources.first().map_or(after + 1, |source| source.header.first);
     let mut scan = Scan::new(first - 1);
     let mut terms = Vec::new();
-    let mut bytes = 0;
+    let (mut bytes, mut chain) = (0, 0);
     for (place, source) in sources.iter().enumerate() {
         let next = sources.get(place + 1).map(|next| next.header);
         scan.begin(source.file.clone(), source.path.clone(), source.header)?;
-        read(&mut scan, &source.path, next, &mut terms)?;
+        let mut packer = Packer::create(disk, to.join(&source.name), source.header, chain)?;
+        read(&mut scan, &source.path, next, &mut terms, &mut packer)?;
         // The header is the first thing that changes in a file that is reused.
         if read_header(&*source.file, &source.path)? != source.header {
             return Err(damaged(&source.path, 0, "it has become another segment".to_owned()));
         }
-        bytes += scan.whole().len() as u64;
-        write(disk, &to.join(&source.name), scan.whole(), source.header.size)?;
+        let end = packer.finish()?;
+        (bytes, chain) = (bytes + end.offset, end.chain);
         // This closes the file of the copied segment, which is no longer needed.
         scan.segments.clear();
     }
@@ -140,12 +142,13 @@ fn open(
     with_header.collect()
 }
 
-/// Reads a segment up to its last complete batch, and checks it.
+/// Reads a segment up to its last complete batch, checks it, and passes it to `packer`.
 fn read(
     scan: &mut Scan,
     path: &Path,
     next: Option<SegmentHeader>,
     terms: &mut Vec<(Index, Term)>,
+    packer: &mut Packer,
 ) -> Result<(), LogError> {
     let mut reads = 1;
     loop {
@@ -160,6 +163,7 @@ fn read(
                 }
             });
             problem.map_or(Ok(()), Err)?;
+            packer.push(batch.header, scan.payload())?;
         }
         match scan.end(next) {
             Err(LogError::Damaged { .. }) if next.is_none() && reads < READS_MAX => scan.read_again()?,
@@ -167,14 +171,6 @@ fn read(
         }
         reads += 1;
     }
-}
-
-fn write(disk: &dyn Disk, path: &Path, bytes: &[u8], size: u64) -> Result<(), LogError> {
-    let file = disk.create(path).map_err(LogError::io("create", path))?;
-    file.write_all_at(bytes, 0).map_err(LogError::io("write", path))?;
-    // The rest of the file becomes zeros that use no disk space.
-    file.set_length(size.max(bytes.len() as u64)).map_err(LogError::io("extend", path))?;
-    file.sync_data().map_err(LogError::io("sync", path))
 }
 
 /// Whether the copied log in the directory `copied` still has all its segment files. `segments` is their

@@ -62,7 +62,6 @@ fn run(seed: u64) {
             continue;
         };
         was_open = true;
-        log.prepare_in_steps();
         let found = contents(&log);
         let first = log.reader().first();
         assert!(first <= base + 1, "seed {seed}");
@@ -114,7 +113,6 @@ fn run(seed: u64) {
                 break;
             }
             before.clone_from(&after);
-            log.prepare();
         }
         drop(log);
         images = disk.images().crashed(Kept::Random(next()));

@@ -129,7 +129,7 @@ pub(super) fn unreadable(error: &io::Error) -> String {
     format!("the disk cannot read it ({error})")
 }
 
-/// The first error of the threads that prepare and remove segments. The log must stop because of it.
+/// The first error of a job in the background. The log must stop because of it.
 #[derive(Default)]
 pub(super) struct Failure(Mutex<Option<LogError>>);
 

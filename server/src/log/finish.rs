@@ -19,9 +19,8 @@ impl Log {
     /// [`Durability::Os`]: quorate_protocol::Durability::Os
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
-        // This drop waits for the thread that prepares segments. That thread may have stored an error, so the
-        // log is checked again.
-        drop(self.preparer.take());
+        // This drop waits for the jobs in the background, which may store an error.
+        drop(std::mem::take(&mut self.background));
         self.check_usable()?;
         let done = self.sync_beyond_mark();
         self.or_stop(done)

@@ -135,12 +135,21 @@ pub(crate) fn inspect(
             found.segments
         }
     };
-    let mut look = Inspector { disk, scan: Scan::new(base), terms: Vec::new(), mark: 0, commit: 0, on };
+    let mut look = Inspector {
+        disk,
+        scan: Scan::new(base),
+        terms: Vec::new(),
+        mark: 0,
+        commit: 0,
+        harmless: Vec::new(),
+        on,
+    };
     inspected.first = kept.first().map_or(base + 1, |(_, header)| header.first);
     for (place, listed) in kept.iter().enumerate() {
         inspected.segments += 1;
         inspected.bytes += look.segment(listed, kept.get(place + 1).map(|(_, next)| *next));
     }
+    look.harmless.into_iter().map(LogItem::Problem).for_each(look.on);
     inspected.last = look.scan.last;
     inspected.last_term = look.terms.last().map_or(0, |(_, term)| *term);
     (inspected.mark, inspected.commit) = (look.mark, look.commit.min(inspected.last));
@@ -156,7 +165,15 @@ fn look_at_obsolete(disk: &dyn Disk, listed: &SegmentFile) -> Vec<LogError> {
             problems.push(error);
         }
     };
-    let mut look = Inspector { disk, scan: Scan::new(0), terms: Vec::new(), mark: 0, commit: 0, on };
+    let mut look = Inspector {
+        disk,
+        scan: Scan::new(0),
+        terms: Vec::new(),
+        mark: 0,
+        commit: 0,
+        harmless: Vec::new(),
+        on,
+    };
     look.segment(listed, None);
     let torn = look.scan.torn;
     problems.extend(torn.map(|torn| damaged(&torn.file, torn.offset, "a batch is incomplete".to_owned())));
@@ -169,6 +186,8 @@ struct Inspector<'a, F> {
     terms: Vec<(Index, Term)>,
     mark: Index,
     commit: Index,
+    /// Damage that has cost no batch. It is reported last, so that it ends no reader's log.
+    harmless: Vec<LogError>,
     on: F,
 }
 
@@ -203,8 +222,12 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
                 }
             }
         }
-        let ended = self.scan.end(next);
-        self.problem(ended);
+        match self.scan.end(next) {
+            Err(error) if next.is_some_and(|next| self.scan.is_continued_by(next)) => {
+                self.harmless.push(error)
+            }
+            ended => self.problem(ended),
+        }
         bytes
     }
 

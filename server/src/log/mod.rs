@@ -10,13 +10,12 @@
 //! - `scan`, `bad_sector`: read the files, and decide which batches are valid, torn or damaged.
 //! - `recovery`, `rewrite`: open the log when a node starts. They remove a torn batch, and rewrite entries that
 //!   may not be durable yet.
-//! - `inspect`, `copy`: read or copy the log of a running node from another process, without changing it.
+//! - `inspect`, `copy`, `pack`: read or copy the log of a running node from another process, without changing it.
 //! - [`Log`]: the writer. [`LogReader`]: reads from any thread.
 //! - `direct`: writes a batch with one system call, where the file system allows it.
 //! - `newest`: a file that names the newest segment, so that recovery notices if that segment is missing.
 //! - `spare`: keeps the files of old segments for new ones.
-//! - `prepare`, `pace`: without a spare, fill a new file with zeros, as far as that pays.
-//! - `roll`, `removal`: begin new segments and remove old ones.
+//! - `roll`, `size`: begin new segments. `removal`, `background`: remove old ones.
 //! - [`LogWorker`]: executes queued commands, and writes several appends as one batch (group commit).
 //!   [`LogThread`]: runs the worker in its own thread.
 //!
@@ -141,6 +140,7 @@
 //! The log does not repair damage, because that needs another replica. It does not remove single old entries,
 //! only complete segments, once checkpoints contain their entries. It does not retry a failed sync.
 
+mod background;
 mod bad_sector;
 pub(crate) mod copy;
 mod direct;
@@ -150,8 +150,7 @@ mod format;
 pub(crate) mod inspect;
 mod layout;
 pub(crate) mod newest;
-mod pace;
-mod prepare;
+mod pack;
 mod reader;
 mod recovery;
 mod removal;
@@ -159,6 +158,7 @@ mod rewrite;
 mod roll;
 mod scan;
 mod segment;
+mod size;
 mod spare;
 mod thread;
 mod worker;
@@ -174,8 +174,6 @@ mod unreadable_tests;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 
 use quorate_protocol::{Durability, Index, Term};
 
@@ -185,15 +183,16 @@ pub use error::LogError;
 pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
 pub use scan::TornTail;
+pub(crate) use size::Allowance;
 pub use thread::{LogThread, LogThreadSettings, Stopped};
 pub use worker::{LogCounters, LogEvent, LogWorker};
 
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
+use background::Background;
 use direct::Aligned;
 use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, batch_bytes, checksum_append};
 use layout::{Layout, PADDING};
-use prepare::Preparer;
 use segment::{Point, Segment, Shared, Tail, collect_points};
 
 /// The default size of a segment in bytes.
@@ -211,7 +210,7 @@ const _: () = assert!(SEGMENT_BYTES_MAX <= bad_sector::FILE_BYTES_MAX as u64);
 /// The maximum size of the entries in one batch, in bytes.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// The temporary name of a new segment's file, if no file was prepared ahead of time.
+/// The temporary name of a new segment's file.
 const ROLL_FILE_NAME: &str = "roll.tmp";
 
 /// The settings of a log.
@@ -269,6 +268,8 @@ struct Active {
     is_torn: bool,
     /// The file for direct writes. It is opened for the first batch, and is `None` inside if it cannot be used.
     direct: Option<Option<Arc<dyn DiskFile>>>,
+    /// The offset up to which the file's blocks are known to have been written before.
+    written: u64,
 }
 
 impl Active {
@@ -283,6 +284,11 @@ impl Active {
             tail: *tail,
             is_torn: false,
             direct: None,
+            written: if layout.stamp().is_some_and(|its| its.generation > 0) {
+                tail.size
+            } else {
+                tail.offset
+            },
         }
     }
 }
@@ -303,7 +309,7 @@ pub struct Log {
     /// The first index of the segment that the file `newest` names. See the module [`newest`].
     noted: Index,
     stopped: bool,
-    preparer: Option<Preparer>,
+    background: Background,
     /// Dropped segments whose files will be used again.
     spares: Vec<Segment>,
     /// A damaged segment and all older ones, and segments without a usable header. This log no longer uses
@@ -312,29 +318,13 @@ pub struct Log {
     /// A node keeps two checkpoints. This was the last entry of the older one when the log was opened, and
     /// the log had all entries after it.
     base: Index,
-    /// Threads that remove old segments.
-    removers: Vec<JoinHandle<()>>,
-    /// Tells the threads that remove old segments to stop, because the log is being closed. The next start
-    /// removes the remaining segments.
-    is_ending: Arc<AtomicBool>,
-    /// The first error of a thread that removes or prepares segments.
+    /// The first error of a job in the background.
     failure: Arc<Failure>,
     /// The batch that is being written, the same as it lies in the file, and the positions of some of its entries.
     /// They are kept to reuse their memory.
     buffer: Vec<u8>,
     sectors: Aligned,
     points: Vec<Point>,
-}
-
-impl Drop for Log {
-    fn drop(&mut self) {
-        self.is_ending.store(true, Ordering::Relaxed);
-        for remover in self.removers.drain(..) {
-            // The result does not matter. If the thread has panicked, it has reported that, and the next
-            // start removes the remaining segments.
-            let _ = remover.join();
-        }
-    }
 }
 
 impl Log {
@@ -367,32 +357,9 @@ impl Log {
         recovery::recover(disk, directory, LogSettings { segment_bytes, ..settings }, base, newest)
     }
 
-    /// Starts a thread that prepares the files of future segments. Without this thread, the log creates a
-    /// file only when it needs a new segment. [`LogThread`] calls this.
-    pub fn prepare_ahead(&mut self) -> Result<(), LogError> {
-        let mut preparer = self.preparer();
-        preparer.start().map_err(LogError::io("start a thread for", &self.directory))?;
-        self.preparer = Some(preparer);
-        Ok(())
-    }
-
-    /// Prepares the files of future segments without a thread. Each call of [`prepare`](Self::prepare) does
-    /// one step.
-    #[cfg(test)]
-    pub(crate) fn prepare_in_steps(&mut self) {
-        self.preparer = Some(self.preparer());
-    }
-
-    fn preparer(&self) -> Preparer {
-        let (disk, directory, failure) =
-            (Arc::clone(&self.disk), self.directory.clone(), Arc::clone(&self.failure));
-        Preparer::new(disk, directory, self.settings, Arc::clone(&self.shared), &self.active.tail, failure)
-    }
-
-    /// Does one step of preparing the next segment's file. Returns false if there is nothing to do.
-    #[cfg(test)]
-    pub(crate) fn prepare(&mut self) -> bool {
-        self.preparer.as_ref().is_some_and(Preparer::step)
+    /// Starts a thread that syncs and removes old segments. [`LogThread`] calls this.
+    pub fn start_background(&mut self) -> Result<(), LogError> {
+        self.background.start().map_err(LogError::io("start a thread for", &self.directory))
     }
 
     /// The index of the last entry.
@@ -535,10 +502,7 @@ impl Log {
     /// are removed, so that the next attempt can use their space.
     fn or_stop<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
         match &result {
-            Err(error) if error.is_no_room() => {
-                self.preparer.iter().for_each(Preparer::give_up);
-                self.give_up_spares();
-            }
+            Err(error) if error.is_no_room() => self.give_up_spares(),
             Err(_) => self.stopped = true,
             Ok(_) => {}
         }
@@ -567,7 +531,7 @@ impl Log {
         let is_outdated = layout == Layout::Packed
             && !is_torn
             && self.begins_stamped()
-            && !self.shared.lock().is_short_of_space;
+            && self.shared.lock().allowance.keeps_spares;
         if (is_full || is_outdated) && self.last >= first { self.roll(payload_bytes) } else { Ok(()) }
     }
 
@@ -602,35 +566,38 @@ impl Log {
         let bytes = header.batch_bytes(self.active.layout);
         self.buffer.resize(self.active.layout.content_offset(bytes) as usize, PADDING);
         let chain = header.encode(&mut self.buffer);
-        let done = self.write_buffer(sync && !is_on(Mutant::AckBeforeSync));
+        let zeros = self.active.zeros_after(count, bytes);
+        let done = self.write_buffer(zeros, sync && !is_on(Mutant::AckBeforeSync));
         self.active.is_torn = done.is_err();
         self.or_stop(done)?;
         self.active.tail.chain = chain;
         self.active.tail.sequence += 1;
         self.active.tail.offset += bytes;
         self.mark_written = self.mark;
-        if let Some(preparer) = &self.preparer
-            && self.spares.is_empty()
-        {
-            preparer.count(count, bytes);
-        }
         Ok(())
     }
 
-    /// Writes the buffer at the end of the log, directly if possible.
-    fn write_buffer(&mut self, sync: bool) -> Result<(), LogError> {
-        let Active { file, path, layout, tail: Tail { offset, size, .. }, direct, .. } = &mut self.active;
+    /// Writes the buffer at the end of the log. If that can be done directly, `zeros` follow it.
+    fn write_buffer(&mut self, zeros: u64, sync: bool) -> Result<(), LogError> {
+        let Active { file, path, layout, tail: Tail { offset, size, .. }, direct, written, .. } =
+            &mut self.active;
+        let length = layout.file_offset(self.buffer.len() as u64) as usize;
         let bytes = if *layout == Layout::Packed {
             &self.buffer[..]
         } else {
-            let sectors = self.sectors.bytes(layout.file_offset(self.buffer.len() as u64) as usize);
-            layout.encode(&self.buffer, sectors, *offset);
+            let sectors = self.sectors.bytes(length + zeros as usize);
+            layout.encode(&self.buffer, &mut sectors[..length], *offset);
+            if !is_on(Mutant::OldBytesInZeros) {
+                sectors[length..].fill(0);
+            }
             sectors
         };
+        let end = *offset + bytes.len() as u64;
+        *written = end.max(*written);
         // A direct write makes only its own bytes durable, so all earlier ones must be durable already.
         let are_all_synced = sync && self.settings.durability == Durability::Fsync;
         // In some kernels before 6.7, ext4 does not sync the new length of a file that such a write has extended.
-        let is_direct = are_all_synced && *layout != Layout::Packed && *offset + bytes.len() as u64 <= *size;
+        let is_direct = are_all_synced && *layout != Layout::Packed && end <= *size;
         let open = || self.disk.open_direct(path).ok();
         if is_direct && let Some(its) = direct.get_or_insert_with(open) {
             match its.write_all_at(bytes, *offset) {
@@ -639,7 +606,7 @@ impl Log {
                 done => return done.map_err(LogError::io("write and sync", path)),
             }
         }
-        file.write_all_at(bytes, *offset).map_err(LogError::room("write", path))?;
+        file.write_all_at(&bytes[..length], *offset).map_err(LogError::room("write", path))?;
         if sync { file.sync_data().map_err(LogError::io("sync", path)) } else { Ok(()) }
     }
 

@@ -10,6 +10,7 @@ use quorate_protocol::entry::{Entry, EntryError};
 use quorate_protocol::limits::ENTRY_BYTES_MAX;
 use thiserror::Error;
 
+use super::Allowance;
 use super::error::unreadable;
 use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, entry_claim};
 use super::layout::Layout;
@@ -136,10 +137,14 @@ impl LogReader {
         self.shared.lock().stays_packed = false;
     }
 
-    /// Tells the log whether the disk lacks space, and returns whether that is news. If so, the log removes its
-    /// spare files with the next [`drop_before`](super::Log::drop_before).
-    pub(crate) fn set_short_of_space(&self, is_short: bool) -> bool {
-        std::mem::replace(&mut self.shared.lock().is_short_of_space, is_short) != is_short
+    /// Tells the log how much space it has. Needless spares go with the next [`drop_before`](super::Log::drop_before).
+    pub(crate) fn allow(&self, allowance: Allowance) {
+        self.shared.lock().allowance = allowance;
+    }
+
+    /// The size of the files that wait to be used again.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.shared.lock().spare_bytes
     }
 
     fn find(&self, index: Index) -> Result<FilePosition, ReadError> {

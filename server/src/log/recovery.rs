@@ -17,15 +17,16 @@ use std::sync::Arc;
 
 use quorate_protocol::{Durability, Index};
 
+use super::background::Background;
 use super::direct::Aligned;
 use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::layout::Layout;
 use super::newest;
-use super::pace::first_bytes;
 use super::rewrite::{REWRITE_BYTES, rewrite};
 use super::roll::{NewFile, NewSegment};
 use super::scan::{BreakReason, Run, Scan, SegmentFile, SegmentFiles, TornTail, damaged};
 use super::segment::{Segment, Segments, Shared};
+use super::size::least_bytes;
 use super::{Active, Log, LogError, LogSettings, ROLL_FILE_NAME};
 use crate::disk::Disk;
 use crate::mutant::{Mutant, is_on};
@@ -246,12 +247,10 @@ impl Log {
             mark_written,
             noted,
             stopped: false,
-            preparer: None,
+            background: Background::default(),
             spares: Vec::new(),
             cut_off,
             base,
-            removers: Vec::new(),
-            is_ending: Arc::default(),
             failure: Arc::default(),
             buffer: Vec::new(),
             sectors: Aligned::default(),
@@ -310,7 +309,7 @@ fn first_segment(
     is_stamped: bool,
 ) -> Result<Segment, LogError> {
     let path = directory.join(ROLL_FILE_NAME);
-    let size = first_bytes(settings.segment_bytes);
+    let size = least_bytes(0, settings.segment_bytes);
     let file = disk.create(&path).map_err(LogError::io("create", &path))?;
     file.write_all_at(&vec![0; size as usize], 0).map_err(LogError::io("write", &path))?;
     let segment =

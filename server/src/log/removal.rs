@@ -8,13 +8,10 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, SendError};
-use std::thread::Builder;
 
 use quorate_protocol::Index;
 
 use super::error::Failure;
-use super::prepare::Preparer;
 use super::segment::Segment;
 use super::{Active, Log, LogError};
 use crate::disk::Disk;
@@ -70,25 +67,14 @@ impl Log {
 
     /// Removes the files of segments in another thread, because this takes tens of milliseconds in which the
     /// log could not sync. The segments must no longer be part of the log, and no new segment may get one of
-    /// their names. If no thread can be started, this thread removes the files.
+    /// their names.
     pub(super) fn remove_later(&mut self, removed: Vec<Segment>) {
         if removed.is_empty() {
             return;
         }
         let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
-        let (is_ending, failure) = (Arc::clone(&self.is_ending), Arc::clone(&self.failure));
-        let (segments, given) = mpsc::channel();
-        let remover = move || {
-            given.iter().for_each(|removed| remove(&*disk, &directory, removed, &is_ending, &failure));
-        };
-        let start = |_: &Preparer| Builder::new().name("log-remove".to_owned()).spawn(remover).ok();
-        let started = self.preparer.as_ref().filter(|preparer| preparer.has_thread()).and_then(start);
-        self.removers.retain(|remover| !remover.is_finished());
-        self.removers.extend(started);
-        // If no thread has been started, `send` fails and returns the segments.
-        if let Err(SendError(removed)) = segments.send(removed) {
-            remove(&*self.disk, &self.directory, removed, &self.is_ending, &self.failure);
-        }
+        let (is_ending, failure) = (Arc::clone(&self.background.is_ending), Arc::clone(&self.failure));
+        self.background.run(move || remove(&*disk, &directory, removed, &is_ending, &failure));
     }
 
     /// Durably replaces the log with an empty one, whose first entry will be the one after `after`. This is
@@ -125,7 +111,7 @@ impl Log {
             self.remove_segment(place)?;
         }
         let segment = self.begin_segment(after + 1, 0, 0)?;
-        self.go_on_in(Active::new(&segment));
+        self.active = Active::new(&segment);
         (self.last, self.commit, self.mark, self.mark_written) = (after, after, after, after);
         let needless = mem::replace(&mut self.shared.lock().list, VecDeque::from([segment]));
         self.remove_later(needless.into());
@@ -212,7 +198,7 @@ impl Log {
                 segments.last = removed.first - 1;
                 (removed, Active::new(segments.list.back().expect("the first segment stays")))
             };
-            self.go_on_in(left);
+            self.active = left;
             let done = self.disk.remove(&removed.path).map_err(LogError::io("remove", &removed.path));
             self.or_stop(done)?;
             self.sync_directory()?;

@@ -8,9 +8,8 @@ use quorate_protocol::{Durability, Index};
 
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, batch_bytes};
 use super::layout::{Layout, Stamp};
-use super::pace::{least_bytes, next_bytes};
-use super::prepare::{self, Prepared};
 use super::segment::Segment;
+use super::size::{least_bytes, next_bytes};
 use super::{Active, Log, LogError, ROLL_FILE_NAME, segment_name};
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
@@ -25,22 +24,23 @@ impl Log {
     /// Begins the next segment, with room for a batch with `payload_bytes`.
     pub(super) fn roll(&mut self, payload_bytes: usize) -> Result<(), LogError> {
         let segment = self.begin_segment(self.last + 1, self.active.tail.chain, payload_bytes)?;
-        let full = self.go_on_in(Active::new(&segment));
-        if let (Durability::Os, Some(preparer)) = (self.settings.durability, &self.preparer) {
-            preparer.sync(full.path, full.file);
+        let full = std::mem::replace(&mut self.active, Active::new(&segment));
+        if full.layout == Layout::Packed && segment.layout != Layout::Packed {
+            tracing::info!("the log goes on in format 4, which releases before 0.1.3 cannot read");
+        }
+        // Otherwise half a minute of writes might be left to sync when the log is closed, which has a deadline.
+        if self.settings.durability == Durability::Os && self.background.is_started() {
+            let failure = Arc::clone(&self.failure);
+            self.background.run(move || {
+                full.file
+                    .sync_data()
+                    .unwrap_or_else(|error| failure.set(LogError::io("sync", &full.path)(error)));
+            });
         }
         let mut segments = self.shared.lock();
         segments.list.back_mut().expect("an open log has a segment").tail = full.tail;
         segments.list.push_back(segment);
         Ok(())
-    }
-
-    /// Continues the log in another segment, and returns the previous one.
-    pub(super) fn go_on_in(&mut self, active: Active) -> Active {
-        if let Some(preparer) = &self.preparer {
-            preparer.go_on(&active.tail);
-        }
-        std::mem::replace(&mut self.active, active)
     }
 
     /// Creates a segment whose header and name are durable. It has room for a batch with `payload_bytes`, unless
@@ -64,59 +64,37 @@ impl Log {
         self.or_stop(begun)
     }
 
-    /// The file for the next segment: a spare, or else the prepared file, or else a new one.
+    /// The file for the next segment: a spare, or else a new one. If the disk is too full for the planned size, it has the
+    /// smallest possible.
     fn next_file(&mut self, payload_bytes: usize) -> Result<NewFile, LogError> {
         if let Some(spare) = self.take_spare()? {
             return Ok(spare);
         }
         let needed = SEGMENT_HEADER_BYTES as u64 + batch_bytes(self.active.layout, payload_bytes);
-        let needed = needed.min(self.settings.segment_bytes);
-        if let Some(preparer) = &self.preparer
-            && let Some(Prepared { file, bytes, zeros }) = preparer.take()
-        {
-            let bytes = bytes.max(least_bytes(needed, self.settings.segment_bytes));
-            let file = NewFile { file, path: self.directory.join(prepare::FILE_NAME), bytes, stamp: None };
-            if zeros == bytes {
-                return Ok(file);
-            }
-            match self.allocate(file) {
-                Err(error) if error.is_no_room() => {}
-                allocated => return allocated,
-            }
+        let (bytes_max, allowance) = (self.settings.segment_bytes, self.shared.lock().allowance);
+        let (least, left) =
+            (least_bytes(needed, bytes_max), allowance.bytes.saturating_sub(self.reader().bytes()));
+        if allowance.is_firm && left < least.max(needed) {
+            let kept =
+                io::Error::new(io::ErrorKind::StorageFull, "the next checkpoint needs the rest of the disk");
+            return Err(LogError::room("extend", &self.directory)(kept));
         }
-        self.empty_segment_file(needed)
-    }
-
-    /// Creates a file with room for at least `needed` bytes. Normally the file has the planned size of the
-    /// next segment. If the disk is too full for that, this removes the file that is being prepared, and
-    /// creates a file of the smallest possible size.
-    fn empty_segment_file(&self, needed: u64) -> Result<NewFile, LogError> {
-        let bytes_max = self.settings.segment_bytes;
-        match self.allocated_file(next_bytes(self.active.tail.size.max(needed), bytes_max)) {
-            Err(error) if error.is_no_room() => {
-                if let Some(preparer) = &self.preparer {
-                    preparer.give_up();
-                }
-                self.allocated_file(least_bytes(needed, bytes_max))
-            }
+        match self.allocated_file(next_bytes(self.active.tail.size, needed, left, bytes_max)) {
+            Err(error) if error.is_no_room() => self.allocated_file(least),
             allocated => allocated,
         }
     }
 
+    /// Creates a file and reserves all its space, so that no batch runs out of room half-way.
     fn allocated_file(&self, bytes: u64) -> Result<NewFile, LogError> {
         let path = self.directory.join(ROLL_FILE_NAME);
         let file = self.disk.create(&path).map_err(LogError::room("create", &path))?;
-        self.allocate(NewFile { file, path, bytes, stamp: None })
-    }
-
-    /// Reserves all the space of a file, so that no batch runs out of room half-way.
-    fn allocate(&self, new: NewFile) -> Result<NewFile, LogError> {
-        let allocated = new.file.allocate(new.bytes).map_err(LogError::room("allocate", &new.path));
+        let allocated = file.allocate(bytes).map_err(LogError::room("allocate", &path));
         if allocated.as_ref().is_err_and(LogError::is_no_room) {
             // Other programs may need the space. The next attempt creates a new file anyway.
-            let _ = self.disk.remove(&new.path);
+            let _ = self.disk.remove(&path);
         }
-        allocated.map(|()| new)
+        allocated.map(|()| NewFile { file, path, bytes, stamp: None })
     }
 }
 
@@ -157,6 +135,11 @@ impl NewSegment {
         let header = SegmentHeader { size, first, salt, chain, layout };
         file.write_all_at(&header.encode(), 0).map_err(LogError::room("write", &from))?;
         file.sync_data().map_err(LogError::io("sync", &from))?;
+        if file.links().is_ok_and(|links| links == 0) || file.length().is_ok_and(|length| length < size) {
+            let tidied =
+                io::Error::new(io::ErrorKind::WouldBlock, "another program has just removed or cut it");
+            return Err(LogError::room("use", &from)(tidied));
+        }
         disk.rename(&from, &path).map_err(LogError::room("rename", &from))?;
         if !is_on(Mutant::SegmentNameNotSynced) {
             disk.sync_directory(directory).map_err(LogError::io("sync", directory))?;

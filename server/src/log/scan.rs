@@ -22,11 +22,14 @@ use super::format::{
 use super::layout::{BLOCK_BYTES, Layout, PADDING, SECTOR_BYTES, Stamp};
 use super::segment::{Point, Segment, Tail, collect_points};
 use super::spare::is_spare;
-use super::{BATCH_BYTES_MAX, LogError, ROLL_FILE_NAME, prepare, segment_name};
+use super::{BATCH_BYTES_MAX, LogError, ROLL_FILE_NAME, segment_name};
 use crate::disk::{Disk, DiskFile, is_unreadable};
 use crate::mutant::{Mutant, is_on};
 
 use zeros::{has_unwritten, last_written};
+
+/// Releases up to 0.1.3 prepared the next segment in this file.
+const PREPARED_FILE_NAME: &str = "next.tmp";
 
 /// The longest padding. A comparison with it takes much less time than a look at each byte.
 static FULL_PADDING: [u8; BLOCK_BYTES as usize] = [PADDING; BLOCK_BYTES as usize];
@@ -93,7 +96,7 @@ impl SegmentFiles {
             Self { segments: Vec::new(), headless: Vec::new(), newest: None, temporary: Vec::new() };
         for name in disk.list(directory).map_err(LogError::io("list", directory))? {
             let path = directory.join(&name);
-            if [prepare::FILE_NAME, ROLL_FILE_NAME].contains(&name.as_str()) || is_spare(&name) {
+            if [PREPARED_FILE_NAME, ROLL_FILE_NAME].contains(&name.as_str()) || is_spare(&name) {
                 found.temporary.push(path);
             } else if name.ends_with(".log") {
                 found.newest = found.newest.max(segment_first(&name));
@@ -315,17 +318,13 @@ impl Scan {
         path: PathBuf,
         header: SegmentHeader,
     ) -> Result<(), LogError> {
+        self.bytes = Vec::new(); // Two segments might not fit into memory.
         (self.bytes, self.lost) = read_file(&*file).map_err(LogError::io("read", &path))?;
         if !(SEGMENT_HEADER_BYTES as u64..=FILE_BYTES_MAX as u64).contains(&header.size) {
             let what = format!("the header has an impossible file size of {} bytes", header.size);
             return Err(damaged(&path, 16, what));
         }
         let length = self.bytes.len() as u64;
-        // No crash leaves a file that is too short, because the length is synced together with the header.
-        if length < header.size {
-            let what = format!("the file ends here, but its header says {} bytes", header.size);
-            return Err(damaged(&path, length, what));
-        }
         header.layout.clear_stale(&mut self.bytes, 0);
         self.segments.push_back(Segment::new(path, file, header, length));
         Ok(())
@@ -350,8 +349,13 @@ impl Scan {
     pub(super) fn end(&mut self, next: Option<SegmentHeader>) -> Result<(), LogError> {
         let segment = self.segments.back().expect("it was begun");
         let tail = segment.tail;
+        // No crash leaves a file that is too short, because the length is synced together with the header.
+        if segment.bytes < tail.size {
+            let what = format!("the file ends here, but its header says {} bytes", tail.size);
+            return Err(damaged(&segment.path, segment.bytes, what));
+        }
         match (next, &self.lost) {
-            (Some(next), _) if next.chain == tail.chain && next.first == self.last + 1 => {
+            (Some(next), _) if self.is_continued_by(next) => {
                 self.end_before_bad_sector(); // After a truncation, the log may continue in this segment.
                 Ok(())
             }
@@ -381,6 +385,11 @@ impl Scan {
         }
     }
 
+    /// Whether no batch is missing between those that were read and the next segment.
+    pub(super) fn is_continued_by(&self, next: SegmentHeader) -> bool {
+        next.chain == self.tail().chain && next.first == self.last + 1
+    }
+
     /// If the segment has an unreadable sector, shortens the segment so that it ends before that sector's
     /// block. The log must not write to this block, because the system would have to read it first. Room for
     /// some truncations stays free before it, so that recovery can see where the log ends.
@@ -402,7 +411,8 @@ impl Scan {
 
     /// Whether only zeros follow the segment's last valid batch in the file.
     fn ends_clean(&self) -> bool {
-        let end = self.segments.back().map(|segment| segment.tail.offset as usize);
+        let whole = self.segments.back().filter(|segment| segment.bytes >= segment.tail.size);
+        let end = whole.map(|segment| segment.tail.offset as usize);
         self.lost.is_none()
             && end.and_then(|end| self.bytes.get(end..)).is_some_and(|rest| last_written(rest).is_none())
     }
@@ -410,11 +420,6 @@ impl Scan {
     /// The position after the segment's last valid batch.
     pub(super) fn tail(&self) -> Tail {
         self.segments.back().expect("it was begun").tail
-    }
-
-    /// The segment's bytes up to the end of its last valid batch.
-    pub(super) fn whole(&self) -> &[u8] {
-        &self.bytes[..self.tail().offset as usize]
     }
 
     /// Reads again the bytes that follow the last valid batch, because a running node may be writing there.

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_protocol::Index;
 
+use super::Allowance;
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, entry_claim};
 use super::layout::{Layout, Stamp};
 use crate::disk::DiskFile;
@@ -60,7 +61,7 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    fn new(header: SegmentHeader) -> Self {
+    pub(super) fn new(header: SegmentHeader) -> Self {
         let SegmentHeader { size, chain, .. } = header;
         Self { size, is_shortened: false, offset: SEGMENT_HEADER_BYTES as u64, sequence: 0, chain }
     }
@@ -164,14 +165,15 @@ pub(super) struct Segments {
     pub(super) last: Index,
     /// Whether new segments must be packed, so that earlier releases can still read the log.
     pub(super) stays_packed: bool,
-    /// Whether the disk was full since the last checkpoint. The log then keeps no [spares](super::spare).
-    pub(super) is_short_of_space: bool,
+    pub(super) allowance: Allowance,
+    /// The size of all [spares](super::spare).
+    pub(super) spare_bytes: u64,
 }
 
 impl Segments {
     pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
         let stays_packed = list.iter().all(|segment| segment.layout == Layout::Packed);
-        Self { list, begins: 0, last, stays_packed, is_short_of_space: false }
+        Self { list, begins: 0, last, stays_packed, allowance: Allowance::AMPLE, spare_bytes: 0 }
     }
 
     pub(super) fn first(&self) -> Index {

@@ -8,21 +8,21 @@
 //!   gets its new name. In between the file is temporary, and a start removes it.
 //! - No reader has the file. A [`LogReader`](super::LogReader) holds the file's `Arc` while it reads, and a
 //!   [copy](super::copy) holds a shared lock. Such a file is removed instead, which its reader does not notice.
+//! - Whatever an operator has done to a spare, the log goes on, with a new file if need be.
 //! - Spares give way to everything else that needs disk space.
 
 use std::mem;
 use std::sync::Arc;
 
 use super::roll::NewFile;
+use super::scan::read_header;
 use super::segment::Segment;
 use super::{Log, LogError};
+use crate::disk::DiskFile;
 use crate::mutant::{Mutant, is_on};
 
 /// The end of a spare's name. It follows the index in the name of the dropped segment.
 const EXTENSION: &str = "tmp";
-
-/// The maximum number of spares. Each has a file descriptor, and its removal delays the next start.
-const SPARES_MAX: usize = 16;
 
 /// Whether a file in the log's directory is a spare.
 pub(super) fn is_spare(name: &str) -> bool {
@@ -35,15 +35,20 @@ impl Log {
     /// the log will need about as many segments as it has kept since the last one.
     pub(super) fn keep_spares(&mut self, dropped: Vec<Segment>) -> Vec<Segment> {
         let wanted = match &*self.shared.lock() {
-            segments if segments.is_short_of_space => 0,
-            segments => SPARES_MAX.min(segments.list.len() + 1),
+            segments if segments.allowance.keeps_spares => segments.list.len() + 1,
+            _ => 0,
         };
         let mut needless = self.spares.split_off(wanted.min(self.spares.len()));
         for mut segment in dropped {
             let is_kept = self.spares.len() < wanted && self.set_aside(&mut segment);
             if is_kept { self.spares.push(segment) } else { needless.push(segment) }
         }
+        self.count_spares();
         needless
+    }
+
+    fn count_spares(&self) {
+        self.shared.lock().spare_bytes = self.spares.iter().map(|spare| spare.bytes).sum();
     }
 
     /// Gives a dropped segment the name of a spare. Returns whether it can be used again.
@@ -64,8 +69,8 @@ impl Log {
     /// Takes a spare for the next segment, if there is one.
     pub(super) fn take_spare(&mut self) -> Result<Option<NewFile>, LogError> {
         while let Some(spare) = self.spares.pop() {
-            // An operator may have removed the file.
-            let Ok(file) = self.disk.open(&spare.path) else {
+            self.count_spares();
+            let Some(file) = self.open_unchanged(&spare) else {
                 self.remove_later(vec![spare]);
                 continue;
             };
@@ -76,10 +81,19 @@ impl Log {
         Ok(None)
     }
 
+    /// Opens a spare and reserves its space, unless it was removed, cut, replaced, or linked into a snapshot.
+    fn open_unchanged(&self, spare: &Segment) -> Option<Arc<dyn DiskFile>> {
+        let file = self.disk.open(&spare.path).ok()?;
+        let is_same =
+            file.length().ok()? == spare.bytes && read_header(&*file, &spare.path).ok()?.salt == spare.salt;
+        (is_same && file.links().ok()? == 1 && file.allocate(spare.bytes).is_ok()).then_some(file)
+    }
+
     /// Removes the spares, and keeps no others until the node says that there is space again.
     pub(super) fn give_up_spares(&mut self) {
-        self.shared.lock().is_short_of_space = true;
+        self.shared.lock().allowance.keeps_spares = false;
         let spares = mem::take(&mut self.spares);
+        self.count_spares();
         self.remove_later(spares);
     }
 }

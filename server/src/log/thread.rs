@@ -45,14 +45,14 @@ pub struct LogThread {
 }
 
 impl LogThread {
-    /// Starts the log thread, and a second thread that prepares segments ahead of time. The log thread calls
+    /// Starts the log thread, and a second thread for old segments. The log thread calls
     /// `report` once per event, in the order of the commands. `report` must not block.
     pub fn start(
         mut log: Log,
         settings: LogThreadSettings,
         report: impl Fn(LogEvent) + Send + 'static,
     ) -> Result<Self, LogError> {
-        log.prepare_ahead()?;
+        log.start_background()?;
         let queue = Arc::new(Queue::default());
         let spawn_error = LogError::io("start a thread for", &log.directory);
         let worker = LogWorker::new(log, settings.batch_bytes_max);
@@ -62,7 +62,7 @@ impl LogThread {
         let ended = EndNotifier(Arc::clone(&queue));
         let thread = thread::Builder::new().name("log".to_owned()).spawn(move || {
             let _ended = ended;
-            // When this variable is dropped, it waits for the thread that prepares segments. `_ended` is
+            // When this variable is dropped, it waits for the thread for old segments. `_ended` is
             // dropped later, and reports the end of both threads.
             let mut log_loop = log_loop;
             log_loop.run();

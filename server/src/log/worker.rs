@@ -285,19 +285,6 @@ impl LogWorker {
         self.owes_mark = true;
     }
 
-    /// Prepares the files of future segments without a thread. Each call of [`prepare`](Self::prepare) does
-    /// one step.
-    #[cfg(test)]
-    pub(crate) fn prepare_in_steps(&mut self) {
-        self.log.prepare_in_steps();
-    }
-
-    /// Does one step of preparing the next segment's file.
-    #[cfg(test)]
-    pub(crate) fn prepare(&mut self) -> bool {
-        self.log.prepare()
-    }
-
     /// Returns a reader that any thread can use.
     pub fn reader(&self) -> LogReader {
         self.log.reader()

@@ -71,6 +71,9 @@ pub trait Effects {
     /// checkpoint that this node is [writing itself](Self::begin_checkpoint).
     fn transfer(&mut self, command: TransferCommand);
 
+    /// Finds out how much space the disk has. The result comes back as [`Event::FreeSpace`](super::Event::FreeSpace).
+    fn measure_disk(&mut self) {}
+
     /// Frees the memory of a store that is no longer used. This may take seconds, so it happens in the
     /// background.
     fn discard(&mut self, store: Store);

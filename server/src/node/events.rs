@@ -68,6 +68,8 @@ pub enum Event<'a> {
     Transfer(TransferEvent),
     /// The checkpoint that this node is writing has made progress.
     Checkpoint(CheckpointEvent),
+    /// The disk has this many free bytes; `None` if it does not say.
+    FreeSpace(Option<u64>),
 }
 
 impl<'a> Event<'a> {

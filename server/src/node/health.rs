@@ -73,7 +73,7 @@ pub(super) fn of_running(base: &Base, replica: &Replica, further: impl Iterator<
     }
     problems.extend(members.clocks.problem());
     let mut health = judge(base, replica.nodes(), replica.is_leader(), problems);
-    health.problems.extend(further);
+    health.problems.extend(base.storage.problems().chain(further));
     health
 }
 

@@ -210,7 +210,9 @@ impl Node {
     pub(crate) fn timings(&self, now: Time) -> Timings {
         let mut forming = Timings::default();
         forming.rank = Rank::Unable;
-        self.phase.running().map_or(forming, |running| running.vitals.timings(now, &running.replica))
+        self.phase
+            .running()
+            .map_or(forming, |running| running.vitals.timings(now, &running.replica, &self.base))
     }
 
     /// How long ago this node last had applied everything that its leader had committed; `None` if it has not

@@ -63,7 +63,9 @@ pub(super) fn of_running(
         commit: replica.commit(),
         applied: replica.applied(),
         log_bytes_held: storage.log_bytes_held(replica),
-        obstacle: storage.obstacle(replica.is_leader()),
+        obstacle: storage
+            .obstacle(replica.is_leader())
+            .or(storage.space.obstacle().filter(|_| replica.is_leader())),
         voting: replica.is_voting(),
         repairing: replica.held().is_some(),
         watches: watches as u64,

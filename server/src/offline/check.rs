@@ -339,7 +339,7 @@ impl<'a> Check<'a> {
         ] {
             // If this directory is missing, a later part of the check reports that.
             for name in self.disk.list(&part).unwrap_or_default() {
-                if checkpoint::is_temporary(&name) {
+                if part == checkpoints_of(directory) && checkpoint::is_temporary(&name) {
                     self.leftover(&part.join(name), "a checkpoint that was not finished");
                 } else if checkpoint::part::is_part(&name) {
                     let what = "a checkpoint that was not received in full";

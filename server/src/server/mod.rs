@@ -497,10 +497,11 @@ fn open(
     let disk = settings.disk.clone();
     let inbox = Arc::new(Inbox::default());
     let report = inbox.clone();
-    let log = LogThread::start(opened.log, LogThreadSettings::default(), move |event| {
-        report.push(Event::Log(event))
-    })
-    .map_err(NodeError::Log)?;
+    // The log keeps two buffers of the size of its largest batch.
+    let mut batches = LogThreadSettings::default();
+    batches.batch_bytes_max = batches.batch_bytes_max.min(settings.node.window_bytes_max);
+    let log = LogThread::start(opened.log, batches, move |event| report.push(Event::Log(event)))
+        .map_err(NodeError::Log)?;
     let counters = log.counters().clone();
     let writer = DirectoryWriter {
         disk,

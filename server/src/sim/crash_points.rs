@@ -55,12 +55,12 @@ pub(super) fn record(shape: Shape, seed: u64, steps: u64) -> Recording {
     record_with(shape, seed, steps, |_| ())
 }
 
-/// Like [`record`], after `prepare` has changed the node.
-fn record_with(shape: Shape, seed: u64, steps: u64, prepare: impl FnOnce(&mut SimNode)) -> Recording {
+/// Like [`record`], after `prepare` has changed the disk.
+fn record_with(shape: Shape, seed: u64, steps: u64, prepare: impl FnOnce(&SimDisk)) -> Recording {
     let disk = SimDisk::default();
     disk.record();
     let (mut node, _) = SimNode::open(&disk, shape, History::new()).unwrap();
-    prepare(&mut node);
+    prepare(&disk);
     let mut script = Script::new(shape, seed);
     script.begin(&mut node).unwrap();
     for _ in 0..steps {
@@ -396,15 +396,15 @@ pub(super) fn recordings() -> impl Iterator<Item = Recording> {
     [(FOLLOWER, 1, 700), (ALONE, 2, 500)].into_iter().map(|(shape, seed, steps)| record(shape, seed, steps))
 }
 
-/// A follower whose leaders change, and whose segments are prepared ahead.
-pub(super) fn recording_with_prepared_segments() -> Recording {
-    record_with(FOLLOWER, 1, 700, SimNode::prepare_segments)
+/// A follower whose leaders change, and whose small batches carry zeros.
+fn recording_with_direct_writes() -> Recording {
+    record_with(FOLLOWER, 1, 700, SimDisk::allow_direct_writes)
 }
 
 #[test]
 fn whatever_a_crash_keeps_a_node_finds_everything_durable_and_nothing_else() {
     let effort = if is_exhaustive() { Effort::EVERYTHING } else { Effort::SAMPLE };
-    for recording in recordings().chain([recording_with_prepared_segments()]) {
+    for recording in recordings().chain([recording_with_direct_writes()]) {
         let Recording { history, changes, rolls, .. } = &recording;
         println!(
             "{:?}: {} changes to the disk, {rolls} rolls, {} checkpoints, {} truncations, {} promises, {} entries \

@@ -4,9 +4,7 @@
 use crate::mutant::{Mutant, finds};
 
 use super::bit_rot::flip_bits_of_a_log;
-use super::crash_points::{
-    Effort, FOLLOWER, record, recording_with_prepared_segments, recordings, try_crashes,
-};
+use super::crash_points::{Effort, FOLLOWER, record, recordings, try_crashes};
 use super::installs::{Log, try_install};
 use super::node::Shape;
 use super::vanished::try_losses;
@@ -17,10 +15,6 @@ fn crash_points() {
     for recording in recordings() {
         try_crashes(&recording, Effort::QUICK);
     }
-}
-
-fn crash_points_with_prepared_segments() {
-    try_crashes(&recording_with_prepared_segments(), Effort::QUICK);
 }
 
 #[test]
@@ -106,16 +100,6 @@ fn a_leader_of_many_terms_finds_a_stale_sync_that_counts() {
 #[test]
 fn followers_that_are_faster_find_a_commit_without_the_leaders_own_disk() {
     finds(Mutant::CommitWithoutOwnDisk, || drop(record(LEADER, 1, 300)));
-}
-
-#[test]
-fn crash_points_find_a_segment_that_is_taken_into_use_before_it_is_whole() {
-    finds(Mutant::PreparedTakenEarly, crash_points_with_prepared_segments);
-}
-
-#[test]
-fn crash_points_find_a_segment_that_is_filled_with_zeros_while_it_is_in_use() {
-    finds(Mutant::PreparedFilledInUse, crash_points_with_prepared_segments);
 }
 
 #[test]

@@ -126,11 +126,6 @@ impl SimNode {
         Ok((Self { process, history, said: Vec::new(), events: VecDeque::new(), now }, found))
     }
 
-    /// Makes the log prepare its next segments ahead of their use.
-    pub(super) fn prepare_segments(&mut self) {
-        self.process.log.prepare_in_steps();
-    }
-
     /// Runs a turn with one event.
     pub(super) fn handle(&mut self, event: Event<'_>) -> Result<(), NodeError> {
         self.process.handle(self.now, event);
@@ -185,10 +180,9 @@ impl SimNode {
         self.handle(Event::Tick)
     }
 
-    /// Lets the log do its next task, such as a write with its sync, and prepare a part of the next segment.
+    /// Lets the log do its next task, such as a write with its sync.
     /// The node does not hear of the result yet. Returns false if the log had no work.
     pub(super) fn work_log(&mut self) -> bool {
-        self.process.log.prepare();
         self.history.step_begins(self.process.effects.disk.recorded());
         let done = self.process.log.step(Instant::now);
         // A task that waits for room counts as still under way, because a truncation may already have removed

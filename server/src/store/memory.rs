@@ -79,6 +79,11 @@ impl Growth {
             .then(|| Self { replacing_bytes: bytes(new) + ORDER_KEY_BYTES, ..Self::default() })
     }
 
+    /// The same record, counted as if it replaced another.
+    pub(crate) fn as_replacing(self) -> Self {
+        Self { replacing_bytes: self.written_bytes(), ..Self::default() }
+    }
+
     /// The growth that a new session causes.
     pub fn of_session() -> Self {
         Self { sessions: 1, bytes: SESSION_BYTES, ..Self::default() }

@@ -107,17 +107,32 @@ pub(crate) fn growth(step: &Step<'_>, store: &Store) -> Growth {
     }
 }
 
-/// Like [`growth`], but a put adds no key if the record that it finds now is at least as large. This costs a look-up.
+/// Like [`growth`], but a step adds no key if the record that it finds now is at least as large as the one that it
+/// leaves. This costs a look-up.
 pub(crate) fn growth_in_place(step: &Step<'_>, store: &Store) -> Growth {
     let replacing = || {
-        let (Action::Put { value, kind, expiry }, old) = (step.action, store.get(step.key)?) else {
-            return None;
+        let old = store.get(step.key)?;
+        let new = match step.action {
+            // The memory of a deadline stays taken, as a renewal that counts as free may bring it back.
+            Action::Put { value, kind, expiry } => {
+                Record { kind, deadline: old.deadline.or(expiry.deadline(0, None)), value, ..old }
+            }
+            Action::Add { amount, .. } => {
+                let sum = number(old.value).and_then(|old| old.checked_add(amount));
+                Record { value: &LONGEST_NUMBER[..sum.map_or(0, |sum| sum.to_string().len())], ..old }
+            }
+            Action::Check | Action::Delete | Action::Retime(_) => return None,
+            _ => unknown(),
         };
-        // The memory of a deadline stays taken, as a renewal that counts as free may bring it back.
-        let deadline = old.deadline.or(expiry.deadline(0, None));
-        Growth::of_replacing(step.key, &old, &Record { kind, deadline, value, ..old })
+        Growth::of_replacing(step.key, &old, &new)
     };
     replacing().unwrap_or_else(|| growth(step, store))
+}
+
+/// Whether a step should work in a shortage although it may add a few bytes: it counts on, or changes a user.
+pub(crate) fn is_essential(step: &Step<'_>, store: &Store) -> bool {
+    user::name_of(step.key).is_some()
+        || matches!(step.action, Action::Add { .. }) && store.get(step.key).is_some()
 }
 
 /// The user that the step leaves if it writes a user's key; `None` if it removes the user. The error tells the

@@ -335,3 +335,21 @@ fn help_whose_reader_has_ended_is_no_failure() {
         assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     }
 }
+
+#[test]
+fn a_node_that_has_run_under_a_supervisor_starts_again_only_with_its_data() {
+    let (directory, arguments) =
+        (tempfile::tempdir().unwrap(), "--listen 127.0.0.1:0 --started-file started --durability os");
+    let path = |name| directory.path().join(name);
+    let serve = || {
+        let mut server = start(arguments, directory.path());
+        crate::support::assert_serves(&crate::support::client(server.announced_address()));
+    };
+    serve();
+    std::fs::rename(path("quorate-data"), path("away")).unwrap();
+    assert_refused(&run(arguments, directory.path()), 5, &["its data is gone", "remove started"]);
+    std::fs::rename(path("away"), path("quorate-data")).unwrap();
+    serve();
+    std::fs::write(path("started"), "a sync has failed").unwrap();
+    assert_refused(&run(arguments, directory.path()), 4, &["may be lost", "a sync has failed"]);
+}

@@ -556,19 +556,6 @@ fn a_node_that_is_told_to_stop_ends_at_the_limit_although_a_checkpoint_hangs() {
 }
 
 #[test]
-fn a_node_that_is_told_to_stop_ends_at_the_limit_although_the_next_segment_hangs() {
-    let mut cluster = Cluster::with(1, 1, |settings| settings.node.disk_timeout = Duration::from_secs(1));
-    cluster.stop(1).unwrap();
-    cluster.disk(1).begin_at(Fault::Hung, "next.tmp");
-    cluster.run(1);
-    cluster.disk(1).wait_hit();
-    cluster.wait_answers(1);
-    cluster.set_all(0..5);
-    let end = cluster.stop(1);
-    assert!(is_timeout(&end), "{end:?}");
-}
-
-#[test]
 fn a_follower_that_cannot_store_its_promise_as_its_disk_hangs_ends_at_the_limit_and_the_others_go_on() {
     let mut cluster = Cluster::with(3, 2, soon_ended);
     cluster.stop(1).unwrap();

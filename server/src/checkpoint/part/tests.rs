@@ -141,3 +141,9 @@ fn a_part_whose_end_the_disk_cannot_read_is_received_again() {
     store(&disk, directory, 5, stored, &[1; 100]).unwrap();
     assert_eq!(stored, 0);
 }
+
+#[test]
+fn a_checkpoint_that_cannot_fit_is_refused_before_it_fills_the_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    assert!(open(&crate::disk::RealDisk, directory.path(), 1, 1 << 60).unwrap_err().is_disk_full());
+}

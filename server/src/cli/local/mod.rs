@@ -28,7 +28,7 @@ use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Index, NodeId, Quorums, limits};
 
 use super::log_output::{Failure, LogOutput, run_with_log};
-use super::settings::{Number, default_memory_bytes_max};
+use super::settings::{MemoryBound, Number};
 use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING};
 use crate::directory::DirectoryErrorKind::NotForUs;
 use crate::directory::{self, DirectoryLock, IDENTITY, Identity};
@@ -207,7 +207,7 @@ impl Local {
             program.map_err(|error| (format!("cannot find this program: {error}"), EXIT_FAILURE))?;
         let count = sizes.iter().map(|size| u16::from(size.founded.replicas())).sum();
         let mut ports = self.reserve(count, 0)?.into_iter().zip(self.reserve(count, PEER_PORT_OFFSET)?);
-        let memory_mib = (default_memory_bytes_max() >> 20) / u64::from(count);
+        let memory_mib = (MemoryBound::of_machine(None).store >> 20) / u64::from(count);
         let shard = |(shard, size): (ShardId, &Size)| {
             let nodes: Vec<_> = ids(size.founded.replicas()).zip(&mut ports).collect();
             let mut shared = vec![

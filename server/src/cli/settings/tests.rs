@@ -71,7 +71,7 @@ fn http_is_off_unless_an_address_is_given_and_slow_requests_are_those_of_a_secon
 #[test]
 fn a_replica_polls_unless_a_control_group_limits_the_processor() {
     let busy_poll = |arguments: &str| plan(arguments).unwrap().server.busy_poll;
-    assert_eq!(busy_poll("").is_zero(), machine::is_processor_limited());
+    assert_eq!(busy_poll("").is_zero(), crate::machine::is_processor_limited());
     assert_eq!(busy_poll("--busy-poll-us 100"), Duration::from_micros(100));
 }
 

@@ -165,6 +165,9 @@ fn metrics_of_leader() -> String {
     let mut region = State { roster, own, stage, last: 0, tombstones: 45, conflicts: 46, peers };
     region.peers[usize::from(us.seat)].caught_up_at = Some(1000);
     figures.region = Some((region, 1250, 47));
+    let space = &mut figures.timings.space;
+    (space.free_bytes, space.usable_bytes, space.needed_bytes, space.failed_checkpoints) =
+        (Some(48), Some(49), 50, 51);
     figures.clients =
         ClientFigures { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
     let tls = CertificateFigures { expiry: Some(1_800_000_000), are_files_wrong: true };

@@ -22,21 +22,11 @@ fn entries_survive_rolls_and_reopening() {
 }
 
 #[test]
-fn a_log_with_prepared_segments_is_the_same() {
+fn a_start_removes_the_file_that_an_earlier_release_has_prepared() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut log, _) = open(directory.path());
-    log.prepare_ahead().unwrap();
-    let mut ready = 0;
-    for first in (1..=1000).step_by(4) {
-        append(&mut log, 1, first..=first + 3);
-        ready += u64::from(log.preparer.as_ref().unwrap().settle());
-    }
-    assert!(ready > 0);
-    drop(log);
-    fs::write(directory.path().join(prepare::FILE_NAME), "what a stop leaves").unwrap();
-    let (log, _) = open(directory.path());
-    assert!(!directory.path().join(prepare::FILE_NAME).exists());
-    assert_eq!(contents(&log.reader()), indexes(1, 1..=1000));
+    fs::write(directory.path().join("next.tmp"), "what a stop leaves").unwrap();
+    open(directory.path());
+    assert!(!directory.path().join("next.tmp").exists());
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Batches that are written past the page cache.
 
 use super::*;
+use crate::disk::simulated::Change;
+use crate::mutant::shows;
 
 /// Opens a log on a simulated disk, with or without direct writes.
 fn open_simulated(disk: &SimDisk, is_direct: bool) -> Log {
@@ -99,4 +101,21 @@ fn a_reader_sees_each_batch_although_it_has_read_the_same_block_before() {
         assert_eq!(is_direct(&log), RealDisk.open_direct(&log.active.path).is_ok());
         assert_eq!(contents(&log.reader()), indexes(1, 1..=last));
     }
+}
+
+#[test]
+fn only_the_first_small_batch_in_new_space_carries_zeros() {
+    shows(Mutant::OldBytesInZeros, || {
+        let disk = SimDisk::default();
+        let mut log = open_simulated(&disk, true);
+        log.sectors.bytes(SETTINGS.segment_bytes as usize).fill(1);
+        disk.record();
+        [1..=5, 6..=6, 7..=7].into_iter().for_each(|indexes| append(&mut log, 1, indexes));
+        let ends = disk.take_recorded().into_iter().filter_map(|change| match change {
+            Change::Write { offset, bytes, .. } => Some(offset + bytes.len() as u64),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(ends), [8192, SETTINGS.segment_bytes, 16_384]);
+        assert_eq!(durable_contents(&disk), indexes(1, 1..=7));
+    });
 }

@@ -15,7 +15,7 @@ fn what_is_left_to_the_operating_system_is_synced_segment_by_segment_and_a_failu
     let open = || {
         let (mut log, _) =
             Log::open(Arc::new(disk.clone()), directory.path().to_owned(), settings, 0).unwrap();
-        log.prepare_ahead().unwrap();
+        log.start_background().unwrap();
         disk.take_operations();
         log
     };
@@ -25,7 +25,7 @@ fn what_is_left_to_the_operating_system_is_synced_segment_by_segment_and_a_failu
         while newest() == full {
             append(log, 1, log.last() + 1..=log.last() + 10);
         }
-        log.preparer.as_ref().unwrap().settle();
+        log.background.settle();
         format!("sync {}", crate::directory::trace_disk::name(&full))
     };
     let mut log = open();

@@ -47,3 +47,23 @@ fn a_reader_in_another_thread_sees_a_growing_prefix() {
         assert_eq!(watcher.join().unwrap(), 2000);
     });
 }
+
+#[test]
+fn a_copy_has_the_size_of_its_entries_and_keeps_truncations_and_the_commit_index() {
+    let (disk, to) = (SimDisk::default(), Path::new("/copy"));
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), "/log".into(), LogSettings::default(), 0).unwrap();
+    append(&mut log, 1, 1..=3);
+    log.truncate(1).unwrap();
+    for index in 2..=200 {
+        append(&mut log, 1, index..=index);
+        log.mark(index).unwrap();
+    }
+    disk.create_directory(to).unwrap();
+    let copied = copy::copy(&disk, Path::new("/log"), to, 0, false).unwrap();
+    assert!(
+        copied.segments > 1 && copied.bytes < entries(1, 1..=200).len() as u64 + (12 << 10),
+        "{copied:?}"
+    );
+    assert_eq!(contents(&inspect::open_read_only(&disk, to, 0).unwrap().reader), indexes(1, 1..=200));
+    assert_eq!(inspect::inspect(&disk, to, 0, true, |_| {}).unwrap().commit, 200);
+}

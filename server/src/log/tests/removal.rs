@@ -4,8 +4,6 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
 use crate::directory::trace_disk::{TraceDisk, name};
 use crate::log::removal::remove;
 
@@ -53,7 +51,7 @@ fn a_damaged_segment_goes_with_those_before_it_once_there_is_a_newer_checkpoint(
     let directory = tempfile::tempdir().unwrap();
     let segments = with_damage(directory.path());
     let (mut log, _) = open_at(directory.path(), 900).unwrap();
-    log.prepare_ahead().unwrap(); // Other segments are now removed later, by a thread.
+    log.start_background().unwrap(); // Other segments are now removed later, by a thread.
     log.drop_before(901).unwrap();
     assert!(segments[..2].iter().all(|segment| segment.exists()));
     log.drop_before(951).unwrap();
@@ -157,35 +155,6 @@ fn a_full_disk_keeps_no_damaged_segment_nor_those_before_it() {
     let event = worker.step(Instant::now).unwrap();
     assert!(matches!(event, Some(LogEvent::Blocked(_))), "{event:?}");
     assert_eq!(segments(), before[2..]);
-}
-
-#[test]
-fn a_log_that_gets_no_thread_to_remove_old_segments_removes_them_itself() {
-    // The test runs in its own process, because the memory limit that it sets applies to all threads of a
-    // process.
-    let (name, alone) = (std::thread::current().name().unwrap().to_owned(), "QUORATE_TEST_ALONE");
-    if std::env::var_os(alone).is_none() {
-        let mut test = std::process::Command::new(std::env::current_exe().unwrap());
-        let output = test.args(["--exact", &name]).env(alone, "").output().unwrap();
-        let told = String::from_utf8_lossy(&output.stdout);
-        assert!(told.contains("1 passed"), "{told}");
-        return;
-    }
-    let directory = tempfile::tempdir().unwrap();
-    let mut log = with_rolls(directory.path());
-    log.prepare_ahead().unwrap();
-    log.preparer.as_ref().unwrap().settle();
-    let limit = getrlimit(Resource::As);
-    let pages: u64 =
-        fs::read_to_string("/proc/self/statm").unwrap().split(' ').next().unwrap().parse().unwrap();
-    let used = pages * rustix::param::page_size() as u64;
-    // This leaves enough memory for the log, but not for a thread's stack.
-    setrlimit(Resource::As, Rlimit { current: Some(used + (1 << 20)), ..limit }).unwrap();
-    assert!(std::thread::Builder::new().spawn(|| {}).is_err());
-    let dropped = log.drop_before(1000);
-    setrlimit(Resource::As, limit).unwrap();
-    dropped.unwrap();
-    assert_eq!(segment_files(directory.path()).len(), 1);
 }
 
 #[test]

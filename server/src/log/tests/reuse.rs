@@ -35,7 +35,7 @@ fn fill_segment(log: &mut Log) {
 fn wrapped(is_reused: bool) -> (SimDisk, Log) {
     let disk = SimDisk::default();
     let (mut log, _) = open_simulated(&disk, 0).unwrap();
-    log.reader().set_short_of_space(!is_reused);
+    log.reader().allow(Allowance { keeps_spares: is_reused, ..Allowance::AMPLE });
     for _ in 0..4 {
         fill_segment(&mut log);
         log.drop_before(log.active.first).unwrap();
@@ -174,14 +174,12 @@ fn a_log_that_has_wrapped_gives_the_disk_each_byte_once() {
     let disk = SimDisk::default();
     let settings = LogSettings { segment_bytes: 512 << 10, ..SETTINGS };
     let (mut log, _) = Log::open(Arc::new(disk.clone()), LOG.into(), settings, 0).unwrap();
-    log.prepare_in_steps();
     for batch in 0..300 {
         if batch == 150 {
             disk.record();
         }
         append_next(&mut log, 50);
         log.drop_before(log.last()).unwrap();
-        while log.prepare() {}
     }
     let written = disk.take_recorded().into_iter().map(|change| match change {
         disk::simulated::Change::Write { bytes, .. } => bytes.len(),
@@ -223,10 +221,30 @@ fn spares_are_removed_when_space_is_short() {
             disk.fail(Some(Fault { call: Call::Write, number: 1, failure: Failure::Full, for_ever: true }));
             assert!(log.mark(0).unwrap_err().is_no_room());
         } else {
-            log.reader().set_short_of_space(true);
+            log.reader().allow(Allowance { keeps_spares: false, ..Allowance::AMPLE });
             log.drop_before(0).unwrap();
         }
         assert!(!has_spare(&disk));
+    }
+}
+
+#[test]
+fn a_spare_that_was_removed_cut_overwritten_or_linked_is_not_used() {
+    let changes: [fn(&Path) -> io::Result<()>; 4] = [
+        |spare| fs::remove_file(spare),
+        |spare| fs::write(spare, []),
+        |spare| fs::write(spare, [1; SETTINGS.segment_bytes as usize]),
+        |spare| fs::hard_link(spare, spare.with_extension("snapshot")),
+    ];
+    for change in changes {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut log, _) = open(directory.path());
+        fill_segment(&mut log);
+        log.drop_before(log.active.first).unwrap();
+        change(&log.spares[0].path).unwrap();
+        fill_segment(&mut log);
+        assert_eq!((generation(&log), log.reader().spare_bytes()), (0, 0));
+        assert_eq!(open_at(directory.path(), log.active.first - 1).unwrap().1.last, log.last());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::request::{Consistency, Token};
-use quorate_protocol::response::Refusal;
+use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::shard;
 
 use super::freshness::Freshness;
@@ -127,9 +127,13 @@ impl Source<'_> {
     /// The refusal of a read whose condition is not met in time.
     pub(super) fn why_not(&self, condition: &Condition) -> Refusal {
         let replica = &*self.turn.replica;
+        let is_full = self.turn.base.storage.disk.obstacle() == Some(Obstacle::DiskFull);
         match condition {
             _ if self.turn.base.members.is_left_behind(replica) => Refusal::Stopping,
             Condition::Applied(_) => Refusal::Behind { applied: replica.applied() },
+            _ if replica.is_leader() && replica.commit() < replica.last() && is_full => {
+                Refusal::NotReady(format!("it must store an entry before this read, but {}", Obstacle::DiskFull))
+            }
             Condition::Confirmed(_) if replica.is_leader() => Refusal::NotReady(
                 "too few replicas have confirmed in time that it still leads: try again".into(),
             ),

@@ -304,12 +304,14 @@ fn propose(
     Ok(index)
 }
 
-/// Refuses a step for which there is no memory, or takes out of a parcel what needs some. Returns the growth.
+/// Refuses a step for which there is no room, or takes out of a parcel what needs some. Returns the growth.
 fn admit(turn: &mut Turn<'_>, step: &mut Step, now: Timestamp) -> Result<Growth, Refusal> {
     let (store, memory) = (&turn.base.storage.store, &mut turn.base.storage.memory);
     let growth = store.growth_by_region(step);
-    let admitted = memory.admit(turn.now, store, growth, false).map(|()| growth);
-    let full = store.region().filter(|_| admitted == Err(Obstacle::MemoryFull.into()));
+    let on_disk = turn.base.storage.space.admit(growth);
+    let admitted =
+        on_disk.clone().and_then(|()| memory.admit(turn.now, store, growth, false)).map(|()| growth);
+    let full = store.region().filter(|_| on_disk.is_err() || admitted == Err(Obstacle::MemoryFull.into()));
     match (full, step) {
         (Some(own), Step::Deliver(parcel)) if own.may_sweep(parcel.page.from) => {
             let growth = store.make_partial(own, parcel, now);

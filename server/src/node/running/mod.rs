@@ -175,8 +175,9 @@ impl Running {
                     self.step(base, now, input);
                 }
             }
+            Event::FreeSpace(free) => base.storage.measured(free),
             Event::Checkpoint(event) => {
-                let done = base.storage.checkpoint_event(event, &self.replica, effects);
+                let done = base.storage.checkpoint_event(now, event, &self.replica, effects);
                 base.or_fail(done);
             }
         }
@@ -381,7 +382,9 @@ impl Running {
         if base.members.links.versions.all_know_stamps(base.members.others(self.replica.nodes())) {
             base.storage.reader.allow_stamped_segments();
         }
-        base.storage.drop_log(&self.replica, effects);
+        if !base.is_failing() {
+            base.storage.keep_room(now, &self.replica, base.members.identity(), effects);
+        }
         let turn = &mut Turn { now, replica: &mut self.replica, base };
         administration::admit_caught_up(turn);
         self.writes.end_idle_sessions(turn);

@@ -194,7 +194,7 @@ impl Running {
                 requester.tell(Outcome::Pong, effects);
             }
             Operation::Timings => {
-                let timings = self.vitals.timings(now, &self.replica);
+                let timings = self.vitals.timings(now, &self.replica, base);
                 requester.tell_result(extension::Outcome::Timings(timings.into()), effects);
             }
         }

@@ -3,6 +3,7 @@
 use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
 
+use super::retries::Retries;
 use super::{Pressure, Storage};
 use crate::checkpoint::{self, BlockPace, CheckpointEvent, CheckpointHeader};
 use crate::directory::Identity;
@@ -10,8 +11,7 @@ use crate::log::LogCommand;
 use crate::mutant::{Mutant, is_on};
 use crate::node::effects::Effects;
 use crate::node::events::NodeError;
-use crate::node::transfer_worker::TransferCommand;
-use crate::replica::{Membership, Replica};
+use crate::replica::{Membership, Replica, Time};
 
 /// A checkpoint that keeps up with the log grows by this many bytes for each byte of entries. So it is
 /// usually finished long before the next one is due. PostgreSQL paces its checkpoints by its log, too.
@@ -39,19 +39,26 @@ pub(crate) struct Checkpoints {
     bytes_since: u64,
     /// The size of the store in bytes when the last checkpoint was due.
     store_bytes_then: u64,
-    /// The entry at which this node last began a checkpoint.
-    begun_at: Index,
-    /// Whether the log's files have grown so much since then that an early checkpoint is due.
-    is_log_long: bool,
     /// The bytes that the checkpoint under way must get to keep up with the log.
     behind_bytes: u64,
     taking: Option<Index>,
+    /// The size that the checkpoint under way will have.
+    pub(super) planned_bytes: u64,
+    /// The bytes of its blocks: those that are written, and those that may still wait.
+    given_bytes: [u64; 2],
+    pub(super) retries: Retries,
     /// Whether this node is loading a checkpoint from another replica. It takes none of its own meanwhile.
     is_held: bool,
     /// The indexes of the newest two checkpoints on disk; 0 for none. Both are equal after the older
     /// checkpoint was removed to make room.
     newest: Index,
     previous: Index,
+    /// The sizes of the two files, the older one first.
+    pub(super) file_bytes: [u64; 2],
+    /// Whether the older one is being removed.
+    is_making_room: bool,
+    /// Whether the disk has no room for a third checkpoint.
+    pub(super) skips_regular: bool,
     /// The index of the newest checkpoint when this node last asked for the removal of all older ones. The
     /// node asks again only when there is a newer checkpoint, or if the removal has failed.
     made_room_at: Index,
@@ -71,8 +78,12 @@ impl Checkpoints {
             interval_bytes,
             bytes_since: 0,
             store_bytes_then: store_bytes,
-            begun_at: 0,
-            is_log_long: false,
+            planned_bytes: 0,
+            given_bytes: [0; 2],
+            retries: Retries::default(),
+            file_bytes: [0; 2],
+            is_making_room: false,
+            skips_regular: false,
             behind_bytes: 0,
             taking: None,
             is_held: false,
@@ -103,7 +114,7 @@ impl Checkpoints {
         self.bytes_since += entry_bytes as u64;
         self.behind_bytes = BEHIND_BYTES_MAX.min(self.behind_bytes + BYTES_PER_LOG_BYTE * entry_bytes as u64);
         if self.bytes_since < self.interval_bytes.max(store_bytes.min(self.store_bytes_then)) {
-            return self.is_log_long && index > self.newest && self.begin_early(index);
+            return false;
         }
         // The count restarts even while an earlier checkpoint is being written. Otherwise the index of the
         // next checkpoint would depend on the speed of the disk.
@@ -111,23 +122,34 @@ impl Checkpoints {
         // The newest checkpoint may come from the leader, and contain entries that are not applied here yet.
         // A checkpoint with a lower index would be useless, because the log may lack the entries after it.
         let is_covered = index <= self.newest && !is_on(Mutant::CheckpointBelowNewest);
-        if self.taking.is_some() || self.is_held || is_covered {
+        if !self.is_idle() || self.skips_regular || is_covered {
             return false;
         }
         self.begin(index);
         true
     }
 
-    /// Makes a checkpoint due at the next entry if the log's files have grown too much. `file_bytes_after` returns
-    /// the size of the files between an entry and the last applied one.
-    pub(super) fn limit_files(&mut self, file_bytes_after: impl FnOnce(Index) -> u64) {
+    /// Begins a checkpoint out of turn if the disk needs room, if the last one has failed, or if it would free too many
+    /// bytes of the log's files. Returns whether it has begun.
+    pub(super) fn begin_if_due(
+        &mut self,
+        now: Time,
+        applied: Index,
+        freeable: u64,
+        needs_room: bool,
+    ) -> bool {
         let due_bytes = self.interval_bytes.max(self.store_bytes_then);
-        let bytes_max = due_bytes.saturating_mul(FILE_BYTES_FACTOR).max(FILE_BYTES_MIN);
-        self.is_log_long = file_bytes_after(self.newest.max(self.begun_at)) >= bytes_max;
+        let is_log_long = freeable >= due_bytes.saturating_mul(FILE_BYTES_FACTOR).max(FILE_BYTES_MIN);
+        let is_due = needs_room || is_log_long || self.retries.why().is_some();
+        is_due
+            && applied > self.newest
+            && self.retries.may_try(now)
+            && !self.is_making_room
+            && self.begin_early(applied)
     }
 
     fn begin(&mut self, index: Index) {
-        (self.begun_at, self.is_log_long) = (index, false);
+        self.given_bytes = [0; 2];
         self.taking = Some(index);
         self.behind_bytes = 0;
     }
@@ -135,6 +157,7 @@ impl Checkpoints {
     /// Counts a block of the checkpoint under way. Returns whether the checkpoint is still behind the log.
     fn is_behind_after(&mut self, block_bytes: usize) -> bool {
         self.behind_bytes = self.behind_bytes.saturating_sub(block_bytes as u64);
+        self.given_bytes[1] += block_bytes as u64;
         self.behind_bytes > 0
     }
 
@@ -161,14 +184,15 @@ impl Checkpoints {
     }
 
     /// Records that the checkpoint under way is on disk.
-    pub(super) fn written(&mut self, index: Index) {
+    pub(super) fn written(&mut self, index: Index, bytes: u64) {
+        self.retries.succeeded();
         self.taking = None;
         // The new checkpoint may replace a damaged one with the same index. In that case, the second newest
         // checkpoint stays the same.
         if index != self.newest {
-            self.previous = self.newest;
+            (self.previous, self.file_bytes[0]) = (self.newest, self.file_bytes[1]);
         }
-        self.newest = index;
+        (self.newest, self.file_bytes[1]) = (index, bytes);
     }
 
     /// Records that the checkpoint under way has failed.
@@ -189,42 +213,58 @@ impl Checkpoints {
     }
 
     /// Records that the checkpoint from another replica is on disk. It replaces all others.
-    pub(super) fn installed(&mut self, index: Index) {
+    pub(super) fn installed(&mut self, index: Index, bytes: u64) {
+        self.retries.succeeded();
+        self.file_bytes = [0, bytes];
         self.is_held = false;
         self.newest = index;
         self.previous = 0;
     }
 
-    /// Decides what to remove from a full disk. Returns the index of the newest checkpoint if all older ones
-    /// should be removed, and 0 if only partly received checkpoints should be. `None` if the removal was
-    /// already requested, and while this node takes or loads a checkpoint, because that removes older ones
-    /// anyway. `applied` is the last applied entry.
-    fn begin_to_make_room(&mut self, applied: Index) -> Option<Index> {
+    /// Decides what to remove from a disk that is short of space. Returns the index of the newest checkpoint if all
+    /// older ones should be removed, and 0 if only partly received checkpoints should be, as the disk `is_full`. `None`
+    /// if the removal was already requested, and while this node loads a checkpoint, which replaces all others.
+    pub(super) fn begin_to_make_room(&mut self, applied: Index, is_full: bool) -> Option<Index> {
         let may_have_older = self.newest != self.previous && self.newest != self.made_room_at;
-        if !self.is_idle() || !may_have_older && applied == self.parts_removed_at {
+        let may_have_parts = is_full && applied != self.parts_removed_at;
+        if self.is_held || self.is_making_room || !may_have_older && !may_have_parts {
             return None;
         }
         self.parts_removed_at = applied;
         if !may_have_older {
             return Some(0);
         }
-        self.made_room_at = self.newest;
+        (self.made_room_at, self.is_making_room) = (self.newest, true);
         Some(self.newest)
     }
 
     /// Records that all checkpoints before `newest` were removed. Returns whether `newest` is still the
     /// newest checkpoint.
     pub(super) fn made_room(&mut self, newest: Index) -> bool {
+        self.is_making_room = false;
         let is_newest = self.newest == newest;
         if is_newest {
-            self.previous = newest;
+            (self.previous, self.file_bytes[0]) = (newest, 0);
         }
         is_newest
     }
 
-    /// Allows another attempt to remove checkpoints, because the last attempt has failed.
-    pub(super) fn made_no_room(&mut self) {
-        (self.made_room_at, self.parts_removed_at) = (0, 0);
+    /// Records that the older checkpoints have stayed.
+    pub(super) fn made_no_room(&mut self, tries_again: bool) {
+        self.is_making_room = false;
+        if tries_again {
+            (self.made_room_at, self.parts_removed_at) = (0, 0);
+        }
+    }
+
+    /// Whether the older checkpoint cannot go, because the newest is damaged.
+    pub(super) fn needs_older(&self) -> bool {
+        self.made_room_at == self.newest && self.previous != self.newest && !self.is_making_room
+    }
+
+    /// The size of all files of checkpoints that this node has taken or installed.
+    pub(super) fn bytes(&self) -> u64 {
+        self.file_bytes[0] + self.file_bytes[1] + if self.is_taking() { self.given_bytes[0] } else { 0 }
     }
 
     /// Restarts the count of applied bytes that decides when the next checkpoint is due. `store_bytes` is the
@@ -240,7 +280,6 @@ impl Checkpoints {
     }
 
     /// Whether this node is taking a checkpoint.
-    #[cfg(test)]
     pub(crate) fn is_taking(&self) -> bool {
         self.taking.is_some()
     }
@@ -267,21 +306,6 @@ pub(crate) fn members_at(header: &CheckpointHeader, identity: &Identity) -> Memb
 }
 
 impl Storage {
-    /// Removes the log's spare files and all checkpoints but the newest, because the disk is full. Log entries that
-    /// only the older checkpoints needed are dropped afterwards.
-    ///
-    /// Partly received checkpoints are also removed if this node has already applied all their entries. Such
-    /// files are not in use, because a replica receives a checkpoint only for entries that it lacks. Nothing
-    /// is removed while a received checkpoint is being installed.
-    pub(super) fn make_room(&mut self, applied: Index, effects: &mut impl Effects) {
-        if self.reader.set_short_of_space(true) {
-            effects.log(LogCommand::DropBefore(self.dropped_before));
-        }
-        if let Some(newest) = self.checkpoints.begin_to_make_room(applied) {
-            effects.transfer(TransferCommand::RemoveOlder { newest, applied });
-        }
-    }
-
     /// If this node leads, begins a checkpoint of the current state, unless one is already being taken or
     /// loaded.
     pub(super) fn begin_early_checkpoint(
@@ -307,6 +331,7 @@ impl Storage {
         let term = replica.terms().term(index).expect("an applied entry has a term");
         let terms = replica.terms().starts(index).to_vec();
         tracing::info!(index, keys = self.store.keys(), "writing a checkpoint");
+        self.checkpoints.planned_bytes = checkpoint::expected_bytes(&self.store);
         self.store.begin_snapshot();
         effects.store_wide_checksum(self.checksum.mark());
         if is_on(Mutant::LogDroppedEarly) {
@@ -331,7 +356,8 @@ impl Storage {
     /// Adds a block to the checkpoint under way, and more blocks while the checkpoint is behind the log.
     fn continue_checkpoint(&mut self, effects: &mut impl Effects) {
         let (mut pace, mut keeps_up) = (BlockPace::Limited, self.checkpoint_keeps_up);
-        if self.pressure != Pressure::None {
+        self.checkpoints.given_bytes = [self.checkpoints.given_bytes.iter().sum(), 0];
+        if self.pressure != Pressure::None || self.space.is_pressed {
             (pace, keeps_up) = (BlockPace::Extra, true);
             self.checkpoints.behind_bytes = self.checkpoints.behind_bytes.max(HURRIED_BYTES);
         }
@@ -353,6 +379,7 @@ impl Storage {
 
     pub(crate) fn checkpoint_event(
         &mut self,
+        now: Time,
         event: CheckpointEvent,
         replica: &Replica,
         effects: &mut impl Effects,
@@ -370,30 +397,29 @@ impl Storage {
                     bytes = info.bytes,
                     "checkpoint written"
                 );
-                self.checkpoints.written(info.index);
-                self.reader.set_short_of_space(false);
+                self.checkpoints.written(info.index, info.bytes);
+                self.checkpoints.skips_regular = self.budget(replica).waits_for_older();
                 self.pressure = Pressure::None;
-                self.drop_log(replica, effects);
+                self.drop_log(replica, false, effects);
             }
             CheckpointEvent::GivenUp => self.checkpoints.failed(),
             CheckpointEvent::Failed(error) => {
                 self.checkpoints.failed();
                 effects.discard_snapshot(self.store.end_snapshot());
-                // The log is kept until a checkpoint succeeds.
-                if error.is_disk_full() {
-                    tracing::error!(
-                        "no room for a checkpoint, so the log keeps growing: free some disk space ({error})"
-                    );
-                    self.make_room(replica.applied(), effects);
-                } else if error.is_no_room() {
-                    tracing::error!(
-                        "file descriptors, threads or memory have run out, so no checkpoint can be written, \
-                         and the log keeps growing: raise the limits of this process ({error})"
-                    );
-                } else {
+                let advice = match () {
+                    () if error.is_disk_full() => "free some disk space",
+                    () if error.is_no_room() => {
+                        "raise this process's limits of open files, threads or memory"
+                    }
                     // The node must stop, because it no longer knows what the disk holds.
-                    return Err(error.into());
-                }
+                    () => return Err(error.into()),
+                };
+                let why = format!(
+                    "a checkpoint has failed, so the log grows until one succeeds: {advice} ({error})"
+                );
+                tracing::error!("{why}");
+                self.checkpoints.retries.failed(now, why);
+                self.space.was_full |= error.is_disk_full();
             }
         }
         Ok(())
@@ -401,132 +427,4 @@ impl Storage {
 }
 
 #[cfg(test)]
-mod tests {
-    use quorate_protocol::{
-        ClusterId, Configuration, ConfiguredMember, Durability, Incarnation, Leadership, Member, MemberRole,
-        NodeId, Quorums,
-    };
-
-    use super::*;
-    use crate::directory::DirectorySettings;
-
-    #[test]
-    fn checkpoints_are_due_at_indexes_that_do_not_depend_on_how_fast_they_are_written() {
-        let due = |slow: bool| {
-            let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
-            let taken = (1..=100).filter(|index| {
-                let begins = checkpoints.applied(*index, 10, 0);
-                if begins && !slow {
-                    checkpoints.written(*index);
-                } else if slow && index % 25 == 0 && checkpoints.is_taking() {
-                    checkpoints.written(checkpoints.taking.unwrap());
-                }
-                begins
-            });
-            taken.collect::<Vec<_>>()
-        };
-        assert_eq!(due(false), [10, 20, 30, 40, 50, 60, 70, 80, 90, 100]);
-        assert_eq!(due(true), [10, 30, 60, 80], "a subset of the same indexes");
-    }
-
-    #[test]
-    fn small_entries_that_fill_large_files_cause_a_checkpoint_and_one_that_fails_is_not_repeated_at_once() {
-        let mut checkpoints = Checkpoints::new(256 << 20, 0, 0, 0);
-        let due = (1..=40).filter(|index| {
-            let is_due = checkpoints.applied(*index, 10, 0);
-            checkpoints.failed();
-            checkpoints.limit_files(|from| (index - from) * (64 << 20));
-            is_due
-        });
-        assert_eq!(due.collect::<Vec<_>>(), [17, 34]);
-    }
-
-    #[test]
-    fn a_checkpoint_out_of_turn_does_not_move_the_regular_ones() {
-        let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
-        let due = (1..=30).filter(|index| {
-            let is_due = checkpoints.applied(*index, 10, 0);
-            if is_due || *index == 15 && checkpoints.begin_early(*index) {
-                assert!(!checkpoints.begin_early(*index), "one is under way");
-                checkpoints.written(*index);
-            }
-            is_due
-        });
-        assert_eq!(due.collect::<Vec<_>>(), [10, 20, 30]);
-    }
-
-    #[test]
-    fn a_checkpoint_gives_the_configuration_or_the_members_or_those_that_formed_the_cluster() {
-        let (node, incarnation) = (NodeId::try_from(1).unwrap(), Incarnation(11));
-        let settings = DirectorySettings {
-            cluster: "test".into(),
-            node,
-            quorums: Quorums::new(1, 1).unwrap(),
-            leadership: Leadership::Elected,
-            durability: Durability::Fsync,
-        };
-        let identity = Identity::new(settings, incarnation, None).into_formed();
-        let role = MemberRole::Voter(incarnation);
-        let member = ConfiguredMember { node, role, address: "host:7501".into() };
-        let configuration = Configuration::new(1, vec![member]).unwrap();
-        let header = |members, configuration| CheckpointHeader {
-            index: 9,
-            term: 1,
-            cluster: ClusterId([1; 16]),
-            terms: vec![(1, 1)],
-            members,
-            configuration,
-            is_extended: false,
-            is_shard: false,
-        };
-        let replaced = Member { node, incarnation: Incarnation(12) };
-        let founder = Member { node, incarnation };
-        let configured = members_at(&header(vec![founder], Some(configuration.clone())), &identity);
-        assert_eq!(configured.configuration_at(9), Some(configuration));
-        assert!(members_at(&header(vec![replaced], None), &identity).has(replaced));
-        assert!(members_at(&header(Vec::new(), None), &identity).has(founder));
-    }
-
-    #[test]
-    fn a_large_store_is_checkpointed_less_often() {
-        assert_eq!(due_at(250, |_| 250), [25, 50, 75, 100]);
-    }
-
-    #[test]
-    fn a_store_that_only_grows_gets_a_checkpoint_whenever_it_has_doubled() {
-        assert_eq!(due_at(0, |index| 10 * index), [10, 20, 40, 80]);
-    }
-
-    #[test]
-    fn a_store_that_has_shrunk_does_not_wait_for_as_much_log_as_it_once_held() {
-        assert_eq!(due_at(900, |_| 400), [40, 80]);
-    }
-
-    #[test]
-    fn a_node_that_starts_from_a_checkpoint_takes_the_next_ones_at_the_same_indexes_as_the_others() {
-        let mut checkpoints = Checkpoints::new(100, 20, 10, 200);
-        assert_eq!((21..=100).find(|index| checkpoints.applied(*index, 10, 10 * index)), Some(40));
-    }
-
-    /// The indexes at which checkpoints are due among 100 entries of 10 bytes.
-    fn due_at(first_store_bytes: u64, store_bytes: fn(Index) -> u64) -> Vec<Index> {
-        let mut checkpoints = Checkpoints::new(100, 0, 0, first_store_bytes);
-        let due = (1..=100).filter(|index| {
-            let is_due = checkpoints.applied(*index, 10, store_bytes(*index));
-            if is_due {
-                checkpoints.written(*index);
-            }
-            is_due
-        });
-        due.collect()
-    }
-
-    #[test]
-    fn the_log_is_kept_from_the_older_of_two_checkpoints() {
-        let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
-        checkpoints.written(50);
-        assert_eq!(checkpoints.covered(), 1);
-        checkpoints.written(90);
-        assert_eq!(checkpoints.covered(), 51);
-    }
-}
+mod tests;

@@ -7,7 +7,8 @@
 //! - deletes outside a session, so that clients can make room;
 //! - deletes in a session, until the data is 1/16 above the limit, because the session stores their results;
 //! - conditions and renewals of a deadline, on the same terms as deletes, so that locks are kept and released;
-//! - puts that make no existing key larger, on the same terms, so that a hash can lose a field;
+//! - writes that make no existing key larger, on the same terms, so that a hash can lose a field;
+//! - counters that gain a digit, and changes of users, until the data is 1/32 above the limit;
 //! - new sessions, because their number is bounded.
 //!
 //! A follower must accept every entry that a leader with the same limit accepts. If all followers refused an
@@ -106,7 +107,12 @@ impl MemoryLimit {
         if self.takes(now, store, most, is_in_session) {
             return Ok(most);
         }
-        let in_place = growth(write, is_in_session, store, mutation::growth_in_place);
+        let has_margin = store.data_memory_bytes_with(Growth::default())
+            < self.bytes_max.saturating_add(self.margin() / 2);
+        let in_place = growth(write, is_in_session, store, |step, store| {
+            let its = mutation::growth_in_place(step, store);
+            if has_margin && mutation::is_essential(step, store) { its.as_replacing() } else { its }
+        });
         self.admit(now, store, in_place, is_in_session).map(|()| in_place)
     }
 

@@ -7,6 +7,8 @@ mod memory;
 mod pressure;
 mod recovery;
 mod retention;
+mod retries;
+mod space;
 mod transfers;
 
 use std::collections::BTreeMap;
@@ -27,6 +29,7 @@ use crate::store::{Applied, Store};
 use disk_watch::DiskWatch;
 use memory::MemoryLimit;
 use pressure::Pressure;
+use space::Space;
 
 pub(super) use checkpoints::Checkpoints;
 pub(crate) use checkpoints::members_at;
@@ -41,6 +44,7 @@ pub(super) struct Storage {
     pub(super) checksum: Checksum,
     pub(super) memory: MemoryLimit,
     pub(super) disk: DiskWatch,
+    pub(super) space: Space,
     pub(super) reader: LogReader,
     pub(super) counters: Arc<LogCounters>,
     pub(super) checkpoints: Checkpoints,
@@ -80,6 +84,7 @@ impl Storage {
             checksum,
             memory: MemoryLimit::new(settings.memory_bytes_max),
             disk: DiskWatch::default(),
+            space: Space::default(),
             reader,
             counters,
             checkpoints,

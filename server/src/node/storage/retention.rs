@@ -5,9 +5,8 @@
 //! checkpoint is being sent, these entries are kept, up to the same limit. Above the limit they are dropped,
 //! and the follower gets a newer checkpoint.
 //!
-//! If the disk is full, no entries are kept for a follower that is disconnected or refuses entries. Otherwise
-//! one such follower could keep all clients from writing. If the disk stays full, the older checkpoint is
-//! also removed, and then the entries that only this checkpoint needs.
+//! If [space](super::space) is short, no entries are kept for a follower that is disconnected or refuses entries, and at
+//! last none for any follower. Otherwise one follower could keep all clients from writing.
 
 use quorate_protocol::Index;
 
@@ -19,24 +18,20 @@ use crate::replica::{Progress, Replica};
 impl Storage {
     /// Drops the entries that all checkpoints contain and every follower holds. Drops further entries if
     /// those that are kept for followers exceed the limit.
-    pub(crate) fn drop_log(&mut self, replica: &Replica, effects: &mut impl Effects) {
-        let applied_bytes = self.reader.bytes_below(replica.applied());
-        self.checkpoints.limit_files(|index| applied_bytes.saturating_sub(self.reader.bytes_below(index)));
+    pub(super) fn drop_log(&mut self, replica: &Replica, is_short: bool, effects: &mut impl Effects) {
         let covered = self.checkpoints.covered();
         let within = self.reader.first_within(covered, self.retention_bytes);
-        let before = covered.min(self.lowest_needed_by_followers(replica)).max(within);
+        let before = covered.min(self.lowest_needed_by_followers(replica, is_short)).max(within);
         if before > self.dropped_before {
             self.dropped_before = before;
             effects.log(LogCommand::DropBefore(before));
-        } else if self.disk.stays_full() {
-            self.make_room(replica.applied(), effects);
         }
     }
 
     /// The bytes of log that are kept only for followers. All checkpoints already contain these entries.
     pub(crate) fn log_bytes_held(&self, replica: &Replica) -> u64 {
         let covered = self.checkpoints.covered();
-        let kept = covered.min(self.lowest_needed_by_followers(replica));
+        let kept = covered.min(self.lowest_needed_by_followers(replica, false));
         self.reader.bytes_below(covered).saturating_sub(self.reader.bytes_below(kept))
     }
 
@@ -46,10 +41,12 @@ impl Storage {
     }
 
     /// The first entry that any follower may still need from the log.
-    fn lowest_needed_by_followers(&self, replica: &Replica) -> Index {
-        let (first, is_full) = (self.reader.first(), self.disk.is_full());
+    fn lowest_needed_by_followers(&self, replica: &Replica, is_short: bool) -> Index {
+        let first = self.reader.first();
         let catches_up = |progress: &Progress| progress.connected && progress.obstacle.is_none();
-        let followers = replica.followers().filter(|(_, progress)| !is_full || catches_up(progress));
+        let followers = replica
+            .followers()
+            .filter(|(_, progress)| !is_short || catches_up(progress) && !self.space.is_pressed);
         followers.map(|(_, progress)| first_needed(progress, first)).min().unwrap_or(Index::MAX)
     }
 }

@@ -128,13 +128,11 @@ impl Storage {
                     index,
                     "no room for the checkpoint that the leader sends: free some disk space ({error})"
                 );
-                if error.is_disk_full() {
-                    self.make_room(replica.applied(), effects);
-                }
+                self.space.was_full |= error.is_disk_full();
                 Some(Input::PartBlocked { index, obstacle: Obstacle::DiskFull })
             }
             TransferEvent::Checked(checked) if checked.header.index <= replica.commit() => {
-                Some(self.count_installed(&checked.header, identity))
+                Some(self.count_installed(&checked.header, checked.info.bytes, identity))
             }
             TransferEvent::Checked(checked) => {
                 self.has_keys = false;
@@ -145,7 +143,7 @@ impl Storage {
                 return Err(NodeError::Rule(format!("{error}; check the disk, then start the node again")));
             }
             TransferEvent::Installed(installed) => {
-                let input = self.count_installed(&installed.header, identity);
+                let input = self.count_installed(&installed.header, installed.info.bytes, identity);
                 self.installed = Some(*installed);
                 Some(input)
             }
@@ -160,17 +158,16 @@ impl Storage {
             }
             TransferEvent::OlderRemoved { newest } => {
                 if self.checkpoints.made_room(newest) {
-                    tracing::warn!(
+                    tracing::info!(
                         newest,
-                        "the disk is full, so this node keeps only its newest checkpoint and the log entries \
-                         after it: free some disk space"
+                        "disk space is short, so this node keeps only its newest checkpoint"
                     );
-                    self.drop_log(replica, effects);
+                    self.drop_log(replica, false, effects);
                 }
                 None
             }
-            TransferEvent::OlderKept => {
-                self.checkpoints.made_no_room();
+            TransferEvent::OlderKept | TransferEvent::OlderNeeded => {
+                self.checkpoints.made_no_room(matches!(event, TransferEvent::OlderKept));
                 None
             }
             TransferEvent::Failed(error) => return Err(error.into()),
@@ -178,8 +175,13 @@ impl Storage {
     }
 
     /// Counts a received checkpoint. It is durable, so it counts even if this node no longer needs it.
-    fn count_installed(&mut self, header: &CheckpointHeader, identity: &Identity) -> Input<'static> {
-        self.checkpoints.installed(header.index);
+    fn count_installed(
+        &mut self,
+        header: &CheckpointHeader,
+        bytes: u64,
+        identity: &Identity,
+    ) -> Input<'static> {
+        self.checkpoints.installed(header.index, bytes);
         let terms = Terms::from_starts(header.terms.clone(), header.index);
         Input::PartInstalled { terms, members: members_at(header, identity) }
     }

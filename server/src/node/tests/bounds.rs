@@ -1,9 +1,13 @@
 //! Tests of two limits: the store's memory, and the log that is kept for followers.
 
+use quorate_protocol::extension::{Action, Expiry};
 use quorate_protocol::request::Expected;
 use quorate_protocol::response::Obstacle;
+use quorate_protocol::user::{Right, key_of};
 
 use super::disks::{take_checkpoint, write_some};
+use super::steps::{step, steps, written};
+use super::users::{ROOT, ask, connect, record, token};
 use super::*;
 
 const FULL: Refusal = Refusal::Blocked(Obstacle::MemoryFull);
@@ -351,4 +355,29 @@ fn a_node_that_has_stopped_leaves_its_keys_to_be_dropped_elsewhere_and_answers_n
     node.discard_store(effects);
     assert!(effects.take().iter().any(|effect| matches!(effect, Effect::Discard { keys: 2 })));
     assert_eq!(world.ask(1, get(Consistency::Local, "a")).refusal(), Refusal::Stopping);
+}
+
+#[test]
+fn at_the_limit_of_memory_counters_count_on_and_users_change_within_a_bound() {
+    let mut world = with_memory(1, 1, 100 << 10);
+    let add = |key, amount| steps([step(key, Action::Add { amount, expiry: Expiry::Never })]);
+    world.ask_extension(1, 1, add(b"hits", 1)).result();
+    fill(&mut world);
+    (0..100).for_each(|key| _ = world.ask(1, set(&key.to_string(), "")));
+    assert_eq!(world.ask_extension(1, 1, add(b"new", 1)).refusal(), FULL);
+    world.ask_extension(1, 1, add(b"hits", 1 << 60)).result();
+
+    connect(&mut world, 1, ROOT, &token("u0"));
+    let is_added = |number: &u32| {
+        let name = format!("u{number}");
+        let (key, value) = (
+            &key_of(&name),
+            &record(&name, &[Right::Administer, Right::Write(Vec::new()), Right::Read(Vec::new())])
+                .to_value(),
+        );
+        ask(&mut world, 1, ROOT, write(Mutation::Set { key, value })).outcome() != Outcome::Refused(FULL)
+    };
+    assert!((10..200).contains(&(0..200).take_while(is_added).count()));
+    let counted = written(&world.ask_extension(1, ROOT, add(b"hits", 1)));
+    assert_eq!(counted, extension::WriteResult::Counted((1 << 60) + 2));
 }

@@ -379,6 +379,7 @@ fn a_checkpoint_that_finds_no_room_makes_room_for_the_next_one() {
             world.event(1, Event::Checkpoint(CheckpointEvent::Failed(no_room_for_a_checkpoint())));
             header.index = newest;
         }
+        world.advance(HEARTBEAT);
         world.settle();
         assert_eq!(checkpoints_on_disk(&mut world, 1), [header.index], "{indexes:?}");
     }

@@ -29,6 +29,7 @@ mod rest;
 mod rights;
 mod session_ends;
 mod sessions;
+mod space;
 mod steps;
 mod transfers;
 mod user_changes;

@@ -50,7 +50,7 @@ pub enum TransferCommand {
     Load(Box<(Store, Checked)>),
     /// Makes room: removes received checkpoints that this node no longer needs, and then all checkpoints
     /// before the newest. The newest checkpoint is checked first, because it becomes the only one. If it is
-    /// damaged, the older ones remain and no event follows.
+    /// damaged, the older ones remain.
     RemoveOlder {
         /// The index of the newest checkpoint. If it is 0, only received checkpoints are removed, and an
         /// event follows only after an error.
@@ -101,6 +101,8 @@ pub enum TransferEvent {
     /// [`TransferCommand::RemoveOlder`] has failed, for example because file descriptors ran out. Another
     /// attempt may succeed.
     OlderKept,
+    /// [`TransferCommand::RemoveOlder`] has found that the newest checkpoint is damaged.
+    OlderNeeded,
     /// The disk has failed. The node must stop, because it no longer knows what the disk holds.
     Failed(CheckpointError),
 }
@@ -277,11 +279,11 @@ impl TransferWorker {
             }
             Err(damage) => {
                 tracing::error!(
-                    "the disk is full. This node does not remove its older checkpoint to make room, because \
+                    "disk space is short. This node does not remove its older checkpoint to make room, because \
                      the newest one is damaged: free some disk space, and check the disk ({}: {damage})",
                     path.display()
                 );
-                return None;
+                return Some(TransferEvent::OlderNeeded);
             }
         }
         let _change = self.change()?;

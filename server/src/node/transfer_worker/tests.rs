@@ -102,7 +102,7 @@ fn an_older_checkpoint_is_removed_only_if_the_newest_is_whole() {
     let mut damaged = whole.clone();
     damaged[100] ^= 1;
     disk.replace(&newest, damaged);
-    assert!(remove().is_none());
+    assert!(matches!(remove(), Some(TransferEvent::OlderNeeded)));
     let parts = disk.list(DIRECTORY.as_ref()).unwrap().into_iter().filter(|name| part::is_part(name));
     assert_eq!(parts.collect::<Vec<_>>(), [format!("{:020}.part", applied + 1)], "one may still be needed");
     disk.replace(&newest, whole);

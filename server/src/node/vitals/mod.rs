@@ -232,7 +232,10 @@ impl Monitor {
         own.is_memory_full = storage.memory.is_reached(&storage.store);
         own.ceiling = if *is_stopping || !storage.has_keys() {
             Rank::Unable
-        } else if is_handicapped || lacks_memory(own, others().map(|(_, its)| its), quorums.quorum()) {
+        } else if is_handicapped
+            || storage.space.is_lacking()
+            || lacks_memory(own, others().map(|(_, its)| its), quorums.quorum())
+        {
             Rank::Handicapped
         } else {
             Rank::Fit
@@ -266,8 +269,9 @@ impl Monitor {
         self.slowness.problems().filter(move |its| leads || its.kind != ProblemKind::SlowWrites)
     }
 
-    pub(super) fn timings(&self, now: Time, replica: &Replica) -> Timings {
+    pub(super) fn timings(&self, now: Time, replica: &Replica, base: &Base) -> Timings {
         let mut timings = Timings::default();
+        timings.space = base.storage.disk_space();
         (timings.rank, timings.sync) = (replica.rank(now, replica.node()), self.sync);
         timings.commit = if replica.is_leader() { self.commit.0 } else { Time::ZERO };
         timings.links = self.links.iter().map(|(node, link)| link.timings(now, *node)).collect();

@@ -305,3 +305,36 @@ fn a_log_that_was_set_aside_is_damage_even_if_its_rest_is_whole() {
     assert_eq!((found.last, &found.damage), (1, &Some(Doubt::Repairing.to_string())));
     assert_eq!(recover(&found).1, ["value"]);
 }
+
+#[test]
+fn a_segment_that_is_cut_short_is_read_up_to_the_cut() {
+    for (length, last) in [(12 << 10, 2), (10 << 10, 1)] {
+        let directory = copy_with(&member(2, Leadership::Elected), |log| {
+            (1..=2).for_each(|index| append(log, 1, index, "v", 0))
+        });
+        assert_eq!(last_after_cut(&directory, length), last);
+    }
+}
+
+#[test]
+fn a_cut_that_costs_an_older_segment_no_batch_costs_no_later_entry() {
+    let large = "v".repeat(5000);
+    let directory = copy_with(&member(2, Leadership::Elected), |log| {
+        (1..=2).for_each(|index| append(log, 1, index, &large, 0))
+    });
+    assert_eq!(last_after_cut(&directory, 12 << 10), 2);
+}
+
+/// Cuts the first segment to this length, and returns the last entry that can be recovered.
+fn last_after_cut(directory: &TempDir, length: u64) -> Index {
+    let log = log_of(&directory.path().join("data"));
+    fs::File::options()
+        .write(true)
+        .open(log.join(format!("{:020}.log", 1)))
+        .unwrap()
+        .set_len(length)
+        .unwrap();
+    let found = readable::read(&RealDisk, &log, (0, 0), false, |_| Ok(())).unwrap();
+    assert!(found.damage.unwrap().to_string().contains("the file ends here"));
+    found.last
+}

@@ -95,8 +95,7 @@ impl FaultyDisk {
 
     fn sync(&self, path: &Path) -> io::Result<()> {
         match self.fault(path) {
-            // A failure of the thread that prepares segments costs only a file of zeros.
-            Some(Fault::SyncFailsOnce) if thread::current().name() != Some("log-prepare") => {
+            Some(Fault::SyncFailsOnce) => {
                 self.state().fault = None;
                 self.fail(Errno::IO)
             }

@@ -89,6 +89,10 @@ impl Disk for VolumeDisk {
         RealDisk.open_read(path)
     }
 
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
+        RealDisk.free_bytes(directory)
+    }
+
     fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         Ok(self.file(RealDisk.open_direct(path)?, true))
     }

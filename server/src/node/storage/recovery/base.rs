@@ -23,20 +23,37 @@ pub(super) struct Base {
 }
 
 impl Base {
-    /// Loads the newest intact checkpoint. Also returns a store with its keys and values.
+    /// Finds the newest intact checkpoint.
+    pub(super) fn find(disk: &dyn Disk, directory: &DataDirectory) -> Result<Self, CheckpointError> {
+        let owner = Owner { cluster: directory.identity.cluster_id(), origin: directory.identity.origin };
+        install_received(disk, &directory.checkpoint(), owner)?;
+        match checkpoint::find_newest(disk, &directory.checkpoint(), owner) {
+            Ok(Some(Loaded { header, skipped, .. })) => Ok(Self { header: Some(header), skipped }),
+            Ok(None) => Ok(Self { header: None, skipped: Vec::new() }),
+            // The log keeps all entries until the second checkpoint is written, so it may be enough.
+            Err(CheckpointError::AllDamaged(skipped))
+                if has_committed_from_first(disk, &directory.log(), skipped[0].index) =>
+            {
+                Ok(Self { header: None, skipped })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns a store with the checkpoint's keys and values.
     pub(super) fn load(
+        &self,
         disk: &dyn Disk,
         directory: &DataDirectory,
         node: &NodeSettings,
-    ) -> Result<(Store, Self), CheckpointError> {
+    ) -> Result<Store, CheckpointError> {
         let mut store = Store::default();
-        let owner = Owner { cluster: directory.identity.cluster_id(), origin: directory.identity.origin };
-        install_received(disk, &directory.checkpoint(), owner)?;
-        let (loaded, skipped) = load_checkpoint(disk, directory, owner, &mut store)?;
-        let base = Self { header: loaded.map(|loaded| loaded.header), skipped };
-        store.restored(base.index());
+        if self.header.is_some() {
+            checkpoint::load(disk, &directory.checkpoint(), self.index(), |item| item.restore(&mut store))?;
+        }
+        store.restored(self.index());
         store.keep_history(node.watch_history_bytes);
-        Ok((store, base))
+        Ok(store)
     }
 
     /// The checkpoint's last entry; 0 without a checkpoint.
@@ -92,30 +109,6 @@ impl Base {
             checkpoint::remove_skipped(disk, &directory.checkpoint(), &self.skipped)?;
         }
         Ok(())
-    }
-}
-
-/// Loads the newest intact checkpoint into `store`. Also returns the damaged ones that are newer. If all
-/// checkpoints are damaged, the node can still start from its log alone, provided that the log has all their
-/// entries. The log keeps these entries until the second checkpoint is written.
-fn load_checkpoint(
-    disk: &dyn Disk,
-    directory: &DataDirectory,
-    owner: Owner,
-    store: &mut Store,
-) -> Result<(Option<Loaded>, Vec<Skipped>), CheckpointError> {
-    let path = directory.checkpoint();
-    match checkpoint::load_newest(disk, &path, owner, |item| item.restore(store)) {
-        Ok(mut loaded) => {
-            let skipped = loaded.as_mut().map(|loaded| std::mem::take(&mut loaded.skipped));
-            Ok((loaded, skipped.unwrap_or_default()))
-        }
-        Err(CheckpointError::AllDamaged(skipped))
-            if has_committed_from_first(disk, &directory.log(), skipped[0].index) =>
-        {
-            Ok((None, skipped))
-        }
-        Err(error) => Err(error),
     }
 }
 

@@ -34,6 +34,7 @@ use quorate_protocol::{Durability, Incarnation, Index, NodeId, Term};
 
 use super::checkpoints::Checkpoints;
 use super::checksum::Checksum;
+use crate::checkpoint;
 use crate::directory::{
     self, BootId, DataDirectory, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile,
 };
@@ -177,7 +178,7 @@ impl Start<'_> {
         let directory = self.open_directory()?;
         report::damaged_vote(&directory);
 
-        let (store, base) = Base::load(disk, &directory, self.node)?;
+        let base = Base::find(disk, &directory)?;
 
         // A cluster that began with one replica has formed at its first start, but its identity file does not
         // say so. `into_formed` adds this replica as the first member. The log may have added others since.
@@ -186,6 +187,8 @@ impl Start<'_> {
         let has_withdrawn = directory::is_diverged(disk, path)?;
         let opener = LogOpener::new(self.disk, &directory, &identity, &base, held, self.log)?;
         let (log, recovery, older) = opener.open()?;
+        // Opening the log takes the memory of a whole segment, which a full store may not leave.
+        let store = base.load(disk, &directory, self.node)?;
         base.remove_skipped(disk, &directory)?;
 
         let reader = log.reader();
@@ -194,6 +197,8 @@ impl Start<'_> {
         let interval_bytes = self.node.checkpoint_interval_bytes;
         let mut checkpoints =
             Checkpoints::new(interval_bytes, base.index(), older.unwrap_or(0), store.bytes());
+        let bytes = |index| disk.open_read(&checkpoint::path(&directory.checkpoint(), index))?.length();
+        checkpoints.file_bytes = [older.unwrap_or(0), base.index()].map(|index| bytes(index).unwrap_or(0));
         checkpoints.members = base.members(&identity);
         let marks = if base.index() > 0 { directory::load_checksum(disk, path) } else { [].into() };
         let checksum = Checksum::resume(base.index(), marks);

@@ -227,6 +227,8 @@ impl Row<'_> {
             // A follower takes entries beyond its limit, but would refuse writes as the leader.
             _ if has(ProblemKind::Obstacle) => obstacle(Obstacle::MemoryFull),
             _ if has(ProblemKind::ShardWaits) || has(ProblemKind::Loading) => "serves no key",
+            _ if has(ProblemKind::DiskLow) => "low on disk",
+            _ if has(ProblemKind::CheckpointFails) => "checkpoint fails",
             _ if has(ProblemKind::ClockDiffers) => "clock differs",
             _ if self.health.is_some_and(|its| its.problems.iter().any(|its| its.kind.is_of_region())) => {
                 "see below"

@@ -1,10 +1,11 @@
-//! The second table of `quorate status`: the rank and the recent times of each node.
+//! The second table of `quorate status`: the rank, the recent times and the free disk space of each node.
 
 use std::time::Duration;
 
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 
+use super::super::safety::size;
 use super::rows::Row;
 use super::summary::time;
 
@@ -17,6 +18,7 @@ pub(super) fn text(rows: &[Row<'_>]) -> String {
         "sync",
         "commit",
         "slowest round trip",
+        "disk free",
     ]);
     for (id, timings) in rows.iter().filter(|row| !row.is_outside).filter_map(|row| row.id.zip(row.timings)) {
         let links = timings.links.iter().filter(|link| !link.round_trip.is_zero());
@@ -28,6 +30,7 @@ pub(super) fn text(rows: &[Row<'_>]) -> String {
             cell(timings.commit),
             slowest
                 .map_or_else(String::new, |link| format!("{} to node {}", cell(link.round_trip), link.node)),
+            timings.space.free_bytes.map_or_else(String::new, size),
         ]);
     }
     if table.is_empty() { String::new() } else { format!("{table}\n") }

@@ -1,0 +1,56 @@
+//! A thread for the work on old segments, which would delay the log's own syncs.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Sender};
+use std::thread::{Builder, JoinHandle};
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Does jobs in order. Until it is started, the caller's thread does them.
+#[derive(Default)]
+pub(super) struct Background {
+    thread: Option<(Sender<Job>, JoinHandle<()>)>,
+    /// Tells jobs to leave for the next start what can wait, because the log is being closed.
+    pub(super) is_ending: Arc<AtomicBool>,
+}
+
+impl Background {
+    pub(super) fn start(&mut self) -> io::Result<()> {
+        let (sender, jobs) = mpsc::channel::<Job>();
+        let thread =
+            Builder::new().name("log-background".into()).spawn(|| jobs.into_iter().for_each(|job| job()))?;
+        self.thread = Some((sender, thread));
+        Ok(())
+    }
+
+    pub(super) fn is_started(&self) -> bool {
+        self.thread.is_some()
+    }
+
+    pub(super) fn run(&self, job: impl FnOnce() + Send + 'static) {
+        match &self.thread {
+            Some((jobs, _)) => jobs.send(Box::new(job)).unwrap_or_else(|unsent| unsent.0()),
+            None => job(),
+        }
+    }
+
+    /// Waits for all jobs so far.
+    #[cfg(test)]
+    pub(super) fn settle(&self) {
+        let (done, awaited) = mpsc::channel();
+        self.run(move || done.send(()).unwrap());
+        awaited.recv().unwrap();
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.is_ending.store(true, Ordering::Relaxed);
+        if let Some((jobs, thread)) = self.thread.take() {
+            drop(jobs);
+            let _ = thread.join(); // A thread that has panicked has reported that.
+        }
+    }
+}

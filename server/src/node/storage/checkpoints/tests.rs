@@ -1,0 +1,132 @@
+//! Tests of when checkpoints are due.
+
+use quorate_protocol::{
+    ClusterId, Configuration, ConfiguredMember, Durability, Incarnation, Leadership, Member, MemberRole,
+    NodeId, Quorums,
+};
+
+use super::*;
+use crate::directory::DirectorySettings;
+
+#[test]
+fn checkpoints_are_due_at_indexes_that_do_not_depend_on_how_fast_they_are_written() {
+    let due = |slow: bool| {
+        let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
+        let taken = (1..=100).filter(|index| {
+            let begins = checkpoints.applied(*index, 10, 0);
+            if begins && !slow {
+                checkpoints.written(*index, 0);
+            } else if slow && index % 25 == 0 && checkpoints.is_taking() {
+                checkpoints.written(checkpoints.taking.unwrap(), 0);
+            }
+            begins
+        });
+        taken.collect::<Vec<_>>()
+    };
+    assert_eq!(due(false), [10, 20, 30, 40, 50, 60, 70, 80, 90, 100]);
+    assert_eq!(due(true), [10, 30, 60, 80], "a subset of the same indexes");
+}
+
+#[test]
+fn large_files_make_a_checkpoint_due_and_after_failures_it_stays_due_with_growing_pauses() {
+    let mut checkpoints = Checkpoints::new(256 << 20, 0, 0, 0);
+    let due = (1..=100).filter(|second| {
+        let (now, freeable) = (Time::from_secs(*second), if *second == 10 { 1 << 30 } else { 1 << 29 });
+        let is_due = checkpoints.begin_if_due(now, 1, freeable, false);
+        if is_due {
+            checkpoints.failed();
+            checkpoints.retries.failed(now, String::new());
+        }
+        is_due
+    });
+    assert_eq!(due.collect::<Vec<_>>(), [10, 11, 13, 17, 25, 41, 71]);
+}
+
+#[test]
+fn a_checkpoint_out_of_turn_does_not_move_the_regular_ones() {
+    let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
+    let due = (1..=30).filter(|index| {
+        let is_due = checkpoints.applied(*index, 10, 0);
+        if is_due || *index == 15 && checkpoints.begin_early(*index) {
+            assert!(!checkpoints.begin_early(*index), "one is under way");
+            checkpoints.written(*index, 0);
+        }
+        is_due
+    });
+    assert_eq!(due.collect::<Vec<_>>(), [10, 20, 30]);
+}
+
+#[test]
+fn a_checkpoint_gives_the_configuration_or_the_members_or_those_that_formed_the_cluster() {
+    let (node, incarnation) = (NodeId::try_from(1).unwrap(), Incarnation(11));
+    let settings = DirectorySettings {
+        cluster: "test".into(),
+        node,
+        quorums: Quorums::new(1, 1).unwrap(),
+        leadership: Leadership::Elected,
+        durability: Durability::Fsync,
+    };
+    let identity = Identity::new(settings, incarnation, None).into_formed();
+    let role = MemberRole::Voter(incarnation);
+    let member = ConfiguredMember { node, role, address: "host:7501".into() };
+    let configuration = Configuration::new(1, vec![member]).unwrap();
+    let header = |members, configuration| CheckpointHeader {
+        index: 9,
+        term: 1,
+        cluster: ClusterId([1; 16]),
+        terms: vec![(1, 1)],
+        members,
+        configuration,
+        is_extended: false,
+        is_shard: false,
+    };
+    let replaced = Member { node, incarnation: Incarnation(12) };
+    let founder = Member { node, incarnation };
+    let configured = members_at(&header(vec![founder], Some(configuration.clone())), &identity);
+    assert_eq!(configured.configuration_at(9), Some(configuration));
+    assert!(members_at(&header(vec![replaced], None), &identity).has(replaced));
+    assert!(members_at(&header(Vec::new(), None), &identity).has(founder));
+}
+
+#[test]
+fn a_large_store_is_checkpointed_less_often() {
+    assert_eq!(due_at(250, |_| 250), [25, 50, 75, 100]);
+}
+
+#[test]
+fn a_store_that_only_grows_gets_a_checkpoint_whenever_it_has_doubled() {
+    assert_eq!(due_at(0, |index| 10 * index), [10, 20, 40, 80]);
+}
+
+#[test]
+fn a_store_that_has_shrunk_does_not_wait_for_as_much_log_as_it_once_held() {
+    assert_eq!(due_at(900, |_| 400), [40, 80]);
+}
+
+#[test]
+fn a_node_that_starts_from_a_checkpoint_takes_the_next_ones_at_the_same_indexes_as_the_others() {
+    let mut checkpoints = Checkpoints::new(100, 20, 10, 200);
+    assert_eq!((21..=100).find(|index| checkpoints.applied(*index, 10, 10 * index)), Some(40));
+}
+
+/// The indexes at which checkpoints are due among 100 entries of 10 bytes.
+fn due_at(first_store_bytes: u64, store_bytes: fn(Index) -> u64) -> Vec<Index> {
+    let mut checkpoints = Checkpoints::new(100, 0, 0, first_store_bytes);
+    let due = (1..=100).filter(|index| {
+        let is_due = checkpoints.applied(*index, 10, store_bytes(*index));
+        if is_due {
+            checkpoints.written(*index, 0);
+        }
+        is_due
+    });
+    due.collect()
+}
+
+#[test]
+fn the_log_is_kept_from_the_older_of_two_checkpoints() {
+    let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
+    checkpoints.written(50, 0);
+    assert_eq!(checkpoints.covered(), 1);
+    checkpoints.written(90, 0);
+    assert_eq!(checkpoints.covered(), 51);
+}

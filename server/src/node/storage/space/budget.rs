@@ -1,0 +1,115 @@
+//! Divides a node's disk space between the checkpoints and the log. All numbers are bytes.
+
+use crate::log::Allowance;
+
+/// Room for the log never counts as short if it exceeds the next checkpoint by this much.
+const AMPLE_BYTES: u64 = 256 << 20;
+
+/// The log leaves this much, and a small part of a checkpoint, for small files and for the file system's own needs.
+const MARGIN_BYTES: u64 = 2 << 20;
+
+/// Below three checkpoints and this, a node reports that its disk is too small.
+const LOW_BYTES: u64 = 64 << 20;
+
+/// The disk space with which no write is refused, if a checkpoint has this size. This is the manual's formula.
+pub(super) fn needed_bytes(checkpoint: u64) -> u64 {
+    4 * checkpoint + 2 * AMPLE_BYTES
+}
+
+/// The space that a node can use, and its files.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Budget {
+    /// The free space and the node's files together.
+    pub(super) usable: u64,
+    /// The two checkpoints on disk.
+    pub(super) older: u64,
+    pub(super) newest: u64,
+    /// The full size of the checkpoint under way.
+    pub(super) taking: Option<u64>,
+    /// The size of a checkpoint that would begin now.
+    pub(super) data: u64,
+    pub(super) spares: u64,
+    /// All segments, those that the newest checkpoint covers, and those that only a new one would cover.
+    pub(super) log: u64,
+    pub(super) covered: u64,
+    pub(super) freeable: u64,
+}
+
+/// What a disk is too small for, even after all else has given way.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Lack {
+    #[default]
+    Nothing,
+    /// Two checkpoints of more data would not fit.
+    Growth,
+    /// The next checkpoint does not fit.
+    Checkpoint,
+}
+
+impl Budget {
+    /// Whether the log has less room than could be freed. So a cure begins when half of the room is used, and has the
+    /// other half to take effect, on a disk of any size.
+    pub(super) fn is_short(&self) -> bool {
+        self.room() < self.wanted(self.reclaimable())
+    }
+
+    /// Whether half of that other half is gone, too.
+    pub(super) fn is_pressed(&self) -> bool {
+        self.room() < self.wanted(self.reclaimable()) / 2
+    }
+
+    /// Whether the older checkpoint has to go before another begins.
+    pub(crate) fn waits_for_older(&self) -> bool {
+        self.older > 0 && self.is_short()
+    }
+
+    pub(super) fn wants_checkpoint(&self) -> bool {
+        self.room() < self.wanted(self.freeable)
+    }
+
+    pub(super) fn is_low(&self) -> bool {
+        self.usable < 3 * self.data + LOW_BYTES
+    }
+
+    pub(super) fn lack(&self) -> Lack {
+        if self.usable < self.newest + self.next() + self.log.saturating_sub(self.covered) {
+            Lack::Checkpoint
+        } else if self.usable < 2 * self.data + self.data / 8 + 2 * MARGIN_BYTES {
+            Lack::Growth
+        } else {
+            Lack::Nothing
+        }
+    }
+
+    pub(super) fn allowance(&self) -> Allowance {
+        // The older checkpoint gives way to one that has not begun yet. Data that is added meanwhile needs room in the next.
+        let others = self.taking.map_or(self.older.max(self.data), |next| self.older + next.max(self.data));
+        Allowance {
+            bytes: self.left_beside(others),
+            // If waiting frees nothing, only deletes can help, and they need the log.
+            is_firm: self.reclaimable() > 0 && self.lack() != Lack::Checkpoint,
+            keeps_spares: self.room().saturating_sub(self.spares) >= self.wanted(u64::MAX),
+        }
+    }
+
+    /// What the log can still take beside the next checkpoint, if nothing gives way.
+    fn room(&self) -> u64 {
+        self.left_beside(self.older + self.next()).saturating_sub(self.log)
+    }
+
+    fn left_beside(&self, checkpoints: u64) -> u64 {
+        self.usable.saturating_sub(self.newest + checkpoints + MARGIN_BYTES + self.next() / 64)
+    }
+
+    fn wanted(&self, reclaimable: u64) -> u64 {
+        reclaimable.min(self.next() + AMPLE_BYTES)
+    }
+
+    fn reclaimable(&self) -> u64 {
+        self.older + self.covered + self.freeable
+    }
+
+    fn next(&self) -> u64 {
+        self.taking.unwrap_or(self.data)
+    }
+}

@@ -1,0 +1,207 @@
+//! The one owner of a node's disk space. It keeps room for the next checkpoint, as only a checkpoint frees log.
+//!
+//! As room gets [short](budget), these give way in order:
+//!
+//! 1. spare segments;
+//! 2. the log for absent followers, and at last that for slow ones;
+//! 3. the older checkpoint, and the log that only it needs;
+//! 4. the log after the newest checkpoint, to a new one;
+//! 5. writes that add data, and then all that write a value. Deletes go on, as they make the next checkpoint smaller.
+//!
+//! A disk that reports itself full counts as having no room, whatever was measured. A quota may not show otherwise.
+
+mod budget;
+
+use quorate_protocol::extension::Write;
+use quorate_protocol::health::{Problem, ProblemKind};
+use quorate_protocol::response::{Obstacle, Refusal};
+use quorate_protocol::user;
+use quorate_protocol::vitals::DiskSpace;
+
+use super::Storage;
+use crate::checkpoint;
+use crate::directory::Identity;
+use crate::log::{Allowance, LogCommand};
+use crate::node::effects::Effects;
+use crate::node::transfer_worker::TransferCommand;
+use crate::replica::{Replica, Time};
+use crate::store::{Growth, Store, mutation};
+use budget::{Budget, Lack, needed_bytes};
+
+const MEASURE_EVERY: Time = Time::from_secs(1);
+
+/// The highest of this many measurements counts, as the space of a removed file comes back late.
+const SAMPLES: usize = 3;
+
+/// What a node knows about the space on its disk.
+#[derive(Debug, Default)]
+pub(crate) struct Space {
+    /// The free bytes at the last measurement; `None` if the disk does not say.
+    free: Option<u64>,
+    /// The free bytes plus those of this node's files. Only other programs change this sum, so it may be seconds old.
+    usable: [u64; SAMPLES],
+    /// The size of those files when the measurement under way began.
+    measuring: Option<u64>,
+    measure_at: Time,
+    /// Whether a checkpoint has found the disk full since the last sweep.
+    pub(super) was_full: bool,
+    pub(super) is_pressed: bool,
+    is_low: bool,
+    lack: Lack,
+}
+
+impl Space {
+    /// Whether this node would refuse writes as the leader.
+    #[inline]
+    pub(crate) fn is_lacking(&self) -> bool {
+        self.lack != Lack::Nothing
+    }
+
+    /// What a leader reports if it sets no keys. Unlike other obstacles, this stops no entry.
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        (self.lack == Lack::Checkpoint).then_some(Obstacle::DiskFull)
+    }
+
+    /// Refuses a write that would take the room of the next checkpoint.
+    #[inline]
+    pub(crate) fn admit_write(&self, store: &Store, write: &Write<'_>) -> Result<(), Refusal> {
+        if !self.is_lacking() || !store.owns_all(write) {
+            return Ok(());
+        }
+        // If no log can be freed, counters would use up the room for deletes.
+        let mut steps = write.steps().filter(|step| match self.lack {
+            Lack::Checkpoint => user::name_of(step.key).is_none(),
+            _ => !mutation::is_essential(step, store),
+        });
+        steps.try_for_each(|step| self.admit(mutation::growth_in_place(&step, store)))
+    }
+
+    pub(crate) fn admit(&self, growth: Growth) -> Result<(), Refusal> {
+        let is_refused = match self.lack {
+            Lack::Nothing => false,
+            Lack::Growth => growth.has_keys(),
+            Lack::Checkpoint => growth.written_bytes() > 0,
+        };
+        if is_refused { Err(Obstacle::DiskFull.into()) } else { Ok(()) }
+    }
+
+    fn usable(&self) -> Option<u64> {
+        self.free.and(self.usable.into_iter().max())
+    }
+}
+
+impl Storage {
+    /// Takes the result of [`Effects::measure_disk`].
+    pub(crate) fn measured(&mut self, free: Option<u64>) {
+        let own = self.own_bytes().min(self.space.measuring.take().unwrap_or(u64::MAX));
+        self.space.free = free;
+        self.space.usable.rotate_right(1);
+        self.space.usable[0] = own.saturating_add(free.unwrap_or(0));
+    }
+
+    /// Called at each heartbeat interval. Frees what has to give way, and begins a checkpoint if one is due.
+    pub(crate) fn keep_room(
+        &mut self,
+        now: Time,
+        replica: &Replica,
+        identity: &Identity,
+        effects: &mut impl Effects,
+    ) {
+        if now >= self.space.measure_at && self.space.measuring.is_none() {
+            (self.space.measuring, self.space.measure_at) = (Some(self.own_bytes()), now + MEASURE_EVERY);
+            effects.measure_disk();
+        }
+        let (budget, applied) = (self.budget(replica), replica.applied());
+        let is_full = std::mem::take(&mut self.space.was_full) || self.disk.stays_full();
+        let is_short = is_full || budget.is_short();
+        self.space.is_pressed = is_full || budget.is_pressed();
+        self.judge(&budget);
+        self.checkpoints.skips_regular = budget.waits_for_older();
+
+        let allowance = budget.allowance();
+        let keeps_spares = allowance.keeps_spares && !is_full && !self.disk.is_full();
+        self.reader.allow(Allowance { keeps_spares, ..allowance });
+        // A segment that was still in use has outlasted the last drop.
+        let has_leftover = is_short && self.reader.bytes_below(self.dropped_before) > 0;
+        if has_leftover || !keeps_spares && budget.spares > 0 {
+            effects.log(LogCommand::DropBefore(self.dropped_before));
+        }
+        self.drop_log(replica, is_short || self.disk.is_full(), effects);
+        // Each step waits for the space that the one before frees.
+        let is_dropping = self.reader.bytes_below(self.dropped_before) > 0;
+        if (is_full || is_short && !is_dropping)
+            && let Some(newest) = self.checkpoints.begin_to_make_room(applied, is_full)
+        {
+            return effects.transfer(TransferCommand::RemoveOlder { newest, applied });
+        }
+        let needs_room = !is_dropping && (budget.wants_checkpoint() || is_full && budget.freeable > 0);
+        if self.checkpoints.begin_if_due(now, applied, budget.freeable, needs_room) {
+            self.begin_checkpoint(applied, replica, identity, effects);
+        }
+    }
+
+    pub(super) fn budget(&self, replica: &Replica) -> Budget {
+        let (older, newest, needed_from) = match self.checkpoints.file_bytes {
+            [older, newest] if self.checkpoints.needs_older() => {
+                (0, older + newest, self.checkpoints.covered())
+            }
+            [older, newest] => (older, newest, self.checkpoints.newest() + 1),
+        };
+        let covered = self.reader.bytes_below(needed_from);
+        Budget {
+            usable: self.space.usable().unwrap_or(u64::MAX),
+            older,
+            newest,
+            taking: self.checkpoints.is_taking().then_some(self.checkpoints.planned_bytes),
+            data: checkpoint::expected_bytes(&self.store),
+            spares: self.reader.spare_bytes(),
+            freeable: self.reader.bytes_below(replica.applied() + 1).saturating_sub(covered),
+            covered,
+            log: self.reader.bytes(),
+        }
+    }
+
+    fn own_bytes(&self) -> u64 {
+        self.checkpoints.bytes() + self.reader.bytes() + self.reader.spare_bytes()
+    }
+
+    /// Notes what the disk is too small for, and logs any change.
+    fn judge(&mut self, budget: &Budget) {
+        if (self.space.is_low, self.space.lack) != (budget.is_low(), budget.lack()) {
+            (self.space.is_low, self.space.lack) = (budget.is_low(), budget.lack());
+            match self.shortage() {
+                Some(text) => tracing::warn!("{text}"),
+                None => tracing::info!("the disk has enough space again"),
+            }
+        }
+    }
+
+    fn shortage(&self) -> Option<String> {
+        let effect = match self.space.lack {
+            Lack::Nothing => self.space.is_low.then_some("writes may soon be refused")?,
+            Lack::Growth => "it refuses new data as the leader",
+            Lack::Checkpoint => "no checkpoint fits, and it refuses to set keys as the leader",
+        };
+        let DiskSpace { usable_bytes, needed_bytes, .. } = self.disk_space();
+        Some(format!(
+            "this node can use {} MiB of disk space and should have {} MiB, so {effect}: enlarge the disk, or delete keys",
+            usable_bytes? >> 20,
+            needed_bytes >> 20
+        ))
+    }
+
+    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
+        let failure =
+            self.checkpoints.retries.why().map(|why| (ProblemKind::CheckpointFails, why.to_owned()));
+        let found = self.shortage().map(|text| (ProblemKind::DiskLow, text)).into_iter().chain(failure);
+        found.map(|(kind, text)| Problem::new(kind, None, text))
+    }
+
+    pub(crate) fn disk_space(&self) -> DiskSpace {
+        let mut space = DiskSpace::default();
+        (space.free_bytes, space.usable_bytes) = (self.space.free, self.space.usable());
+        space.needed_bytes = needed_bytes(checkpoint::expected_bytes(&self.store));
+        space.failed_checkpoints = self.checkpoints.retries.failures;
+        space
+    }
+}

@@ -1,0 +1,120 @@
+//! Tests of a leader whose disk is small.
+
+use quorate_protocol::health::ProblemKind;
+use quorate_protocol::vitals::{DiskSpace, Rank};
+
+use super::*;
+use crate::sim::is_exhaustive;
+
+const MIB: u64 = 1 << 20;
+const VALUE_BYTES: usize = 32 << 10;
+const FULL: Refusal = Refusal::Blocked(Obstacle::DiskFull);
+
+fn used_bytes(world: &World) -> u64 {
+    let files = ["log", "checkpoint"].into_iter().flat_map(|folder| world.files(1, folder));
+    files.map(|file| world.disk(1).open(&file).unwrap().length().unwrap()).sum()
+}
+
+fn space(world: &mut World) -> DiskSpace {
+    world.machine(1).node.timings(Time::ZERO).space
+}
+
+/// Lets a heartbeat pass, in which a checkpoint advances a little. The files must fit a disk of this size.
+fn pass(world: &mut World, size: u64) {
+    let free = size.checked_sub(used_bytes(world)).expect("the disk has overflowed");
+    world.event(1, Event::FreeSpace(Some(free)));
+    world.advance(HEARTBEAT);
+    for _ in 0..8 {
+        world
+            .machine(1)
+            .work_checkpoint()
+            .into_iter()
+            .for_each(|event| world.event(1, Event::Checkpoint(event)));
+    }
+    world.machine(1).blocks.clear();
+    world.settle();
+}
+
+fn put(world: &mut World, key: u64) -> Answer {
+    world.ask(1, set(&key.to_string(), &"v".repeat(VALUE_BYTES)))
+}
+
+#[test]
+fn the_disk_that_the_manual_plans_takes_any_amount_of_writes_also_while_a_follower_is_away() {
+    const SCALE: u64 = 128;
+    for (is_lone, replicas) in [(true, 1), (false, 1), (false, 2)] {
+        let mut world = World::formed(replicas, 1);
+        world.ids().skip(1).for_each(|id| world.isolate(id));
+        (0..32).for_each(|key| _ = put(&mut world, key).receipt());
+        let data = world.machine(1).node.store().bytes() + 32 * 23;
+        assert_eq!(space(&mut world).needed_bytes, 4 * data + 512 * MIB);
+        let size = 4 * data + 512 * MIB / SCALE;
+        for step in 0..size * if is_exhaustive() { 10 } else { 2 } / (2 * VALUE_BYTES as u64) {
+            match is_lone {
+                true => (0..16).for_each(|_| _ = world.ask(1, set("lone", "1")).receipt()),
+                false => (0..2).for_each(|half| _ = put(&mut world, (2 * step + half) % 32).receipt()),
+            }
+            pass(&mut world, size);
+        }
+    }
+}
+
+#[test]
+fn a_node_that_starts_on_a_disk_full_of_log_frees_it_without_any_write_and_does_not_fill_it_again() {
+    let mut world = World::formed(1, 1);
+    (0..200).for_each(|_| _ = put(&mut world, 0).receipt());
+    world.restart(1);
+    let blocked = std::mem::take(&mut world.machine(1).commands);
+    let size = used_bytes(&world) + 2 * VALUE_BYTES as u64;
+    (0..5).for_each(|_| pass(&mut world, size));
+    assert!(used_bytes(&world) < MIB);
+    world.machine(1).commands.extend(blocked);
+    for _ in 0..200 {
+        pass(&mut world, size);
+        put(&mut world, 0).receipt();
+    }
+}
+
+#[test]
+fn data_stops_growing_while_its_checkpoint_still_fits_and_deletes_make_room() {
+    let (mut world, size) = (World::formed(1, 1), 8 * MIB);
+    let is_refused = |key: &u64| {
+        pass(&mut world, size);
+        put(&mut world, *key).outcome() == Outcome::Refused(FULL)
+    };
+    let keys = (0..200).find(is_refused).unwrap();
+    let node = &world.machine(1).node;
+    assert!(node.health().problem(ProblemKind::DiskLow).unwrap().text.contains("refuses new data"));
+    for key in 0..keys {
+        put(&mut world, key).receipt();
+        pass(&mut world, size);
+    }
+    let now = world.now;
+    assert_eq!(world.machine(1).node.timings(now).rank, Rank::Handicapped);
+    world.ask(1, write(Mutation::Delete { key: b"0" })).receipt();
+    pass(&mut world, size);
+    put(&mut world, keys).receipt();
+}
+
+#[test]
+fn if_no_checkpoint_fits_the_rest_of_the_disk_is_kept_for_deletes() {
+    let mut world = World::formed(1, 1);
+    (0..32).for_each(|key| _ = put(&mut world, key).receipt());
+    world.event(1, Event::FreeSpace(Some(MIB / 2)));
+    world.advance(HEARTBEAT);
+    assert_eq!(put(&mut world, 0).refusal(), FULL);
+    world.ask(1, write(Mutation::Delete { key: b"0" })).receipt();
+}
+
+#[test]
+fn a_checkpoint_that_has_failed_is_reported_and_repeated_without_any_write() {
+    let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 1000).form();
+    put(&mut world, 0).receipt();
+    world.disk(1).fill(crate::disk::simulated::Room::None);
+    pass(&mut world, 1 << 40);
+    assert!(world.machine(1).node.health().problem(ProblemKind::CheckpointFails).is_some());
+    world.disk(1).fill(crate::disk::simulated::Room::Any);
+    (0..25).for_each(|_| pass(&mut world, 1 << 40));
+    assert_eq!(world.machine(1).node.health().problems, []);
+    assert_eq!((space(&mut world).failed_checkpoints, world.status(1).status().checkpoint), (1, 2));
+}
