@@ -98,6 +98,22 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full, so it takes no writes"
           action: "Free space on the disk. The node goes on by itself: docs/monitoring.md#alerts"
 
+      - alert: QuorateDiskLow
+        # The node uses free space for its log and gives it back, so the free bytes alone say little.
+        expr: quorate_disk_usable_bytes < quorate_disk_needed_bytes
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} can use only {{ $value | humanize1024 }}B of disk space, too little for its data"
+          action: "Enlarge the disk, or delete keys or other programs' files: docs/monitoring.md#alerts"
+
+      - alert: QuorateCheckpointsFail
+        expr: increase(quorate_checkpoint_failures_total[2m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A checkpoint of {{ $labels.instance }} has failed, so its log grows"
+          action: "The node's log names the cause, and it tries again by itself: docs/monitoring.md#alerts"
+
       - alert: QuorateDiskStalled
         expr: quorate_obstacle{kind="disk-stalled"} == 1
         for: 15s

@@ -48,6 +48,9 @@ tests:
       - { series: 'quorate_quorum{job="quorate", instance="a", kind="write"}', values: "2x240" }
       - { series: 'quorate_quorum{job="quorate", instance="a", kind="election"}', values: "2x240" }
       - { series: 'quorate_diverged{job="quorate", instance="a"}', values: "1x240" }
+      - { series: 'quorate_disk_usable_bytes{job="quorate", instance="a"}', values: "1x240" }
+      - { series: 'quorate_disk_needed_bytes{job="quorate", instance="a"}', values: "2x240" }
+      - { series: 'quorate_checkpoint_failures_total{job="quorate", instance="a"}', values: "0+1x240" }
       - { series: 'quorate_linked{job="quorate-2", instance="d", node="3"}', values: "0x240" }
       - { series: 'quorate_follower_behind_seconds{job="quorate", instance="a", node="3"}', values: "0+15x240" }
       - { series: 'quorate_obstacle{job="quorate", instance="a", kind="disk-full"}', values: "1x240" }
@@ -75,6 +78,8 @@ tests:
           - { labels: '{alertname="QuorateConnectionsNearlyFull"}', value: 1 }
           - { labels: '{alertname="QuorateDataDiffers"}', value: 1 }
           - { labels: '{alertname="QuorateDiskFull"}', value: 1 }
+          - { labels: '{alertname="QuorateDiskLow"}', value: 1 }
+          - { labels: '{alertname="QuorateCheckpointsFail"}', value: 1 }
           - { labels: '{alertname="QuorateDiskStalled"}', value: 1 }
           - { labels: '{alertname="QuorateFollowerBehind"}', value: 1 }
           - { labels: '{alertname="QuorateFrequentElections"}', value: 1 }
