@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [features, peers, exhaustive, first_screen, published, upgrades, semver, redis_libraries] # `nightly_steps` of .ci/run
+        step: [features, peers, exhaustive, first_screen, published, upgrades, semver, redis_libraries, shortage] # `nightly_steps` of .ci/run
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ matrix.step == 'exhaustive' && 360 || 60 }}
     steps:

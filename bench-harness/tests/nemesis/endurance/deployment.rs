@@ -19,6 +19,7 @@ use super::checks::resources::Resources;
 use super::journal::Journal;
 use super::plan::Plan;
 use super::programs::{Process, Programs};
+use super::volumes::Volumes;
 use crate::support::{DEADLINE, wait_for};
 
 pub(crate) const NODES: [u8; 3] = [1, 2, 3];
@@ -34,6 +35,8 @@ pub(crate) struct Deployment<'a> {
     pub(crate) programs: &'a Programs,
     pub(crate) journal: &'a Journal,
     pub(crate) demand: &'a Demand,
+    /// These are dropped first, as a node cannot end while its disk is paused.
+    pub(crate) volumes: Volumes,
     pub(crate) cluster: Cluster,
     pub(crate) client: Client,
     pub(crate) resources: Resources<'a>,
@@ -53,6 +56,8 @@ impl<'a> Deployment<'a> {
         journal: &'a Journal,
         demand: &'a Demand,
     ) -> Result<Self> {
+        let volumes =
+            plan.disk_bytes().map_or(Ok(Volumes::default()), |bytes| Volumes::mount(directory, bytes))?;
         let mut cluster = Cluster::start(Settings {
             program: programs.node().with_options(plan.options()),
             quorums: Quorums::new(NODES.len() as u8, 2)?,
@@ -75,6 +80,7 @@ impl<'a> Deployment<'a> {
             proxy: Process::start(&mut proxy, directory.join("proxy.log"))?,
             probes: NODES.into_iter().map(|node| Ok((node, cluster.client(node)?))).collect::<Result<_>>()?,
             statuses: BTreeMap::new(),
+            volumes,
             cluster,
         })
     }

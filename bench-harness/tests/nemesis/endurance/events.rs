@@ -1,11 +1,12 @@
 //! What happens to a cluster in everyday use. Each event leaves a quorum, and ends with a cluster that is well.
 //! Checkpoints need no event, as the applications' writes bring them about.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fs, iter};
 
 use anyhow::Result;
 use fastrand::Rng;
+use quorate_client::blocking::Wait;
 
 use super::checks::status::{expect_unwell, expect_well};
 use super::deployment::{Deployment, NODES};
@@ -15,13 +16,16 @@ use super::plan::Plan;
 /// The process of this node lasts for the whole run, so that slow leaks add up.
 const VETERAN: u8 = 1;
 
+/// No call may fail, so this is well within their deadline.
+const DISK_PAUSE_MAX: Duration = Duration::from_secs(5);
+
 #[derive(Clone, Copy)]
 pub(super) struct Event {
     pub(super) name: &'static str,
     act: fn(&mut Deployment<'_>, &mut Rng) -> Result<()>,
 }
 
-const ALL: [Event; 9] = [
+const ALL: [Event; 11] = [
     Event { name: "restart", act: restart },
     Event { name: "crash", act: crash },
     Event { name: "failover", act: failover },
@@ -31,6 +35,8 @@ const ALL: [Event; 9] = [
     Event { name: "backup", act: backup },
     Event { name: "new disk", act: new_disk },
     Event { name: "remove and add", act: remove_and_add },
+    Event { name: "lone writes", act: lone_writes },
+    Event { name: "pause of all disks", act: pause_disks },
 ];
 
 /// The events of a run that begins now. They come in rounds, each with all kinds in a random order.
@@ -108,6 +114,26 @@ fn long_absence(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
     bring_back(deployment, node)
 }
 
+/// Each of these writes takes a whole block of the log, which is far more than its entry.
+fn lone_writes(deployment: &mut Deployment<'_>, _: &mut Rng) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        (0..20).try_for_each(|_| deployment.client.set("lone", "1").wait().map(drop))?;
+        if began.elapsed() >= 3 * deployment.plan.calm_max() {
+            return Ok(deployment.client.delete("lone").wait().map(drop)?);
+        }
+    }
+}
+
+/// Shared storage pauses. A leader whose disk comes back last may be replaced.
+fn pause_disks(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
+    let time = deployment.plan.time.min(DISK_PAUSE_MAX).mul_f64(rng.f64());
+    deployment.change_leader(|deployment| {
+        deployment.volumes.set_paused(true)?;
+        deployment.pass(time).and(deployment.volumes.set_paused(false))
+    })
+}
+
 fn backup(deployment: &mut Deployment<'_>, _: &mut Rng) -> Result<()> {
     let node = leader(deployment)?;
     let Deployment { programs, ref cluster, .. } = *deployment;
@@ -120,7 +146,10 @@ fn backup(deployment: &mut Deployment<'_>, _: &mut Rng) -> Result<()> {
 fn new_disk(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
     let node = follower(deployment, rng)?;
     deployment.kill(node)?;
-    fs::remove_dir_all(deployment.cluster.data_directory(node))?;
+    for file in fs::read_dir(deployment.cluster.data_directory(node))? {
+        let path = file?.path();
+        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }?;
+    }
     deployment.restart(node)?;
     deployment.wait_until("the new node has data", |deployment| {
         deployment.status(node).is_some_and(|status| status.applied > 0)

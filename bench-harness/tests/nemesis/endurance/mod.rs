@@ -18,7 +18,8 @@
 //!
 //! # Omissions
 //!
-//! Links and disks do not fail, and each key has one writer. The other tests of the nemesis cover that.
+//! Links and disks do not fail, and each key has one writer. The other tests of the nemesis cover that. Only as root, and
+//! not in the sample, are disks small or paused.
 
 mod applications;
 mod checks;
@@ -28,6 +29,7 @@ mod journal;
 mod operator;
 mod plan;
 pub(crate) mod programs;
+mod volumes;
 
 use std::thread;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::MIB;
 use super::programs::Programs;
+use super::volumes::Volumes;
 use crate::support::{DEADLINE, sample_or_all, setting};
 
 /// Ten times the default, so that a busy machine causes no election. A killed leader is replaced without it.
@@ -74,6 +75,18 @@ impl Plan {
         (self.memory_mib / 16).min(64) * MIB
     }
 
+    /// The size of each node's own disk, if it has one. A small one has what the manual plans for a full store, with an
+    /// eighth of the fixed part.
+    pub(crate) fn disk_bytes(self) -> Option<u64> {
+        let mib =
+            if self.draws_small_disks() { 4 * self.memory_mib + 64 } else { 16 * self.memory_mib + 512 };
+        (!self.time.is_zero() && Volumes::are_possible()).then_some(mib * MIB)
+    }
+
+    fn draws_small_disks(self) -> bool {
+        !self.seed.is_multiple_of(3)
+    }
+
     /// The longest time between two events.
     pub(crate) fn calm_max(self) -> Duration {
         (self.time / 15).min(Duration::from_secs(20))
@@ -84,26 +97,32 @@ impl Plan {
         3 * DEADLINE + Duration::from_secs(self.memory_mib / 2)
     }
 
-    /// The options of the nodes. Checkpoints keep their default pace, and little log is kept for followers.
+    /// The options of the nodes. Checkpoints keep their default pace, and little log is kept for followers. On small
+    /// disks, the nodes have to see to that themselves.
     pub(crate) fn options(self) -> impl Iterator<Item = String> {
-        let options = [
-            ("memory-mib", self.memory_mib),
-            ("watch-history-mib", 4),
+        let for_little_log = [
             ("checkpoint-mib", self.memory_mib / 2),
             ("segment-mib", self.segment_bytes() / MIB),
             ("log-retention-mib", self.segment_bytes() / MIB),
+        ];
+        let is_ample = self.disk_bytes().is_none() || !self.draws_small_disks();
+        let options = [
+            ("memory-mib", self.memory_mib),
+            ("watch-history-mib", 4),
             ("election-timeout-ms", ELECTION_TIMEOUT.as_millis() as u64),
             // Other tests share the disk and the cores.
             ("disk-stall-ms", 30_000),
             ("disk-timeout-ms", 600_000),
             ("busy-poll-us", 0),
         ];
-        options.into_iter().map(|(name, value)| format!("--{name}={value}"))
+        let options = options.into_iter().chain(for_little_log.into_iter().filter(move |_| is_ample));
+        options.map(|(name, value)| format!("--{name}={value}"))
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seed {}, limit {} MiB", self.seed, self.memory_mib)
+        write!(f, "seed {}, limit {} MiB", self.seed, self.memory_mib)?;
+        self.disk_bytes().map_or(Ok(()), |bytes| write!(f, ", disks of {} MiB", bytes / MIB))
     }
 }
