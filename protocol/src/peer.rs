@@ -396,6 +396,7 @@ mod tests {
             sync: Duration::new(11, 12),
             memory_bytes_max: 13,
             is_memory_full: true,
+            data_bytes_max: Some(14),
         };
         for (postscript, body) in [
             (None, &[5, 4, 0, 1][..]),
@@ -410,7 +411,7 @@ mod tests {
             (Some(Postscript::ClockAnswer(question, answer)), &[5, 4, 0, 1, 4, 6, 7, 8, 9, 1, 0]),
             (
                 Some(Postscript::Vitals(question, vitals)),
-                &[5, 4, 0, 1, 5, 6, 7, 2, 2, 4, 8, 16, 1, 5, 1, 9, 0, 1, 1, 10, 11, 12, 13, 1],
+                &[5, 4, 0, 1, 5, 6, 7, 2, 2, 4, 8, 16, 1, 5, 1, 9, 0, 1, 1, 10, 11, 12, 13, 1, 1, 14],
             ),
             (Some(Postscript::Ballast(Duration::new(1, 2), vec![0; 3])), &[5, 4, 0, 1, 6, 1, 2, 3, 0, 0, 0]),
             (

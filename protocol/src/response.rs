@@ -299,8 +299,8 @@ pub enum SessionError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Obstacle {
-    /// The disk has no room for the log.
-    #[error("the disk is full: free some space on it")]
+    /// The disk has no room for the log, or for the next checkpoint.
+    #[error("the disk is full: free some space on it, or delete keys")]
     DiskFull,
     /// The store has reached its memory limit. The node still accepts deletes.
     #[error(

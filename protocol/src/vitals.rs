@@ -65,6 +65,8 @@ pub struct Vitals {
     pub memory_bytes_max: u64,
     /// Whether it has reached that limit.
     pub is_memory_full: bool,
+    /// The bytes of data for which its disk has room, if it knows them.
+    pub data_bytes_max: Option<u64>,
 }
 
 /// A node's recent times and its disk space, for operators.

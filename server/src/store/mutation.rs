@@ -129,10 +129,9 @@ pub(crate) fn growth_in_place(step: &Step<'_>, store: &Store) -> Growth {
     replacing().unwrap_or_else(|| growth(step, store))
 }
 
-/// Whether a step should work in a shortage although it may add a few bytes: it counts on, or changes a user.
+/// Whether a step should work in a shortage although it may add a few bytes: it counts on, or changes the users.
 pub(crate) fn is_essential(step: &Step<'_>, store: &Store) -> bool {
-    user::name_of(step.key).is_some()
-        || matches!(step.action, Action::Add { .. }) && store.get(step.key).is_some()
+    user::is_reserved(step.key) || matches!(step.action, Action::Add { .. }) && store.get(step.key).is_some()
 }
 
 /// The user that the step leaves if it writes a user's key; `None` if it removes the user. The error tells the

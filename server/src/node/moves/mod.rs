@@ -205,7 +205,7 @@ fn propose(turn: &mut Turn<'_>, writes: &mut Writes, step: Step) -> Result<Index
     }
     turn.base.check_disk(turn.now, turn.replica)?;
     let (growth, storage) = (Store::growth_by(&step), &mut turn.base.storage);
-    storage.space.admit(growth)?;
+    storage.check_space(growth)?;
     storage.memory.admit(turn.now, &storage.store, growth, false)?;
     let index = writes.propose_step(turn, "shards", &Payload::Shard(step.into()))?;
     turn.base.storage.memory.appended(index, growth);

@@ -306,9 +306,9 @@ fn propose(
 
 /// Refuses a step for which there is no room, or takes out of a parcel what needs some. Returns the growth.
 fn admit(turn: &mut Turn<'_>, step: &mut Step, now: Timestamp) -> Result<Growth, Refusal> {
+    let growth = turn.base.storage.store.growth_by_region(step);
+    let on_disk = turn.base.storage.check_space(growth);
     let (store, memory) = (&turn.base.storage.store, &mut turn.base.storage.memory);
-    let growth = store.growth_by_region(step);
-    let on_disk = turn.base.storage.space.admit(growth);
     let admitted =
         on_disk.clone().and_then(|()| memory.admit(turn.now, store, growth, false)).map(|()| growth);
     let full = store.region().filter(|_| on_disk.is_err() || admitted == Err(Obstacle::MemoryFull.into()));

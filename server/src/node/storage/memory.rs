@@ -89,6 +89,11 @@ impl MemoryLimit {
         self.bytes_max
     }
 
+    /// The most that the entries add which are not applied yet.
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.growth.size().bytes
+    }
+
     /// The memory above the limit that the results of deletes may take. Background work may take as much again.
     pub(super) fn margin(&self) -> u64 {
         self.bytes_max / 16

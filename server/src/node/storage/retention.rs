@@ -9,6 +9,7 @@
 //! last none for any follower. Otherwise one follower could keep all clients from writing.
 
 use quorate_protocol::Index;
+use quorate_protocol::response::Obstacle;
 
 use super::Storage;
 use crate::log::LogCommand;
@@ -47,6 +48,8 @@ impl Storage {
         let followers = replica
             .followers()
             .filter(|(_, progress)| !is_short || catches_up(progress) && !self.space.is_pressed);
+        // A follower whose disk is too small for the entries may have room for a later checkpoint.
+        let followers = followers.filter(|(_, progress)| progress.obstacle != Some(Obstacle::DiskFull));
         followers.map(|(_, progress)| first_needed(progress, first)).min().unwrap_or(Index::MAX)
     }
 }

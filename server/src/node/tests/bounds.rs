@@ -368,6 +368,8 @@ fn at_the_limit_of_memory_counters_count_on_and_users_change_within_a_bound() {
     world.ask_extension(1, 1, add(b"hits", 1 << 60)).result();
 
     connect(&mut world, 1, ROOT, &token("u0"));
+    let version = Mutation::Set { key: quorate_protocol::shard::USERS_VERSION_KEY, value: &[0; 8] };
+    ask(&mut world, 1, ROOT, write(version)).receipt();
     let is_added = |number: &u32| {
         let name = format!("u{number}");
         let (key, value) = (

@@ -118,3 +118,13 @@ fn a_checkpoint_that_has_failed_is_reported_and_repeated_without_any_write() {
     assert_eq!(world.machine(1).node.health().problems, []);
     assert_eq!((space(&mut world).failed_checkpoints, world.status(1).status().checkpoint), (1, 2));
 }
+
+#[test]
+fn a_leader_with_a_large_disk_takes_only_the_data_for_which_a_quorum_has_room() {
+    for (small, is_refused) in [(&[2][..], false), (&[2, 3], true)] {
+        let mut world = World::formed(3, 2);
+        small.iter().for_each(|id| world.event(*id, Event::FreeSpace(Some(5 * MIB))));
+        (0..20).for_each(|_| pass(&mut world, 1 << 40));
+        assert_eq!((0..20).any(|key| put(&mut world, key).outcome() == Outcome::Refused(FULL)), is_refused);
+    }
+}

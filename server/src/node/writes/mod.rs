@@ -225,7 +225,7 @@ impl Writes {
         let intake = self.placement.check(turn, requester, write, ack_level)?;
         let storage = &mut turn.base.storage;
         check_renewals(&storage.store, write)?;
-        storage.space.admit_write(&storage.store, write)?;
+        storage.check_space_for_write(write)?;
         let growth = storage.memory.admit_write(turn.now, &storage.store, write, is_in_session)?;
         if let AckLevel::Copies { copies, .. } = ack_level {
             self.acknowledgements.check_room()?;

@@ -3,7 +3,7 @@
 use crate::log::Allowance;
 
 /// Room for the log never counts as short if it exceeds the next checkpoint by this much.
-const AMPLE_BYTES: u64 = 256 << 20;
+pub(super) const AMPLE_BYTES: u64 = 256 << 20;
 
 /// The log leaves this much, and a small part of a checkpoint, for small files and for the file system's own needs.
 const MARGIN_BYTES: u64 = 2 << 20;
@@ -14,6 +14,11 @@ const LOW_BYTES: u64 = 64 << 20;
 /// The disk space with which no write is refused, if a checkpoint has this size. This is the manual's formula.
 pub(super) fn needed_bytes(checkpoint: u64) -> u64 {
     4 * checkpoint + 2 * AMPLE_BYTES
+}
+
+/// The largest checkpoint of which two fit, with a quarter of one for the log.
+pub(super) fn data_bytes_max(usable: u64) -> u64 {
+    usable.saturating_sub(2 * MARGIN_BYTES) / 9 * 4
 }
 
 /// The space that a node can use, and its files.
@@ -74,7 +79,7 @@ impl Budget {
     pub(super) fn lack(&self) -> Lack {
         if self.usable < self.newest + self.next() + self.log.saturating_sub(self.covered) {
             Lack::Checkpoint
-        } else if self.usable < 2 * self.data + self.data / 8 + 2 * MARGIN_BYTES {
+        } else if self.data > data_bytes_max(self.usable) {
             Lack::Growth
         } else {
             Lack::Nothing

@@ -10,12 +10,11 @@
 //!
 //! A disk that reports itself full counts as having no room, whatever was measured. A quota may not show otherwise.
 
+mod admission;
 mod budget;
 
-use quorate_protocol::extension::Write;
 use quorate_protocol::health::{Problem, ProblemKind};
-use quorate_protocol::response::{Obstacle, Refusal};
-use quorate_protocol::user;
+use quorate_protocol::response::Obstacle;
 use quorate_protocol::vitals::DiskSpace;
 
 use super::Storage;
@@ -25,8 +24,7 @@ use crate::log::{Allowance, LogCommand};
 use crate::node::effects::Effects;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{Replica, Time};
-use crate::store::{Growth, Store, mutation};
-use budget::{Budget, Lack, needed_bytes};
+use budget::{AMPLE_BYTES, Budget, Lack, data_bytes_max, needed_bytes};
 
 const MEASURE_EVERY: Time = Time::from_secs(1);
 
@@ -48,11 +46,14 @@ pub(crate) struct Space {
     pub(super) is_pressed: bool,
     is_low: bool,
     lack: Lack,
+    /// The data for which n of the connected voters have room, if that is known.
+    pub(crate) quorum_bytes_max: Option<u64>,
+    /// The data for which they and this node have room; `None` while writes need no check.
+    limit: Option<u64>,
 }
 
 impl Space {
     /// Whether this node would refuse writes as the leader.
-    #[inline]
     pub(crate) fn is_lacking(&self) -> bool {
         self.lack != Lack::Nothing
     }
@@ -62,27 +63,8 @@ impl Space {
         (self.lack == Lack::Checkpoint).then_some(Obstacle::DiskFull)
     }
 
-    /// Refuses a write that would take the room of the next checkpoint.
-    #[inline]
-    pub(crate) fn admit_write(&self, store: &Store, write: &Write<'_>) -> Result<(), Refusal> {
-        if !self.is_lacking() || !store.owns_all(write) {
-            return Ok(());
-        }
-        // If no log can be freed, counters would use up the room for deletes.
-        let mut steps = write.steps().filter(|step| match self.lack {
-            Lack::Checkpoint => user::name_of(step.key).is_none(),
-            _ => !mutation::is_essential(step, store),
-        });
-        steps.try_for_each(|step| self.admit(mutation::growth_in_place(&step, store)))
-    }
-
-    pub(crate) fn admit(&self, growth: Growth) -> Result<(), Refusal> {
-        let is_refused = match self.lack {
-            Lack::Nothing => false,
-            Lack::Growth => growth.has_keys(),
-            Lack::Checkpoint => growth.written_bytes() > 0,
-        };
-        if is_refused { Err(Obstacle::DiskFull.into()) } else { Ok(()) }
+    pub(crate) fn data_bytes_max(&self) -> Option<u64> {
+        self.usable().map(data_bytes_max)
     }
 
     fn usable(&self) -> Option<u64> {
@@ -120,7 +102,11 @@ impl Storage {
 
         let allowance = budget.allowance();
         let keeps_spares = allowance.keeps_spares && !is_full && !self.disk.is_full();
-        self.reader.allow(Allowance { keeps_spares, ..allowance });
+        // Deletes do not need this follower. It keeps the room to receive a smaller checkpoint later.
+        let drops_out = self.space.is_lacking()
+            && !replica.is_leader()
+            && self.space.quorum_bytes_max > self.space.data_bytes_max().max(Some(budget.data));
+        self.reader.allow(Allowance { keeps_spares, is_firm: allowance.is_firm || drops_out, ..allowance });
         // A segment that was still in use has outlasted the last drop.
         let has_leftover = is_short && self.reader.bytes_below(self.dropped_before) > 0;
         if has_leftover || !keeps_spares && budget.spares > 0 {
@@ -167,6 +153,9 @@ impl Storage {
 
     /// Notes what the disk is too small for, and logs any change.
     fn judge(&mut self, budget: &Budget) {
+        let limit = data_bytes_max(budget.usable).min(self.space.quorum_bytes_max.unwrap_or(u64::MAX));
+        self.space.limit =
+            (limit < budget.data + AMPLE_BYTES || budget.lack() != Lack::Nothing).then_some(limit);
         if (self.space.is_low, self.space.lack) != (budget.is_low(), budget.lack()) {
             (self.space.is_low, self.space.lack) = (budget.is_low(), budget.lack());
             match self.shortage() {
@@ -178,7 +167,7 @@ impl Storage {
 
     fn shortage(&self) -> Option<String> {
         let effect = match self.space.lack {
-            Lack::Nothing => self.space.is_low.then_some("writes may soon be refused")?,
+            Lack::Nothing => self.space.is_low.then_some("new data may be refused")?,
             Lack::Growth => "it refuses new data as the leader",
             Lack::Checkpoint => "no checkpoint fits, and it refuses to set keys as the leader",
         };
