@@ -293,7 +293,7 @@ fn with_log_held() -> (World, Vec<Index>) {
     (world, indexes)
 }
 
-fn log_is_full() -> Event<'static> {
+pub(super) fn log_is_full() -> Event<'static> {
     log_is_blocked(io::ErrorKind::StorageFull)
 }
 

@@ -128,3 +128,14 @@ fn a_leader_with_a_large_disk_takes_only_the_data_for_which_a_quorum_has_room() 
         assert_eq!((0..20).any(|key| put(&mut world, key).outcome() == Outcome::Refused(FULL)), is_refused);
     }
 }
+
+#[test]
+fn the_rest_of_a_needed_followers_disk_is_kept_for_deletes_too() {
+    let mut world = World::formed(3, 2);
+    (0..160).for_each(|key| _ = put(&mut world, key % 32).receipt());
+    world.event(2, Event::FreeSpace(Some(MIB / 2)));
+    world.event(3, super::disks::log_is_full());
+    (0..20).for_each(|_| pass(&mut world, 1 << 40));
+    assert_eq!(put(&mut world, 0).refusal(), FULL);
+    world.ask(1, write(Mutation::Delete { key: b"0" })).receipt();
+}

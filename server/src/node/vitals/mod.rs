@@ -231,7 +231,8 @@ impl Monitor {
         own.memory_bytes_max = storage.memory.bytes_max();
         own.is_memory_full = storage.memory.is_reached(&storage.store);
         own.data_bytes_max = storage.space.data_bytes_max();
-        let all = others().map(|(_, its)| its).chain(voters.contains(node).then_some(&*own));
+        let storing = others().filter(|(node, its)| !its.not_storing.contains(**node));
+        let all = storing.map(|(_, its)| its).chain(voters.contains(node).then_some(&*own));
         let mut rooms = Vec::from_iter(all.map(|its| its.data_bytes_max.unwrap_or(u64::MAX)));
         rooms.sort_unstable();
         storage.space.quorum_bytes_max = rooms.into_iter().nth_back(usize::from(quorums.quorum()) - 1);

@@ -41,9 +41,9 @@ impl Storage {
     /// What would lack room once the entries under way are applied.
     fn lack_now(&self) -> Lack {
         let data = checkpoint::expected_bytes(&self.store) + self.memory.pending_bytes();
-        match self.space.lack {
-            Lack::Checkpoint => Lack::Checkpoint,
-            _ if self.space.limit.is_some_and(|limit| data > limit) => Lack::Growth,
+        match self.space.limit {
+            Some(0) => Lack::Checkpoint,
+            Some(limit) if data > limit => Lack::Growth,
             _ => Lack::Nothing,
         }
     }

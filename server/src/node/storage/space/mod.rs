@@ -46,7 +46,7 @@ pub(crate) struct Space {
     pub(super) is_pressed: bool,
     is_low: bool,
     lack: Lack,
-    /// The data for which n of the connected voters have room, if that is known.
+    /// The data for which n of the voters that take entries have room, if that is known.
     pub(crate) quorum_bytes_max: Option<u64>,
     /// The data for which they and this node have room; `None` while writes need no check.
     limit: Option<u64>,
@@ -63,8 +63,9 @@ impl Space {
         (self.lack == Lack::Checkpoint).then_some(Obstacle::DiskFull)
     }
 
+    /// The data for which this node has room; 0 if its next checkpoint does not fit.
     pub(crate) fn data_bytes_max(&self) -> Option<u64> {
-        self.usable().map(data_bytes_max)
+        self.usable().map(|usable| if self.lack == Lack::Checkpoint { 0 } else { data_bytes_max(usable) })
     }
 
     fn usable(&self) -> Option<u64> {
@@ -153,9 +154,6 @@ impl Storage {
 
     /// Notes what the disk is too small for, and logs any change.
     fn judge(&mut self, budget: &Budget) {
-        let limit = data_bytes_max(budget.usable).min(self.space.quorum_bytes_max.unwrap_or(u64::MAX));
-        self.space.limit =
-            (limit < budget.data + AMPLE_BYTES || budget.lack() != Lack::Nothing).then_some(limit);
         if (self.space.is_low, self.space.lack) != (budget.is_low(), budget.lack()) {
             (self.space.is_low, self.space.lack) = (budget.is_low(), budget.lack());
             match self.shortage() {
@@ -163,6 +161,8 @@ impl Storage {
                 None => tracing::info!("the disk has enough space again"),
             }
         }
+        let limit = self.space.data_bytes_max().into_iter().chain(self.space.quorum_bytes_max).min();
+        self.space.limit = limit.filter(|limit| *limit < budget.data + AMPLE_BYTES);
     }
 
     fn shortage(&self) -> Option<String> {
