@@ -79,6 +79,8 @@ pub enum ProblemKind {
     DiskLow = 20,
     /// The node's last checkpoint has failed, so its log grows.
     CheckpointFails = 21,
+    /// One cluster has taken over from another, and nodes of both run.
+    SplitBrain = 22,
     /// A kind of a later release.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
+use quorate_command_line::platform::uptime;
 
 /// Measures the time since the clock was created.
 #[derive(Clone, Copy, Debug)]
@@ -21,19 +21,13 @@ pub(crate) struct Clock {
 impl Clock {
     /// Creates a clock that begins now.
     pub(crate) fn start() -> Self {
-        Self { origin: since_boot() }
+        Self { origin: uptime() }
     }
 
     /// Time since the clock began.
     pub(crate) fn elapsed(&self) -> Duration {
-        since_boot().saturating_sub(self.origin)
+        uptime().saturating_sub(self.origin)
     }
-}
-
-fn since_boot() -> Duration {
-    let time = clock_gettime(ClockId::Boottime);
-    // Both conversions are safe: the kernel returns no negative time, and less than 10^9 nanoseconds.
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //!
 //! Outgoing connections cannot take the ports of a cluster: they start from 127.0.0.1, an address that no
 //! cluster uses. Only a program that listens on all addresses can block a port. The cluster then uses another
-//! port range.
+//! port range. On macOS, which has only 127.0.0.1, clusters differ in their port ranges alone.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -152,7 +152,11 @@ fn random_address() -> Ipv4Addr {
     static CALLS: AtomicU32 = AtomicU32::new(0);
     let call = (std::process::id(), CALLS.fetch_add(1, Ordering::Relaxed));
     let [a, b, c, ..] = RandomState::new().hash_one(call).to_le_bytes();
-    Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254))
+    let address = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));
+    match check_free((address, 0).into()) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ipv4Addr::LOCALHOST,
+        _ => address,
+    }
 }
 
 #[cfg(test)]

@@ -6,15 +6,14 @@
 //! process changes its user, and keeps it when a process runs another program.
 
 use std::ffi::{OsStr, OsString};
+use std::fmt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::{fmt, io};
 
 use anyhow::Context;
-use quorate_command_line::message;
-use rustix::process::{Gid, Signal, Uid};
-use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
+use quorate_command_line::{message, platform};
+use rustix::process::Signal;
 
 use crate::systems::quorate::node::end_with;
 
@@ -56,7 +55,8 @@ fn prepare(parent: &OsStr, signal: &OsStr, user: &OsStr) -> Result<(), String> {
         let text = user.to_str().unwrap_or_default();
         let user = User::parse(text)
             .ok_or_else(|| format!("\"{text}\" is not a user: write UID:GID or \"{SAME_USER}\""))?;
-        user.become_it().map_err(|error| format!("the program cannot run as user {user}: {error}"))?;
+        platform::become_user(user.uid, user.gid)
+            .map_err(|error| format!("the program cannot run as user {user}: {error}"))?;
     }
     let number = signal.to_str().and_then(|number| number.parse().ok());
     let signal = number
@@ -89,15 +89,6 @@ impl User {
     fn parse(text: &str) -> Option<Self> {
         let (uid, gid) = text.split_once(':')?;
         Some(Self { uid: uid.parse().ok()?, gid: gid.parse().ok()? })
-    }
-
-    /// Makes the calling thread run as this user of the operating system, permanently. The process must have
-    /// no other thread.
-    fn become_it(self) -> io::Result<()> {
-        let group = Gid::from_raw(self.gid);
-        set_thread_groups(&[group])?;
-        set_thread_gid(group)?;
-        Ok(set_thread_uid(Uid::from_raw(self.uid))?)
     }
 }
 

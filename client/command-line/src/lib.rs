@@ -2,19 +2,26 @@
 //!
 //! - [`text`] reads text files in any common encoding.
 //! - [`arguments`] parses the command line and environment variables.
+//! - [`database`] says where the keys of each Redis database are.
+//! - [`escapes`] writes keys and values as text, and reads them.
 //! - [`duration`] reads and writes durations with their units.
 //! - [`hangup`] tells whether a program should continue without its terminal.
 //! - [`help`] keeps the help of `-h` short.
 //! - [`message`] writes to standard error, and ignores failures to write.
 //! - [`parent`] ends the processes of `quorate-server local` together with it.
+//! - [`platform`] has the calls that only Linux has.
 //! - [`reference`](mod@reference) prints completions for shells and pages for `man`.
 
 pub mod arguments;
+pub mod database;
 pub mod duration;
+pub mod escapes;
 pub mod hangup;
 pub mod help;
 pub mod message;
 #[cfg(unix)]
 pub mod parent;
+#[cfg(unix)]
+pub mod platform;
 pub mod reference;
 pub mod text;

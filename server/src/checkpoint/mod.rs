@@ -112,8 +112,8 @@ pub use block::{Block, Item};
 pub(crate) use format::expected_bytes;
 pub use format::{BLOCK_BYTES, BlockProblem, encode_record, encode_session};
 pub use outgoing::Outgoing;
-pub(crate) use reader::read_intact;
 pub use reader::{Damage, Loaded, Skipped, find_newest, load, remove_skipped, verify};
+pub(crate) use reader::{read_intact, verify_file};
 #[cfg(test)]
 pub(crate) use tests::load_newest;
 pub(crate) use thread::CancelledCheckpoint;

@@ -145,7 +145,15 @@ pub fn verify(
     path: &Path,
     index: Index,
 ) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
-    Reader::open(&*disk.open_read(path)?, index)?.check()
+    verify_file(&*disk.open_read(path)?, index)
+}
+
+/// Like [`verify`], for a file that is open.
+pub(crate) fn verify_file(
+    file: &dyn DiskFile,
+    index: Index,
+) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
+    Reader::open(file, index)?.check()
 }
 
 /// Reads a checkpoint file without changing it. Calls `on` with each item of the intact blocks, and with each

@@ -7,7 +7,7 @@
 pub(super) fn configure() {
     // If huge pages are set to `always`, a page with one record would take 2 MiB. The kernel would also fill again
     // what the store has returned (`max_ptes_none`).
-    _ = rustix::thread::disable_transparent_huge_pages(true);
+    quorate_command_line::platform::disable_huge_pages();
     #[cfg(target_env = "gnu")]
     use_one_arena();
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::{env, io};
 
 use clap::Args;
 use clap::builder::Resettable;
@@ -15,9 +16,14 @@ use toml::de::{DeTable, DeValue};
 
 use super::settings::Settings;
 use super::{WrongSetting, wrong};
+use crate::directory::{IDENTITY, is_being_replaced};
+use crate::disk::{Disk, RealDisk};
 
 /// The largest size of a configuration file in bytes. A file with all settings is far smaller.
 const BYTES_MAX: u64 = 1 << 20;
+
+/// The image names its volume in this variable. Unlike `QUORATE_DATA`, it gives way to the file.
+const DEFAULT_DATA: &str = "QUORATE_DEFAULT_DATA";
 
 /// A hint for error messages that says what a line of the configuration file must look like.
 const FORM: &str = "each line is a name and a value, as in quorum = 2";
@@ -54,6 +60,41 @@ impl Configuration {
         self.settings.is_empty()
     }
 
+    pub(super) fn value(&self, name: &str) -> Option<&str> {
+        Some(self.settings.get(name)?.values.first()?)
+    }
+
+    /// The directory of [`DEFAULT_DATA`], unless the file names another. Images before 0.1.4 overrode the file, so data
+    /// that is in their directory stays in use.
+    fn default_data(&self) -> Option<String> {
+        let default = env::var(DEFAULT_DATA).ok().filter(|its| !its.is_empty())?;
+        let has_data = match RealDisk.list(default.as_ref()) {
+            Ok(names) => names.iter().any(|name| name == IDENTITY) || is_being_replaced(&names),
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        };
+        (has_data || self.value("data").is_none()).then_some(default)
+    }
+
+    /// Names each setting of the file that the environment overrides, as that is easy to miss.
+    pub(super) fn overridden(&self) -> Vec<String> {
+        let remark = |flag: &clap::Arg| {
+            let (name, variable) = (flag.get_long()?, flag.get_env()?);
+            let own = self.settings.get(name)?.values.join(",");
+            let (other, why) = match env::var(variable).ok().filter(|its| !its.is_empty()) {
+                Some(other) => (other, format!("the variable {} is", variable.display())),
+                None if name == "data" => (self.default_data()?, "this node already has data in".into()),
+                None => return None,
+            };
+            (other != own).then(|| {
+                format!(
+                    "warning: {name} = {own:?} in {} has no effect, as {why} {other:?}",
+                    self.file.display()
+                )
+            })
+        };
+        Settings::augment_args(clap::Command::new("settings")).get_arguments().filter_map(remark).collect()
+    }
+
     /// Makes the values in the configuration file the defaults of the flags.
     pub(super) fn apply(&self, command: clap::Command) -> clap::Command {
         // clap needs defaults that live as long as the process, so this memory is never freed. There is only
@@ -61,6 +102,11 @@ impl Configuration {
         let leak = |value: &String| &*value.clone().leak();
         let with_defaults =
             command.mut_args(|flag| match flag.get_long().and_then(|name| self.settings.get(name)) {
+                _ if flag.get_env() == Some("QUORATE_DATA".as_ref())
+                    && let Some(data) = self.default_data() =>
+                {
+                    flag.default_value(leak(&data))
+                }
                 Some(setting) => flag.default_values(setting.values.iter().map(leak)),
                 None => flag,
             });

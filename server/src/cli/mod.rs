@@ -194,6 +194,7 @@ fn read(arguments: &[OsString]) -> Result<(Command, Configuration, Vec<String>),
     if configuration.is_empty() {
         remarks.push(format!("the configuration {} has no settings", file.display()));
     }
+    remarks.extend(configuration.overridden());
     Ok((parse(&configuration)?, configuration, remarks))
 }
 

@@ -13,6 +13,11 @@ pub(super) const SOCKET: &str = "NOTIFY_SOCKET";
 /// meanwhile.
 const DEADLINE: Duration = Duration::from_secs(1);
 
+/// Whether systemd waits for the report of the start.
+pub(super) fn is_awaited() -> bool {
+    env::var_os(SOCKET).is_some_and(|socket| !socket.is_empty())
+}
+
 /// Reports the start. Does nothing if the process was not started by systemd.
 pub(super) fn started() {
     let Some(socket) = env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else { return };

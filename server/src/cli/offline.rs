@@ -1,14 +1,19 @@
 //! The subcommands, above all the offline tools. `report` turns their results into text.
 
-use std::io::{self, BufRead, BufWriter, IsTerminal, Read, Write};
+mod backup;
+mod export;
+mod input;
+mod recover;
+mod restore;
+
+use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_command_line::help::usual;
-use quorate_command_line::{duration, message};
+use quorate_command_line::message;
 use quorate_protocol::Index;
 use serde::Serialize;
 
@@ -17,17 +22,16 @@ use super::certificates::{self, Certificates};
 use super::configuration::Configuration;
 use super::local::{self, Local};
 use super::reference::Reference;
-use super::report::{
-    describe_check, describe_doubt, describe_manifest, describe_restored, describe_skipped, fit,
-};
-use super::schedule;
-use super::settings::{Plan, Settings};
-use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING, PROGRAM, WrongSetting, fail, odd_name, refuse};
-use crate::directory::{self, DirectoryError, SharedLock};
+use super::report::{describe_check, describe_doubt, fit};
+use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING, PROGRAM, fail};
+use crate::directory::{DirectoryError, SharedLock};
 use crate::disk::Disk;
-use crate::offline::{
-    self, Backup, Changes, Checked, Contents, Doubt, DumpSettings, Lacking, OfflineError, Restored, Survivor,
-};
+use crate::offline::{self, Checked, Doubt, DumpSettings, OfflineError};
+use backup::BackUp;
+use export::Export;
+use input::Input;
+use recover::Recover;
+use restore::Restore;
 
 /// The tools that the program can run instead of a replica.
 #[derive(Subcommand, Debug)]
@@ -74,16 +78,31 @@ Exit codes:
   1  something is damaged
   2  usage error")]
     Dump(Dump),
+    /// Print keys of a backup for 'quorate import', also earlier ones
+    ///
+    /// Each key keeps its value, kind and time of expiry. This needs as much memory as a node with that data.
+    #[command(after_help = "\
+Undo a wrong delete, which 'quorate-server dump backup.tar' shows as entry 812:
+
+  quorate-server export backup.tar job/ --before 812 > jobs
+  quorate import --if-absent < jobs
+
+Exit codes:
+  0  done
+  1  failed, or the backup is damaged
+  2  usage error, or the backup does not reach that entry")]
+    Export(Export),
     /// Back up the data of a node, which may be running
     ///
-    /// Copies the newest checkpoint and the log after it into a new directory, on the same machine and
-    /// without disturbing the node. Everything copied is verified and synced. The manifest is written last:
+    /// Copies the newest checkpoint and the log after it into a new directory, or as a tar archive to standard
+    /// output, without disturbing the node. Everything copied is verified. The manifest is written last:
     /// without it the backup is not finished, and restore refuses it.
     ///
     /// With --every, the command makes a backup whenever the newest one is as old as the interval, until
     /// SIGTERM or Ctrl-C. A restart makes no extra backup. TO is then a directory that holds all backups,
     /// each named by its time. Each is checked before an older one is removed. A failure is logged, and the
-    /// next try follows after the interval, or at the next start.
+    /// next try follows after 5 s, and at last every 15 minutes. With --once, or under systemd with Type=notify, a
+    /// failure ends the command.
     ///
     /// If the directory shows that it may lack acknowledged writes, for example because its node was removed,
     /// the backup is made with a warning. With --every, its name then ends with -doubtful, and it replaces no
@@ -91,6 +110,10 @@ Exit codes:
     #[command(after_help = "\
 Back up the leader, as a follower may hold less. The backup may be moved or
 copied as a directory, and 'quorate-server check TO' verifies it at any time.
+
+A backup on another machine:
+
+  ssh NODE quorate-server backup DIR - > backup.tar
 
 A backup every 6 hours, and those of the last week:
 
@@ -126,15 +149,16 @@ Three nodes from one backup:
 Exit codes:
   0  done
   1  failed, or the backup is damaged
-  2  usage error")]
-    #[command(mut_args = usual(&["config", "without-users", "id", "data", "replica", "quorum"]))]
+  2  usage error
+  3  a node runs on the directory")]
+    #[command(mut_args = usual(&["config", "in-place", "without-users", "id", "data", "replica", "quorum"]))]
     Restore(Box<Restore>),
     /// Make a cluster of one from the only copy left: the last resort
     ///
     /// For a cluster whose other members are lost for good. First says what this copy has and what may be
     /// lost, and asks for the cluster's name as a confirmation. Then makes a new data directory with
-    /// everything that the copy has, also the entries that are not known to be committed. The directory of
-    /// the copy is not changed, and no node can start on it meanwhile.
+    /// everything that the copy has, also the entries that are not known to be committed. The files of the copy
+    /// are kept, and no node can start on them meanwhile.
     #[command(after_help = "\
 If two or more copies are left, back up the one that holds most, and restore the
 backup: 'quorate-server check DIR' shows the last entry of each and its term.
@@ -154,7 +178,7 @@ Exit codes:
 
 #[derive(Args, Debug)]
 pub(super) struct Check {
-    /// The data directory or backup.
+    /// The data directory or backup, which may be a tar archive, or - for standard input.
     dir: PathBuf,
     /// The output format.
     #[arg(long, value_enum, default_value = "text")]
@@ -169,7 +193,7 @@ enum Format {
 
 #[derive(Args, Debug)]
 pub(super) struct Dump {
-    /// The data directory or backup.
+    /// The data directory or backup, which may be a tar archive, or - for standard input.
     dir: PathBuf,
     /// The first entry to print.
     #[arg(long, value_name = "INDEX", default_value_t = 1)]
@@ -187,65 +211,6 @@ pub(super) struct Dump {
     /// sessions keep.
     #[arg(long)]
     full: bool,
-}
-
-#[derive(Args, Debug)]
-pub(super) struct BackUp {
-    /// The node's data directory.
-    dir: PathBuf,
-    /// The directory for the backup; must be empty or absent. With --every, the directory for all backups.
-    to: PathBuf,
-    /// Make a backup whenever the newest one is this old, for example 30m, 6h or 1d.
-    #[arg(long, value_name = "INTERVAL", value_parser = interval)]
-    every: Option<Duration>,
-    /// The number of backups to keep with --every. Older ones stay, too, if they are of another cluster or
-    /// hold more than the newer ones.
-    #[arg(
-        long,
-        value_name = "COUNT",
-        default_value_t = 7,
-        requires = "every",
-        value_parser = clap::value_parser!(u32).range(1..)
-    )]
-    keep: u32,
-}
-
-/// Reads the time between two backups: at most a year.
-fn interval(text: &str) -> Result<Duration, String> {
-    duration::parse(text, 365 * 24)
-}
-
-#[derive(Args, Debug)]
-pub(super) struct Restore {
-    /// The backup.
-    backup: PathBuf,
-    /// A TOML file with the node's settings; flags and environment variables override it.
-    #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
-    config: Option<PathBuf>,
-    /// Leave out the users, so that every client has all permissions in the new cluster. Use this flag for all
-    /// nodes of the new cluster, or for none.
-    #[arg(long)]
-    without_users: bool,
-    #[command(flatten)]
-    settings: Settings,
-}
-
-#[derive(Args, Debug)]
-pub(super) struct Recover {
-    /// The data directory of the copy.
-    dir: PathBuf,
-    /// Make a cluster of one node. This flag is always needed.
-    #[arg(long)]
-    as_single: bool,
-    /// The new data directory; must be empty or absent [default: DIR-recovered].
-    #[arg(long, value_name = "NEW")]
-    output: Option<PathBuf>,
-    /// The cluster's name as a confirmation, for scripts: without this flag, the command asks for the name.
-    #[arg(long, value_name = "NAME")]
-    confirm: Option<String>,
-    /// Recover a damaged copy, too: the entries before the first damage of the log.
-    #[arg(long)]
-    despite_damage: bool,
 }
 
 impl Tool {
@@ -270,11 +235,12 @@ pub(super) fn run(
     }
     let done = match tool {
         Tool::Local(cluster) => Ok(local::run(&cluster)),
-        Tool::Check(check) => run_check(&check, &**disk),
-        Tool::Dump(dump) => run_dump(&dump, &**disk),
-        Tool::Backup(backup) => run_backup(&backup, disk),
-        Tool::Restore(restore) => run_restore(*restore, configuration, disk),
-        Tool::Recover(recover) => run_recover(&recover, disk),
+        Tool::Check(check) => run_check(&check, disk),
+        Tool::Dump(dump) => run_dump(&dump, disk),
+        Tool::Export(export) => export::run(&export, disk),
+        Tool::Backup(backup) => backup::run(&backup, disk),
+        Tool::Restore(restore) => restore::run(*restore, configuration, disk),
+        Tool::Recover(recover) => recover::run(&recover, disk),
         #[cfg(feature = "tls")]
         Tool::Certificates(tool) => {
             certificates::run(&tool).and_then(|text| report(&text, ExitCode::SUCCESS))
@@ -330,8 +296,9 @@ fn warn_of(doubt: Option<Doubt>) {
     }
 }
 
-fn run_check(check: &Check, disk: &dyn Disk) -> Result<ExitCode, OfflineError> {
-    let (checked, doubt) = offline::check_and_judge(disk, &check.dir)?;
+fn run_check(check: &Check, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
+    let Input { disk, path } = Input::open(disk, &check.dir)?;
+    let (checked, doubt) = offline::check_and_judge(&*disk, &path)?;
     let code = if checked.ok { ExitCode::SUCCESS } else { EXIT_FAILURE.into() };
     match check.format {
         Format::Text => report(&describe_check(&checked, doubt), code),
@@ -343,12 +310,13 @@ fn run_check(check: &Check, disk: &dyn Disk) -> Result<ExitCode, OfflineError> {
     }
 }
 
-fn run_dump(dump: &Dump, disk: &dyn Disk) -> Result<ExitCode, OfflineError> {
+fn run_dump(dump: &Dump, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
     let to = dump.to.unwrap_or(Index::MAX);
     if dump.from > to {
         return Err(OfflineError::WrongUse(format!("--from {} is after --to {to}", dump.from)));
     }
-    if let Err(DirectoryError::InUse { holder, .. }) = SharedLock::take(disk, &dump.dir) {
+    let Input { disk, path } = Input::open(disk, &dump.dir)?;
+    if let Err(DirectoryError::InUse { holder, .. }) = SharedLock::take(&*disk, &path) {
         message::say(
             PROGRAM,
             format_args!("the directory is in use by {holder}: the latest writes may look damaged"),
@@ -361,7 +329,7 @@ fn run_dump(dump: &Dump, disk: &dyn Disk) -> Result<ExitCode, OfflineError> {
         checkpoint: dump.checkpoint,
     };
     let mut out = BufWriter::new(io::stdout().lock());
-    let damaged = offline::dump(disk, &dump.dir, &settings, &mut out)?;
+    let damaged = offline::dump(&*disk, &path, &settings, &mut out)?;
     out.flush()?;
     if damaged == 0 {
         return Ok(ExitCode::SUCCESS);
@@ -370,188 +338,4 @@ fn run_dump(dump: &Dump, disk: &dyn Disk) -> Result<ExitCode, OfflineError> {
         &format!("damaged parts: {damaged}; see the lines that begin with !!, or run 'quorate-server check'"),
         EXIT_FAILURE,
     ))
-}
-
-fn run_backup(backup: &BackUp, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
-    if let Some(every) = backup.every {
-        return Ok(schedule::run(disk, &backup.dir, &backup.to, every, backup.keep as usize));
-    }
-    let Backup { manifest, passed_over } = offline::backup(&**disk, &backup.dir, &backup.to)?;
-    passed_over.iter().for_each(|skipped| message::say(PROGRAM, describe_skipped(skipped)));
-    warn_of(Doubt::load(&**disk, &backup.to));
-    let text = format!("backup {}\n{}", backup.to.display(), describe_manifest(&manifest));
-    report(&text, ExitCode::SUCCESS)
-}
-
-fn run_restore(
-    restore: Restore,
-    configuration: &Configuration,
-    disk: &Arc<dyn Disk>,
-) -> Result<ExitCode, OfflineError> {
-    let Restore { backup, settings, without_users, .. } = restore;
-    let Plan { server, .. } = match settings.plan() {
-        Ok(plan) => plan,
-        Err(error) => return Ok(refuse(&error, configuration)),
-    };
-    // Settings with --join name no other replica, so a restore would make each node a cluster of one.
-    if let Some(address) = &server.join {
-        let error = WrongSetting(format!(
-            "--join is {address}, but a restored node begins a new cluster: instead, give --quorum, and --replica \
-             for each node of the new cluster"
-        ));
-        return Ok(refuse(&error, configuration));
-    }
-    if let Some(warning) = odd_name(&server.identity.cluster) {
-        message::say(PROGRAM, warning);
-    }
-    let fresh = directory::random_incarnation()?;
-    let changes = Changes { without_users, ..Changes::default() };
-    let (restored, contents) = offline::restore_with(
-        disk,
-        &backup,
-        &server.data,
-        &server.identity,
-        fresh,
-        server.segment_bytes,
-        changes,
-    )?;
-    warn_of(offline::check_and_judge(&**disk, &backup).ok().and_then(|(_, doubt)| doubt));
-    let text =
-        describe_restored(&server.data.display().to_string(), &restored) + &describe_contents(contents);
-    report(&text, ExitCode::SUCCESS)
-}
-
-fn run_recover(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
-    let refuse = |why: &str| Err(OfflineError::WrongUse(why.to_owned()));
-    if !recover.as_single {
-        return refuse("recover makes a new cluster of one node: add --as-single if you want that");
-    }
-    let found = Survivor::find(&**disk, &recover.dir, recover.output.as_deref())?;
-    if let (Some(damage), false) = (&found.damage, recover.despite_damage) {
-        return Err(OfflineError::Damaged(format!(
-            "{damage}; only entries up to {} can be recovered: add --despite-damage if you can do without later ones",
-            found.last
-        )));
-    }
-    report(&describe_survivor(&found), ExitCode::SUCCESS)?;
-    let name = &found.identity.cluster;
-    let is_confirmed = match &recover.confirm {
-        Some(confirmed) => confirmed == name,
-        None => is_typed(name)?,
-    };
-    if !is_confirmed {
-        return refuse("this is not the cluster's name, so nothing was changed");
-    }
-    let (restored, contents) = found.recover_contents(disk, directory::random_incarnation()?)?;
-    report(&describe_contents(contents), ExitCode::SUCCESS)?;
-    report(&describe_recovered(&found, &restored), ExitCode::SUCCESS)?;
-    // A command is not wrapped, so that it can be copied.
-    print_and(&start_command(&found.to, &restored), ExitCode::SUCCESS)
-}
-
-/// Says if a new cluster is open, serves nothing yet, or shares nothing any more. The old one may have got its users
-/// only after this copy was made.
-fn describe_contents(Contents { has_users, shard, region }: Contents) -> String {
-    let waits = shard.map(|shard| {
-        format!(
-            "This is shard {shard} of a sharded cluster. It serves no key until you start its nodes, and run \
-             'quorate shards repair HOST:PORT' with an address of each restored shard.\n"
-        )
-    });
-    let is_apart = region.map(|(name, prefix)| {
-        format!(
-            "This was region {name}, but the new cluster is no region: its keys that begin with \"{}\" are shared \
-             no more. To share them again, run 'quorate regions remove {name} --force' at another region, delete them \
-             here, and run 'quorate regions add {name}=HOST:PORT' there. If no other region is left, keep them.\n",
-            prefix.escape_ascii()
-        )
-    });
-    waits.or(is_apart).unwrap_or_default()
-        + if has_users { "" } else { "There are no users, so every client has all permissions.\n" }
-}
-
-/// Asks for the cluster's name, and returns whether the next line of the input is this name.
-fn is_typed(name: &str) -> Result<bool, OfflineError> {
-    print_and("Type the cluster's name to continue: ", ExitCode::SUCCESS)?;
-    let mut typed = Vec::new();
-    // A longer line cannot be the name, so its end is not read.
-    let line_bytes_max = name.len() as u64 + 2;
-    let read = io::stdin().lock().take(line_bytes_max).read_until(b'\n', &mut typed);
-    Ok(read.is_ok() && !typed.is_empty() && typed.trim_ascii_end() == name.as_bytes().trim_ascii_end())
-}
-
-fn describe_survivor(found: &Survivor) -> String {
-    let Survivor { identity, committed, last, .. } = found;
-    let (from, to) = (found.directory.display(), found.to.display());
-    let later = match last - committed {
-        0 => "There are no later ones.".to_owned(),
-        1 => "One later entry is kept, too: it may or may not have been acknowledged.".to_owned(),
-        later => format!("{later} later entries are kept, too: they may or may not have been acknowledged."),
-    };
-    let damage = found.damage.as_ref().map_or_else(String::new, |damage| {
-        format!("The copy is damaged, so entries after {last} may be missing: {damage}\n")
-    });
-    let doubt =
-        found.doubt.map_or_else(String::new, |doubt| format!("Warning: {}.\n", describe_doubt(doubt)));
-    let lacking = match found.lacking {
-        Lacking::Nothing => {
-            "No acknowledged write is lost, unless the members or the quorum were changed while this node was \
-             away: every write had to be stored here."
-                .to_owned()
-        }
-        Lacking::HeldByOthers(quorums) => format!(
-            "Acknowledged writes may be lost: {n} of {m} members had to store a write, and {n} of the lost members \
-             can have stored the last writes without this one.",
-            n = quorums.quorum(),
-            m = quorums.replicas()
-        ),
-        Lacking::Unknown if damage.is_empty() && doubt.is_empty() => {
-            "Acknowledged writes may be lost: this node was only just becoming a voting member.".to_owned()
-        }
-        Lacking::Unknown => "Acknowledged writes may be lost.".to_owned(),
-    };
-    format!(
-        "{from} has the copy of node {} of the cluster \"{}\".\n\
-         Entries up to {committed} are known to be committed. {later}\n\
-         {damage}{doubt}{lacking}\n\
-         The new cluster of one node goes to {to}. Nothing in {from} is changed.\n\
-         Continue only if the other members are lost for good. They cannot join the new cluster, but if enough of \
-         them start again, they continue the old one.\n",
-        identity.node, identity.cluster
-    )
-}
-
-fn describe_recovered(found: &Survivor, restored: &Restored) -> String {
-    let (keys, last, origin) = (restored.checkpoint.keys, restored.manifest.last, restored.checkpoint.index);
-    format!(
-        "recovered {}, which has {keys} keys and the log entries up to {last}\n\
-         New revisions and fencing tokens are above {origin}, beyond those of the old cluster.\n\
-         {} has a backup of the copy: remove it when the new cluster works.\n\
-         The new cluster has another id: make new clients, and never start an old node with its old data.\n\
-         Start the node with this command. Add its --listen, and --replica with its own address alone if other \
-         nodes are to join. Leave out --quorum, --leader and --join of the old cluster:\n",
-        found.to.display(),
-        found.backup.display()
-    )
-}
-
-/// The command that starts the new cluster's node, for a shell.
-fn start_command(data: &Path, restored: &Restored) -> String {
-    let identity = &restored.identity;
-    format!(
-        "    quorate-server --id {} --data {} --cluster {} --durability {}\n",
-        identity.node,
-        quoted(&data.display().to_string()),
-        quoted(&identity.cluster),
-        identity.durability
-    )
-}
-
-/// Quotes a text for a shell, if necessary.
-fn quoted(text: &str) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,@%+=".contains(character);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -3,9 +3,9 @@
 //! A start makes no backup while the newest one is younger than the interval. Otherwise a program that
 //! restarts often would soon replace all old backups by new ones.
 //!
-//! The data directory must be readable at the start, so that a wrong path is noticed at once. After that, no
-//! failure ends the schedule, because its cause may go away: for example, a full disk may get room again.
-//! Each failure is logged in one line with the name of the newest backup, which tells its age.
+//! The data directory must be readable at the start, so that a wrong path is noticed at once. A later failure is
+//! logged with the name of the newest good backup, and the next try follows soon. Under a supervisor it ends the
+//! program instead, so that the supervisor shows the failure, and tries again.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -17,13 +17,13 @@ use std::{io, thread};
 
 use tracing::{error, info, warn};
 
-use super::EXIT_FAILURE;
 use super::log_output::{LogOutput, run_with_log};
 use super::report::{describe_doubt, describe_skipped};
 use super::signals::stop_request;
-use crate::directory::SharedLock;
+use super::{EXIT_FAILURE, notify};
+use crate::directory::{Identity, SharedLock};
 use crate::disk::{Cut, Disk};
-use crate::offline::{self, Backup, Backups, display_bytes, display_time};
+use crate::offline::{self, Backup, Backups, Doubt, display_bytes, display_time};
 
 /// How long the program waits after its start if the newest backup is dated in the future. This gives a time
 /// server the chance to correct the machine's clock. After the wait, the program makes a backup anyway.
@@ -33,9 +33,19 @@ const CLOCK_PATIENCE: Duration = Duration::from_secs(5 * 60);
 /// was set, or if the machine has slept.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The first and the longest pause after a failure. It doubles each time.
+const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(15 * 60));
+
 /// Backs up the data directory `from` to a new directory in `to`, whenever the newest backup is as old as the
-/// interval `every`. `keep` backups remain.
-pub(super) fn run(disk: &Arc<dyn Disk>, from: &Path, to: &Path, every: Duration, keep: usize) -> ExitCode {
+/// interval `every`. `keep` backups remain. With `once`, it ends as soon as none is due.
+pub(super) fn run(
+    disk: &Arc<dyn Disk>,
+    from: &Path,
+    to: &Path,
+    every: Duration,
+    keep: usize,
+    once: bool,
+) -> ExitCode {
     run_with_log(|log| {
         // The exit code reports a failure and not a usage error, so that systemd starts the program again.
         // The disk may be mounted by then.
@@ -53,16 +63,31 @@ pub(super) fn run(disk: &Arc<dyn Disk>, from: &Path, to: &Path, every: Duration,
         let start = Instant::now();
         let clocks = || Clocks { unix_seconds: offline::now(), running: start.elapsed() };
         let mut schedule = Schedule::begin(every, newest(&backups, from), clocks());
-        let mut logged = None;
+        if once {
+            schedule.patience = Duration::ZERO;
+        }
+        let incarnation = || Identity::load(&**disk, from).ok().map(|its| its.incarnation);
+        let (mut logged, mut pause, mut backed_up) = (None, RETRY.0, incarnation());
         while !stop.is_cut() {
             let now = clocks();
             let wait = schedule.wait(now);
-            if wait.is_zero() {
-                add(&**disk, &backups, from, keep, now.unix_seconds, &stop);
-                schedule.record(now, clocks());
-                logged = None;
-                continue;
+            // After a restore, the backups are those of another cluster.
+            let present = incarnation();
+            if wait.is_zero() || present != backed_up {
+                if add(&**disk, &backups, from, every, keep, now.unix_seconds, &stop) || stop.is_cut() {
+                    schedule.record(now, clocks());
+                    (logged, pause, backed_up) = (None, RETRY.0, present);
+                } else if once || notify::is_awaited() {
+                    return Err(("a backup is due, but no good one could be made".into(), EXIT_FAILURE));
+                } else {
+                    info!("trying again in {} s", pause.min(every).as_secs_f32());
+                    let _ = stopped.recv_timeout(pause.min(every));
+                    pause = (pause * 2).min(RETRY.1);
+                    continue;
+                }
             }
+            let now = clocks();
+            let wait = schedule.wait(now);
             let due = now.unix_seconds + wait.as_secs_f64().ceil() as u64;
             // If the time of day was changed, the next backup is due at another time. The new time is logged,
             // too.
@@ -70,6 +95,10 @@ pub(super) fn run(disk: &Arc<dyn Disk>, from: &Path, to: &Path, every: Duration,
                 info!("the next backup is due at {}", display_time(due));
                 logged = Some(due);
             }
+            if once {
+                break;
+            }
+            notify::started();
             // This ends early if the program is told to stop.
             let _ = stopped.recv_timeout(wait.min(CLOCK_INTERVAL));
         }
@@ -127,7 +156,7 @@ impl Schedule {
         }
     }
 
-    /// Records a backup that was begun at the time `begun` and has just ended, even if it has failed. If the
+    /// Records a backup that was begun at the time `begun` and has just ended. If the
     /// backup took longer than the interval, the backups that were due meanwhile are skipped.
     fn record(&mut self, begun: Clocks, now: Clocks) {
         let took = now.running.saturating_sub(begun.running);
@@ -157,13 +186,25 @@ fn stop_at_signal(log: &LogOutput, stop: Cut) -> io::Result<Receiver<Infallible>
     Ok(stopped)
 }
 
-/// Makes a backup at the time `now`, in seconds since 1970, and logs the result.
-fn add(disk: &dyn Disk, backups: &Backups, from: &Path, keep: usize, now: u64, stop: &Cut) {
+/// Makes a backup at the time `now`, in seconds since 1970, and logs the result. Returns whether it is a good one.
+fn add(
+    disk: &dyn Disk,
+    backups: &Backups,
+    from: &Path,
+    every: Duration,
+    keep: usize,
+    now: u64,
+    stop: &Cut,
+) -> bool {
     let begun = Instant::now();
     let newest = || match backups.newest(from) {
         Some((name, _)) => format!("The newest good one is {name}"),
         None => "There is no good one".to_owned(),
     };
+    if let Some((name, doubt)) = backups.still_doubtful(from, now.saturating_sub(every.as_secs())) {
+        warn!("a backup would be no better than {name}: {doubt}. {}", newest());
+        return false;
+    }
     match backups.add(from, keep, now) {
         Ok((name, Backup { manifest, passed_over })) => {
             passed_over.iter().for_each(|skipped| warn!("{}", describe_skipped(skipped)));
@@ -179,10 +220,12 @@ fn add(disk: &dyn Disk, backups: &Backups, from: &Path, keep: usize, now: u64, s
             if SharedLock::take(disk, from).is_ok() {
                 warn!("no node runs on {}, so its backups lack the cluster's later writes", from.display());
             }
+            return !backups.doubt(&name).is_some_and(Doubt::is_fault);
         }
         Err(_) if stop.is_cut() => info!("told to stop, so the unfinished backup was removed"),
         Err(error) => error!("backup failed: {error}. {}", newest()),
     }
+    false
 }
 
 #[cfg(test)]

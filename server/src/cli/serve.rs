@@ -50,6 +50,9 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         tls,
         started_file,
     } = plan;
+    directory::finish_replacement(&*server.disk, &server.data)
+        .map_err(|error| (error.to_string(), error.kind().exit_code()))?;
+    follow_takeover(&mut server);
     let has_run = started_file.map_or(Ok(false), |file| started::check(file, &server.data))?;
     // Certificates that have worked may be on storage that is away for a while.
     let without_tls = if has_run { EXIT_FAILURE } else { EXIT_WRONG_SETTING };
@@ -102,6 +105,15 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         }
         (error.to_string(), exit_code(&error))
     })
+}
+
+/// Lets a node that has taken over start with the settings that it had in the old cluster.
+fn follow_takeover(server: &mut ServerSettings) {
+    if directory::load_predecessors(&*server.disk, &server.data).is_some()
+        && let Ok(stored) = Identity::load(&*server.disk, &server.data)
+    {
+        (server.identity.quorums, server.identity.leadership) = (stored.quorums, stored.leadership);
+    }
 }
 
 /// Checks that clients, replicas and metrics have a port each, and names the settings of those that share one.

@@ -52,6 +52,9 @@ static DEFAULTS: LazyLock<ServerSettings> = LazyLock::new(|| {
 /// The name of a cluster if the operator sets none.
 pub(super) const CLUSTER: &str = "quorate";
 
+/// The data directory if the operator sets none.
+pub(super) const DATA: &str = "quorate-data";
+
 /// The default history for watches has room for the changes of the largest entry.
 const HISTORY_BYTES_MIN: usize = 4 << 20;
 
@@ -91,7 +94,7 @@ struct ReplicaSettings {
     )]
     id_from_hostname: bool,
     /// The directory for this replica's data
-    #[arg(long, value_name = "DIR", env = "QUORATE_DATA", default_value = "quorate-data")]
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA", default_value = DATA)]
     data: PathBuf,
     /// For supervisors: a file that the replica creates once it runs. While it exists, the replica does not start
     /// without its data

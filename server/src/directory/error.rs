@@ -82,8 +82,8 @@ pub enum DirectoryError {
     },
     /// `quorate-server restore` or `recover` was interrupted while it made the directory.
     #[error(
-        "{} is incomplete, because 'quorate-server restore' or 'recover' was interrupted: remove this directory, \
-         and run that command again",
+        "{} is incomplete, because 'quorate-server restore' or 'recover' was interrupted or has failed: run that \
+         command again. Unless it had --in-place, remove this directory first",
         path.display()
     )]
     RestoreUnfinished {

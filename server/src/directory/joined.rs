@@ -19,7 +19,7 @@
 //! The files `members` and `members-b` have no addresses until a log entry first changes the members or the
 //! quorum. Until then, a node that joined has the addresses of the others only from the file `joined`.
 //!
-//! Nodes that formed the cluster have no such file. Older releases ignore it.
+//! Nodes that formed the cluster have no such file, unless they were recovered. Older releases ignore it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -71,7 +71,7 @@ impl JoinedCluster {
         Self { lease_ms: members.identity.lease_ms, addresses }
     }
 
-    fn store(&self, disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
+    pub(crate) fn store(&self, disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
         let payload = postcard::to_stdvec(self).expect("settings serialise, and a Vec takes every byte");
         FILE.store(disk, directory, &payload)
     }

@@ -12,6 +12,8 @@
 //! DIR/diverged           exists if the node differs from a majority (R31)     divergence.rs
 //! DIR/checksum           the checksum of the entries in the checkpoints (R31) divergence.rs
 //! DIR/versions           the protocol versions of the other members           versions.rs
+//! DIR/recovered          the clusters that this one has taken over from       recovered.rs
+//! DIR/old-N/, next.*/    the data before and during a restore in place        replacement.rs
 //! DIR/log/               the log's segments, and a file that names the newest
 //! DIR/checkpoint/        checkpoints: the data at one index of the log
 //! ```
@@ -44,6 +46,8 @@ mod identity;
 mod joined;
 mod lock;
 mod members;
+mod recovered;
+mod replacement;
 pub(crate) mod small_file;
 #[cfg(test)]
 pub(crate) mod trace_disk;
@@ -73,6 +77,8 @@ pub(crate) use held::{forget_held, load_held, remove_damaged, set_log_aside, sto
 pub(crate) use lock::{LockPlace, SharedLock};
 pub use members::load_configuration;
 pub(crate) use members::{load_members, store_members};
+pub(crate) use recovered::{load_predecessors, store_predecessors};
+pub(crate) use replacement::{Replacement, finish_replacement, old_number};
 pub(crate) use versions::{load_versions, store_versions};
 pub(crate) use vote::{Stored as StoredVote, check_copies as check_votes};
 
@@ -95,6 +101,7 @@ pub(crate) const CHECKSUM_TEMPORARY: &str = "checksum.tmp";
 pub(crate) const DIVERGED: &str = "diverged";
 pub(crate) const VERSIONS: &str = "versions";
 pub(crate) const VERSIONS_TEMPORARY: &str = "versions.tmp";
+pub(crate) const RECOVERED: &str = "recovered";
 pub(crate) const LOG: &str = "log";
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 
@@ -104,6 +111,38 @@ pub(crate) const BACKUP_TEMPORARY: &str = "backup.tmp";
 
 /// This file exists while a backup is being restored.
 pub(crate) const RESTORE_TEMPORARY: &str = "restore.tmp";
+
+/// The directories with the new data during a [`Replacement`].
+const NEXT_TEMPORARY: &str = "next.tmp";
+const NEXT_READY: &str = "next.ready";
+const NEXT_MOVING: &str = "next.moving";
+
+/// All that belongs to the data of a node.
+pub(crate) const DATA_NAMES: &[&str] = &[
+    IDENTITY,
+    IDENTITY_TEMPORARY,
+    VOTES[0],
+    VOTES[1],
+    VOTE_TEMPORARY,
+    DAMAGED,
+    HELD,
+    HELD_TEMPORARY,
+    MEMBERS,
+    MEMBERS_COPY,
+    MEMBERS_TEMPORARY,
+    JOINED,
+    BOOT,
+    BOOT_TEMPORARY,
+    CHECKSUM,
+    CHECKSUM_TEMPORARY,
+    DIVERGED,
+    VERSIONS,
+    VERSIONS_TEMPORARY,
+    RECOVERED,
+    LOG,
+    CHECKPOINT,
+    RESTORE_TEMPORARY,
+];
 
 /// Directories that file systems create themselves. They do not count as files of another program.
 pub(crate) const FILE_SYSTEM_DIRECTORIES: [&str; 2] = ["lost+found", ".snapshot"];
@@ -222,6 +261,11 @@ fn is_left_to_its_owner(error: &io::Error, had_name: bool) -> bool {
     }
 }
 
+/// Whether a [`Replacement`] of a directory with these names has begun, and not ended.
+pub(crate) fn is_being_replaced(names: &[String]) -> bool {
+    names.iter().any(|name| [NEXT_TEMPORARY, NEXT_READY, NEXT_MOVING].contains(&name.as_str()))
+}
+
 /// Refuses a directory that has files but no `identity`, and one into which a backup was not restored
 /// completely.
 fn refuse_if_not_ours(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError> {
@@ -231,6 +275,9 @@ fn refuse_if_not_ours(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError
     }
     if names.iter().any(|name| name == IDENTITY) {
         return Ok(());
+    }
+    if is_being_replaced(&names) {
+        return Err(DirectoryError::RestoreUnfinished { path: path.to_owned() });
     }
     if names.iter().any(|name| name == BACKUP || name == BACKUP_TEMPORARY) {
         return Err(DirectoryError::Backup { path: path.to_owned() });

@@ -103,7 +103,7 @@ impl SmallFile {
         write(&*file, &path, &self.encode(payload))
     }
 
-    fn encode(&self, payload: &[u8]) -> Vec<u8> {
+    pub(crate) fn encode(&self, payload: &[u8]) -> Vec<u8> {
         debug_assert!(payload.len() <= self.payload_bytes_max);
         let mut bytes = Vec::with_capacity(HEADER_BYTES + payload.len());
         bytes.extend_from_slice(&self.magic);

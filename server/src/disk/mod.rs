@@ -75,8 +75,8 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a directory with everything in it. Only scheduled backups need this method, so a disk need not
-    /// implement it.
+    /// Removes a directory with everything in it. Only scheduled backups and restores in place need this, so a
+    /// disk need not implement it.
     fn remove_directory(&self, _path: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -35,15 +35,12 @@ use crate::disk::{Disk, DiskFile};
 /// may be writing there, so the last batch can look damaged at first.
 const READS_MAX: usize = 8;
 
-/// A summary of the log that [`copy`] has copied.
+/// A summary of the log that [`OpenLog::copy`] has copied.
 #[derive(Debug)]
 pub(crate) struct Copied {
     /// The index of the first entry. If the log is empty, this is the index that the next entry will have.
     pub(crate) first: Index,
     pub(crate) last: Index,
-    /// The term of the entry `after + 1`, where `after` is the argument of [`copy`]; 0 if the log does not
-    /// have this entry.
-    pub(crate) next_term: Term,
     /// The term of the last entry; 0 if there is none.
     pub(crate) last_term: Term,
     /// The highest recorded commit index.
@@ -61,43 +58,79 @@ struct Source {
     header: SegmentHeader,
 }
 
-/// Copies the segments with entries after `after` to the directory `to`, which must be empty. Copies only
-/// complete batches, checks every entry, and syncs each file. If the end of the log is missing, this returns
-/// an error. If the complete log is missing, it also returns an error, unless `may_be_absent` is true. An
-/// error may mean that the node has changed the log meanwhile. The caller then removes the copy and tries
-/// again.
-pub(crate) fn copy(
-    disk: &dyn Disk,
-    from: &Path,
-    to: &Path,
+/// The segments with the entries after a checkpoint. An error [may mean](may_have_changed) that the node has changed them.
+pub(crate) struct OpenLog {
     after: Index,
-    may_be_absent: bool,
-) -> Result<Copied, LogError> {
-    let sources = open(disk, from, after, may_be_absent)?;
-    let first = sources.first().map_or(after + 1, |source| source.header.first);
-    let mut scan = Scan::new(first - 1);
-    let mut terms = Vec::new();
-    let (mut bytes, mut chain) = (0, 0);
-    for (place, source) in sources.iter().enumerate() {
-        let next = sources.get(place + 1).map(|next| next.header);
-        scan.begin(source.file.clone(), source.path.clone(), source.header)?;
-        let mut packer = Packer::create(disk, to.join(&source.name), source.header, chain)?;
-        read(&mut scan, &source.path, next, &mut terms, &mut packer)?;
-        // The header is the first thing that changes in a file that is reused.
-        if read_header(&*source.file, &source.path)? != source.header {
-            return Err(damaged(&source.path, 0, "it has become another segment".to_owned()));
-        }
-        let end = packer.finish()?;
-        (bytes, chain) = (bytes + end.offset, end.chain);
-        // This closes the file of the copied segment, which is no longer needed.
-        scan.segments.clear();
+    sources: Vec<Source>,
+}
+
+impl OpenLog {
+    /// Fails if the end of the log is missing, or all of it without `may_be_absent`.
+    pub(crate) fn after(
+        after: Index,
+        disk: &dyn Disk,
+        directory: &Path,
+        may_be_absent: bool,
+    ) -> Result<Self, LogError> {
+        Ok(Self { after, sources: open(disk, directory, after, may_be_absent)? })
     }
-    disk.sync_directory(to).map_err(LogError::io("sync", to))?;
-    let term_at =
-        |index: Index| terms.iter().rev().find(|(first, _)| *first <= index).map_or(0, |(_, term)| *term);
-    let next_term = if scan.last > after { term_at(after + 1) } else { 0 };
-    let (last_term, commit) = (term_at(scan.last), scan.commit.min(scan.last));
-    Ok(Copied { first, last: scan.last, next_term, last_term, commit, segments: sources.len(), bytes })
+
+    /// Checks every entry, and gives `put` the name and the complete batches of each segment. `term` is that of the
+    /// checkpoint.
+    pub(crate) fn copy<E: From<LogError>>(
+        self,
+        term: Term,
+        mut put: impl FnMut(&str, &[u8]) -> Result<(), E>,
+    ) -> Result<Copied, E> {
+        let Self { after, sources } = self;
+        let (first, segments) =
+            (sources.first().map_or(after + 1, |source| source.header.first), sources.len());
+        let mut scan = Scan::new(first - 1);
+        let (mut terms, mut bytes, mut chain) = (Vec::new(), 0, 0);
+        let mut sources = sources.into_iter().peekable();
+        while let Some(source) = sources.next() {
+            scan.begin(source.file.clone(), source.path.clone(), source.header)?;
+            let mut packer = Packer::new(source.header, chain);
+            read(&mut scan, &source.path, sources.peek().map(|next| next.header), &mut terms, &mut packer)?;
+            // The header is the first thing that changes in a file that is reused.
+            if read_header(&*source.file, &source.path)? != source.header {
+                return Err(damaged(&source.path, 0, "it has become another segment".to_owned()).into());
+            }
+            // The node may have installed a checkpoint from its leader, but not have replaced its log yet. The
+            // entries after the checkpoint are then from an earlier leader, and were never committed.
+            if scan.last > after && term_at(&terms, after + 1) < term {
+                return Ok(Copied {
+                    first: after + 1,
+                    last: after,
+                    last_term: 0,
+                    commit: after,
+                    segments: 0,
+                    bytes: 0,
+                });
+            }
+            let (packed, end) = packer.finish();
+            put(&source.name, &packed)?;
+            (bytes, chain) = (bytes + end.offset, end.chain);
+            // This closes the file, so that the node can free or reuse it.
+            scan.segments.clear();
+        }
+        let (last_term, commit) = (term_at(&terms, scan.last), scan.commit.min(scan.last));
+        Ok(Copied { first, last: scan.last, last_term, commit, segments, bytes })
+    }
+}
+
+fn term_at(terms: &[(Index, Term)], index: Index) -> Term {
+    terms.iter().rfind(|(first, _)| *first <= index).map_or(0, |(_, term)| *term)
+}
+
+/// Copies a whole log to the directory `to`.
+#[cfg(test)]
+pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Copied, LogError> {
+    OpenLog::after(0, disk, from, false)?.copy(0, |name, bytes| {
+        disk.create(&to.join(name))
+            .and_then(|file| file.write_all_at(bytes, 0))
+            .map_err(LogError::io("write", to))
+    })
 }
 
 /// Opens all segments with entries after `after`, before any of them is read. So a segment can usually still
@@ -163,7 +196,7 @@ fn read(
                 }
             });
             problem.map_or(Ok(()), Err)?;
-            packer.push(batch.header, scan.payload())?;
+            packer.push(batch.header, scan.payload());
         }
         match scan.end(next) {
             Err(LogError::Damaged { .. }) if next.is_none() && reads < READS_MAX => scan.read_again()?,

@@ -1,22 +1,16 @@
-//! Writes a copy of a segment in few large batches. Its file has the size of the entries, without the padding, the marks
+//! Makes a copy of a segment in few large batches. It has the size of the entries, without the padding, the marks
 //! and the unused end of the original.
 
-use std::path::PathBuf;
-use std::sync::Arc;
-
-use super::LogError;
 use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, SegmentHeader, checksum_append};
 use super::layout::{Layout, PADDING};
 use super::segment::Tail;
-use crate::disk::{Disk, DiskFile};
 
 /// Batches are joined up to this size.
 const JOINED_BYTES_MAX: usize = 1 << 20;
 
 /// The copy of a segment. It is valid only after [`finish`](Self::finish).
 pub(super) struct Packer {
-    path: PathBuf,
-    file: Arc<dyn DiskFile>,
+    bytes: Vec<u8>,
     header: SegmentHeader,
     tail: Tail,
     /// The batch that is not written yet. Its payload follows the space for its header in `buffer`.
@@ -28,20 +22,15 @@ pub(super) struct Packer {
 
 impl Packer {
     /// `chain` is that of the [`Tail`] of the previous copy.
-    pub(super) fn create(
-        disk: &dyn Disk,
-        path: PathBuf,
-        original: SegmentHeader,
-        chain: u32,
-    ) -> Result<Self, LogError> {
-        let file = disk.create(&path).map_err(LogError::io("create", &path))?;
+    pub(super) fn new(original: SegmentHeader, chain: u32) -> Self {
         let header = SegmentHeader { chain, layout: Layout::Packed, ..original };
         let buffer = vec![0; BATCH_HEADER_BYTES];
-        Ok(Self { path, file, header, tail: Tail::new(header), batch: None, buffer, mark: None })
+        let tail = Tail::new(header);
+        Self { bytes: vec![0; tail.offset as usize], header, tail, batch: None, buffer, mark: None }
     }
 
     /// Takes the next batch of the original.
-    pub(super) fn push(&mut self, next: BatchHeader, payload: &[u8]) -> Result<(), LogError> {
+    pub(super) fn push(&mut self, next: BatchHeader, payload: &[u8]) {
         self.mark = Some(next).filter(|its| its.kind == BatchKind::Mark);
         let can_join =
             next.kind == BatchKind::Entries && self.buffer.len() + payload.len() <= JOINED_BYTES_MAX;
@@ -50,34 +39,32 @@ impl Packer {
             Some(batch) if can_join && batch.kind == BatchKind::Entries => {
                 *batch = BatchHeader { index: batch.index, count: batch.count + next.count, ..next };
             }
-            _ => self.begin(Some(next))?,
+            _ => self.begin(Some(next)),
         }
         self.buffer.extend_from_slice(payload);
-        Ok(())
     }
 
-    /// Completes and syncs the file, and returns its end.
-    pub(super) fn finish(mut self) -> Result<Tail, LogError> {
-        self.begin(self.mark)?;
-        self.begin(None)?;
+    /// Returns the bytes of the copy, and its end.
+    pub(super) fn finish(mut self) -> (Vec<u8>, Tail) {
+        self.begin(self.mark);
+        self.begin(None);
         let header = SegmentHeader { size: self.tail.offset, ..self.header };
-        self.file.write_all_at(&header.encode(), 0).map_err(LogError::io("write", &self.path))?;
-        self.file.sync_data().map_err(LogError::io("sync", &self.path))?;
-        Ok(self.tail)
+        let header = header.encode();
+        self.bytes[..header.len()].copy_from_slice(&header);
+        (self.bytes, self.tail)
     }
 
     /// Writes the present batch, and goes on with the next.
-    fn begin(&mut self, next: Option<BatchHeader>) -> Result<(), LogError> {
-        let Some(batch) = std::mem::replace(&mut self.batch, next) else { return Ok(()) };
+    fn begin(&mut self, next: Option<BatchHeader>) {
+        let Some(batch) = std::mem::replace(&mut self.batch, next) else { return };
         let (payload, Tail { offset, sequence, chain, .. }) = (&self.buffer[BATCH_HEADER_BYTES..], self.tail);
         let (payload_bytes, payload_checksum) = (payload.len() as u32, checksum_append(0, payload));
         let batch = BatchHeader { chain, sequence, payload_bytes, payload_checksum, ..batch };
         let bytes = batch.batch_bytes(Layout::Packed);
         self.buffer.resize(bytes as usize, PADDING);
         let chain = batch.encode(&mut self.buffer);
-        self.file.write_all_at(&self.buffer, offset).map_err(LogError::io("write", &self.path))?;
+        self.bytes.extend_from_slice(&self.buffer);
         self.tail = Tail { offset: offset + bytes, sequence: sequence + 1, chain, ..self.tail };
         self.buffer.truncate(BATCH_HEADER_BYTES);
-        Ok(())
     }
 }

@@ -102,7 +102,7 @@ fn a_sector_that_the_log_has_not_reached_may_be_unreadable_and_is_never_written(
     let (mut log, _) = open(&disk).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(contents(&log.reader()), indexes(1, 1..=990));
     disk.create_directory(Path::new("/copy")).unwrap();
-    let copied = copy::copy(&disk, Path::new("/log"), Path::new("/copy"), 0, false);
+    let copied = copy::copy(&disk, Path::new("/log"), Path::new("/copy"));
     assert_eq!(copied.unwrap_or_else(|error| panic!("{error}")).last, 990);
 
     for first in (991..=1650).step_by(11) {

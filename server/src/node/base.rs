@@ -105,6 +105,7 @@ impl Base {
     /// Does the work of each heartbeat interval. `nodes` are the members.
     pub(super) fn sweep(&mut self, now: Time, nodes: NodeSet, leads: bool) {
         self.access.tick(now);
+        self.members.predecessors.watch(now);
         self.members.links.watch(now, self.members.others(nodes));
         self.storage.memory.watch(now, &self.storage.store, leads);
     }

@@ -107,8 +107,9 @@ impl Node {
     pub fn new(mut settings: NodeSettings, mut state: State, counters: Arc<LogCounters>) -> Self {
         settings.lease = settings.lease.filter(|lease| !lease.is_zero());
         let (versions, last_time) = (std::mem::take(&mut state.versions), state.last_time);
+        let predecessors = std::mem::take(&mut state.predecessors);
         let (storage, identity, recovered) = Storage::new(&settings, state, counters);
-        let members = Members::new(identity, versions, last_time, &settings);
+        let members = Members::new(identity, versions, predecessors, last_time, &settings);
         let mut node =
             Self { base: Base::new(settings, members, storage), phase: Phase::Forming(recovered.into()) };
         node.run_if_formed();

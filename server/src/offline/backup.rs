@@ -1,33 +1,32 @@
 //! Makes a backup of a node's data, while the node may be running.
 //!
-//! The backup copies the newest checkpoint and the log entries after it, and checks both copies. The node may
-//! remove a file before the backup opens it. The backup then starts again, up to [`ATTEMPTS_MAX`] times. If
-//! the node writes entries meanwhile, [`copy`](crate::log::copy) reads the end of the log again.
+//! The backup checks and copies a checkpoint and the log entries after it. It opens all files before it copies the
+//! first. If the node has removed one by then, the backup starts again, up to [`ATTEMPTS_MAX`] times.
 
-use std::io;
+pub(super) mod target;
+
+use std::io::{self, Read, Write};
 use std::path::Path;
+use std::sync::Arc;
 
 use quorate_protocol::Index;
 
+use super::doubt::DOUBT;
 use super::manifest::{BackedUpCheckpoint, Manifest};
 use super::{
     Doubt, OfflineError, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text,
     wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
-use crate::directory::{
-    BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, Identity, LOG, create_durably, failed,
-};
-use crate::disk::{Disk, is_unreadable};
-use crate::log::copy::{Copied, copy, may_have_changed};
+use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, Identity, LOG, failed};
+use crate::disk::{Disk, DiskFile};
+use crate::log::copy::{Copied, OpenLog, may_have_changed};
 use crate::log::inspect::has_committed_from_first;
 use crate::node::must_have_log;
+use target::{Directory, Stream, Target};
 
 /// The maximum number of attempts, if the node keeps removing files that the backup needs.
 const ATTEMPTS_MAX: usize = 5;
-
-/// The maximum number of bytes that are copied at once.
-const PIECE_BYTES: usize = 1 << 20;
 
 /// A completed backup.
 #[derive(Debug)]
@@ -42,168 +41,222 @@ pub struct Backup {
 /// Copies the data directory `from` to `to`, which must be empty or absent. This does not disturb a running
 /// node. The backup contains everything that the node had written before the call.
 pub fn backup(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Backup, OfflineError> {
-    backup_at(disk, from, to, text::now())
+    Original::find(disk, from)?.copy_to(to)
 }
 
-/// Makes a [`backup`], and records `now` as its time, in seconds since 1970, UTC.
-pub(super) fn backup_at(disk: &dyn Disk, from: &Path, to: &Path, now: u64) -> Result<Backup, OfflineError> {
-    let names = list_existing(disk, from)?;
-    if names.iter().any(|name| name == BACKUP || name == BACKUP_TEMPORARY) {
-        return wrong_use(format!("{} is a backup itself: copy its files instead", from.display()));
-    }
-    if !names.iter().any(|name| name == IDENTITY) {
-        return wrong_use(format!(
-            "{} is not a data directory, as it has no file 'identity': give the data directory of a node",
-            from.display()
-        ));
-    }
-    refuse_unless_empty(disk, from, to)?;
-    let source = Identity::load(disk, from)?;
-    let may_be_absent = !must_have_log(&source, promised(disk, from, &source));
-    let source = source.into_formed();
-    create_durably(disk, to)?;
-    for part in [CHECKPOINT, LOG].map(|name| to.join(name)) {
-        disk.create_directory(&part).map_err(failed("create", &part))?;
-    }
-    // This file marks the backup as unfinished. At the end, the manifest is written to a file with this name,
-    // which is then renamed to `backup`.
-    let sign = to.join(BACKUP_TEMPORARY);
-    disk.create(&sign).map_err(failed("create", &sign))?;
-    // This comes before the copy, as a repair that ends meanwhile would not make the copy whole.
-    if let Some(doubt) = Doubt::of_directory(disk, from, &source) {
-        doubt.store(disk, to)?;
-    }
-    disk.sync_directory(to).map_err(failed("sync", to))?;
-
-    let (checkpoint, passed_over, log) = copy_data(disk, from, to, &source, may_be_absent)?;
-    let manifest = describe(source, checkpoint, &log, now);
-    manifest.store(disk, to)?;
-    Ok(Backup { manifest, passed_over })
-}
-
-type Data = (Option<CheckpointInfo>, Vec<Skipped>, Copied);
-
-fn copy_data(
-    disk: &dyn Disk,
-    from: &Path,
-    to: &Path,
-    source: &Identity,
-    may_be_absent: bool,
-) -> Result<Data, OfflineError> {
-    let mut attempt = 1;
-    loop {
-        let done = copy_data_once(disk, from, to, source, may_be_absent);
-        match done {
-            Err(OfflineError::Log(error)) if attempt < ATTEMPTS_MAX && may_have_changed(&error) => {}
-            Err(OfflineError::Checkpoint(CheckpointError::Io { source, .. }))
-                if attempt < ATTEMPTS_MAX && source.kind() == io::ErrorKind::NotFound => {}
-            done => return done,
+/// Writes the existing backup `from` as a tar archive.
+pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<Manifest, OfflineError> {
+    let manifest = Manifest::load(disk, from)?;
+    let mut stream = Stream::begin(out, manifest.unix_seconds)?;
+    put_doubt(&mut stream, Doubt::load(disk, from))?;
+    for part in [CHECKPOINT, LOG].map(Path::new) {
+        for name in list_existing(disk, &from.join(part))? {
+            copy_file(disk, from, &part.join(name), &mut stream)?;
         }
-        attempt += 1;
-        remove_files(disk, &checkpoints_of(to))?;
-        remove_files(disk, &log_of(to))?;
     }
+    stream.finish(&manifest).map(|()| manifest)
 }
 
-fn remove_files(disk: &dyn Disk, directory: &Path) -> Result<(), OfflineError> {
-    for name in disk.list(directory).map_err(failed("list", directory))? {
-        let path = directory.join(name);
-        disk.remove(&path).map_err(failed("remove", &path))?;
-    }
-    Ok(())
+/// A data directory that is to be backed up.
+pub(crate) struct Original<'a> {
+    disk: &'a dyn Disk,
+    path: &'a Path,
+    identity: Identity,
+    may_lack_log: bool,
+    /// It is judged before the copy, as a repair that ends meanwhile would not make the copy whole.
+    pub(crate) doubt: Option<Doubt>,
+    /// Whether to begin as far back as the log reaches, and not at the newest checkpoint.
+    pub(crate) with_history: bool,
+    /// The time of the backup.
+    pub(super) unix_seconds: u64,
 }
 
-fn copy_data_once(
-    disk: &dyn Disk,
-    from: &Path,
-    to: &Path,
-    source: &Identity,
-    may_be_absent: bool,
-) -> Result<Data, OfflineError> {
-    let (checkpoint, passed_over) = copy_newest_checkpoint(disk, from, to, source)?;
-    // The log need not contain entries before the checkpoint. For example, the log of a restored directory
-    // begins after its checkpoint.
-    let after = checkpoint.map_or(0, |info| info.index);
-    let mut log = copy(disk, &log_of(from), &log_of(to), after, may_be_absent)?;
-    // The node may have installed a checkpoint from its leader, but not have replaced its log yet. The
-    // entries after the checkpoint are then from an earlier leader, and were never committed.
-    if checkpoint.is_some_and(|info| (1..info.term).contains(&log.next_term)) {
-        remove_files(disk, &log_of(to))?;
-        let (first, last) = (after + 1, after);
-        log = Copied { first, last, next_term: 0, last_term: 0, commit: after, segments: 0, bytes: 0 };
-    }
-    Ok((checkpoint, passed_over, log))
+/// An intact checkpoint. It stays readable if the node removes it.
+struct OpenCheckpoint {
+    file: Arc<dyn DiskFile>,
+    info: CheckpointInfo,
 }
 
-/// Copies the newest intact checkpoint, and checks the copy.
-fn copy_newest_checkpoint(
-    disk: &dyn Disk,
-    from: &Path,
-    to: &Path,
-    source: &Identity,
-) -> Result<(Option<CheckpointInfo>, Vec<Skipped>), OfflineError> {
-    let (log, from, to) = (log_of(from), checkpoints_of(from), checkpoints_of(to));
-    let owner = Owner { cluster: source.cluster_id(), origin: source.origin };
-    let mut skipped = Vec::new();
-    for index in checkpoint::list(disk, &from)?.into_iter().rev() {
-        let (path, copied) = (checkpoint::path(&from, index), checkpoint::path(&to, index));
-        match copy_file(disk, &path, &copied)?.and_then(|()| checkpoint::verify(disk, &copied, index)) {
+impl<'a> Original<'a> {
+    pub(crate) fn find(disk: &'a dyn Disk, path: &'a Path) -> Result<Self, OfflineError> {
+        let names = list_existing(disk, path)?;
+        if names.iter().any(|name| name == BACKUP || name == BACKUP_TEMPORARY) {
+            return wrong_use(format!("{} is a backup itself: copy its files instead", path.display()));
+        }
+        if !names.iter().any(|name| name == IDENTITY) {
+            return wrong_use(format!(
+                "{} is not a data directory, as it has no file 'identity': give the data directory of a node",
+                path.display()
+            ));
+        }
+        let identity = Identity::load(disk, path)?;
+        let may_lack_log = !must_have_log(&identity, promised(disk, path, &identity));
+        let identity = identity.into_formed();
+        let doubt = Doubt::of_directory(disk, path, &identity);
+        Ok(Self { disk, path, identity, may_lack_log, doubt, with_history: false, unix_seconds: text::now() })
+    }
+
+    /// Makes the backup in a directory, which must be empty or absent.
+    pub(crate) fn copy_to(&self, to: &Path) -> Result<Backup, OfflineError> {
+        refuse_unless_empty(self.disk, self.path, to)?;
+        self.copy(&mut Directory::create(self.disk, to)?)
+    }
+
+    /// Writes the backup as a tar archive. This needs no disk space, and the memory of two segments.
+    pub(crate) fn stream(&self, out: &mut dyn Write) -> Result<Backup, OfflineError> {
+        self.copy(&mut Stream::begin(out, self.unix_seconds)?)
+    }
+
+    pub(super) fn copy(&self, target: &mut dyn Target) -> Result<Backup, OfflineError> {
+        put_doubt(target, self.doubt)?;
+        let mut attempt = 1;
+        let backup = loop {
+            match self.copy_data(target) {
+                Err(error) if attempt < ATTEMPTS_MAX && may_pass(&error) => {
+                    if !target.clear()? {
+                        let why = "the archive is incomplete, as the log has changed or is damaged";
+                        return Err(OfflineError::Damaged(format!("{why}: try again ({error})")));
+                    }
+                }
+                done => break done?,
+            }
+            attempt += 1;
+        };
+        target.finish(&backup.manifest).map(|()| backup)
+    }
+
+    fn copy_data(&self, target: &mut dyn Target) -> Result<Backup, OfflineError> {
+        let (newest, passed_over) = self.newest_checkpoint()?;
+        let (newest_index, newest_term) =
+            newest.as_ref().map_or((0, 0), |its| (its.info.index, its.info.term));
+        let (checkpoint, log) = match self.with_history.then(|| self.oldest_start(newest_index)).flatten() {
+            Some(start) => start,
+            None => (newest, self.open_log(newest_index)?),
+        };
+        let info = checkpoint.as_ref().map(|its| its.info);
+        if let Some(OpenCheckpoint { file, info }) = checkpoint {
+            put_file(target, &checkpoint::path(CHECKPOINT.as_ref(), info.index), &*file)?;
+        }
+        let put = |name: &str, mut bytes: &[u8]| {
+            target.put(&Path::new(LOG).join(name), bytes.len() as u64, &mut bytes)
+        };
+        let manifest = self.describe(info, &log.copy(info.map_or(0, |info| info.term), put)?);
+        if manifest.last < newest_index || manifest.last_term < newest_term {
+            let why = "the log ends before the newest checkpoint, as the node is catching up";
+            return Err(OfflineError::Damaged(format!(
+                "{why}: back up another node, or leave out --history"
+            )));
+        }
+        Ok(Backup { manifest, passed_over })
+    }
+
+    /// The earliest state before the `newest` checkpoint that the log continues: an empty store, or a checkpoint.
+    fn oldest_start(&self, newest: Index) -> Option<(Option<OpenCheckpoint>, OpenLog)> {
+        let indexes = checkpoint::list(self.disk, &checkpoints_of(self.path)).ok()?;
+        [0].into_iter().chain(indexes).filter(|index| *index < newest).find_map(|index| {
+            let log = self.open_log(index).ok()?;
+            Some((if index == 0 { None } else { Some(self.open_checkpoint(index).ok()?.ok()?) }, log))
+        })
+    }
+
+    /// The newest intact checkpoint, and the damaged ones after it.
+    fn newest_checkpoint(&self) -> Result<(Option<OpenCheckpoint>, Vec<Skipped>), OfflineError> {
+        let mut skipped = Vec::new();
+        for index in checkpoint::list(self.disk, &checkpoints_of(self.path))?.into_iter().rev() {
+            match self.open_checkpoint(index)? {
+                Ok(intact) => return Ok((Some(intact), skipped)),
+                Err(damaged) => skipped.push(damaged),
+            }
+        }
+        match skipped.first() {
+            Some(newest @ Skipped { why: Damage::Version(_), .. }) => {
+                Err(OfflineError::Damaged(newest.to_string()))
+            }
+            Some(newest) if !has_committed_from_first(self.disk, &log_of(self.path), newest.index) => {
+                Err(CheckpointError::AllDamaged(skipped).into())
+            }
+            _ => Ok((None, skipped)),
+        }
+    }
+
+    fn open_checkpoint(&self, index: Index) -> Result<Result<OpenCheckpoint, Skipped>, CheckpointError> {
+        let path = checkpoint::path(&checkpoints_of(self.path), index);
+        let not_opened = |source| CheckpointError::Io { doing: "open", path: path.clone(), source };
+        let file = self.disk.open_read(&path).map_err(not_opened)?;
+        let owner = Owner { cluster: self.identity.cluster_id(), origin: self.identity.origin };
+        match checkpoint::verify_file(&*file, index) {
             Ok((header, info)) => {
-                owner.check(&path, &header, &info)?;
-                disk.sync_directory(&to).map_err(failed("sync", &to))?;
-                return Ok((Some(info), skipped));
+                owner.check(&path, &header, &info).map(|()| Ok(OpenCheckpoint { file, info }))
             }
-            Err(why) => {
-                disk.remove(&copied).map_err(failed("remove", &copied))?;
-                skipped.push(Skipped { file: path, index, why });
-            }
+            Err(why) => Ok(Err(Skipped { file: path, index, why })),
         }
     }
-    if let Some(Skipped { file, why: Damage::Version(_), .. }) = skipped.first() {
-        return Err(OfflineError::Damaged(format!("{}: {}", file.display(), skipped[0].why)));
+
+    fn open_log(&self, after: Index) -> Result<OpenLog, OfflineError> {
+        Ok(OpenLog::after(after, self.disk, &log_of(self.path), self.may_lack_log)?)
     }
-    match skipped.first().is_none_or(|newest| has_committed_from_first(disk, &log, newest.index)) {
-        true => Ok((None, skipped)),
-        false => Err(CheckpointError::AllDamaged(skipped).into()),
+
+    fn describe(&self, checkpoint: Option<CheckpointInfo>, log: &Copied) -> Manifest {
+        let (index, term) = checkpoint.map_or((0, 0), |info| (info.index, info.term));
+        // The newest checkpoint may contain later entries than the log.
+        let (last, last_term) = if log.last > index { (log.last, log.last_term) } else { (index, term) };
+        Manifest {
+            source: self.identity.clone(),
+            unix_seconds: self.unix_seconds,
+            checkpoint: checkpoint.map(BackedUpCheckpoint::from),
+            first: log.first,
+            last,
+            last_term,
+            committed: log.commit.max(index),
+            segments: log.segments as u64,
+            log_bytes: log.bytes,
+        }
     }
 }
 
-/// Copies a file that no program changes, and syncs the copy. Returns `Ok(Err(_))` if the disk cannot read a
-/// sector of the source file.
-fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Result<(), Damage>, OfflineError> {
-    let io = |doing: &'static str, path: &Path| {
-        let path = path.to_owned();
-        move |source| CheckpointError::Io { doing, path, source }
-    };
-    let source = disk.open_read(from).map_err(io("open", from))?;
-    let length = source.length().map_err(io("read", from))?;
-    let file = disk.create(to).map_err(io("create", to))?;
-    let mut piece = vec![0; length.min(PIECE_BYTES as u64) as usize];
-    for offset in (0..length).step_by(PIECE_BYTES) {
-        let bytes = (length - offset).min(PIECE_BYTES as u64) as usize;
-        match source.read_exact_at(&mut piece[..bytes], offset) {
-            Err(error) if is_unreadable(&error) => return Ok(Err(error.into())),
-            read => read.map_err(io("read", from))?,
+/// Whether the node may have caused this error by changing its files.
+fn may_pass(error: &OfflineError) -> bool {
+    match error {
+        OfflineError::Log(error) => may_have_changed(error),
+        OfflineError::Checkpoint(CheckpointError::Io { source, .. }) => {
+            source.kind() == io::ErrorKind::NotFound
         }
-        file.write_all_at(&piece[..bytes], offset).map_err(io("write", to))?;
+        _ => false,
     }
-    file.sync_data().map_err(io("sync", to))?;
-    Ok(Ok(()))
 }
 
-fn describe(source: Identity, checkpoint: Option<CheckpointInfo>, log: &Copied, now: u64) -> Manifest {
-    let (index, term): (Index, _) = checkpoint.map_or((0, 0), |info| (info.index, info.term));
-    // The newest checkpoint may contain later entries than the log.
-    let (last, last_term) = if log.last > index { (log.last, log.last_term) } else { (index, term) };
-    Manifest {
-        source,
-        unix_seconds: now,
-        checkpoint: checkpoint.map(BackedUpCheckpoint::from),
-        first: log.first,
-        last,
-        last_term,
-        committed: log.commit.max(index),
-        segments: log.segments as u64,
-        log_bytes: log.bytes,
+fn put_doubt(target: &mut dyn Target, doubt: Option<Doubt>) -> Result<(), OfflineError> {
+    let Some(doubt) = doubt else { return Ok(()) };
+    let name = serde_json::to_vec(&doubt).expect("a name serialises");
+    target.put(DOUBT.as_ref(), name.len() as u64, &mut &name[..])
+}
+
+/// Copies the file `name` below `from`, which no program changes.
+pub(super) fn copy_file(
+    disk: &dyn Disk,
+    from: &Path,
+    name: &Path,
+    target: &mut dyn Target,
+) -> Result<(), OfflineError> {
+    let path = from.join(name);
+    put_file(target, name, &*disk.open_read(&path).map_err(failed("open", &path))?)
+}
+
+fn put_file(target: &mut dyn Target, name: &Path, file: &dyn DiskFile) -> Result<(), OfflineError> {
+    let length = file.length().map_err(failed("read", name))?;
+    target.put(name, length, &mut Sequential { file, offset: 0 }.take(length))
+}
+
+/// Reads a file from its start, and fails at its end.
+struct Sequential<'a> {
+    file: &'a dyn DiskFile,
+    offset: u64,
+}
+
+impl Read for Sequential<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read_exact_at(buffer, self.offset)?;
+        self.offset += buffer.len() as u64;
+        Ok(buffer.len())
     }
 }

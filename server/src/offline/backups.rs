@@ -25,10 +25,9 @@ use std::sync::Arc;
 use quorate_protocol::{Index, Term};
 use tracing::warn;
 
-use super::backup::backup_at;
 use super::text::{named_time, time_name};
 use super::{
-    Backup, Doubt, Manifest, OfflineError, Severity, check, checkpoints_of, list_existing, log_of,
+    Backup, Doubt, Manifest, OfflineError, Original, Severity, check, checkpoints_of, list_existing, log_of,
     refuse_inside, wrong_use,
 };
 use crate::checkpoint;
@@ -140,6 +139,16 @@ impl Backups {
         backups.pop().map(|newest| (newest.name, newest.manifest.unix_seconds))
     }
 
+    /// The name of the last backup if it is doubtful, was begun after `since`, and a new one would be no better.
+    pub(crate) fn still_doubtful(&self, from: &Path, since: u64) -> Option<(String, Doubt)> {
+        let last = self
+            .finished()
+            .ok()?
+            .pop()
+            .filter(|its| its.is_doubtful() && its.manifest.unix_seconds > since)?;
+        Some((last.name, Original::find(&*self.disk, from).ok()?.doubt.filter(|its| its.is_fault())?))
+    }
+
     fn make(&self, from: &Path, now: u64) -> Result<(String, Backup), OfflineError> {
         let disk = CutDisk::new(self.disk.clone(), self.stop.clone());
         // Directories without a manifest count, too, because the new backup cannot have the name of an
@@ -148,7 +157,9 @@ impl Backups {
         let last = names.iter().filter(|name| time_of(name).is_some()).max();
         let mut name = next_name(now, last.map(String::as_str));
         let unfinished = self.hidden(&name);
-        let made = backup_at(&disk, from, &unfinished, now)?;
+        let mut original = Original::find(&disk, from)?;
+        original.unix_seconds = now;
+        let made = original.copy_to(&unfinished)?;
         let checked = check(&disk, &unfinished)?;
         if let Some(wrong) = checked.findings.iter().find(|finding| finding.severity == Severity::Wrong) {
             return Err(OfflineError::Damaged(format!(
@@ -207,6 +218,29 @@ impl Backups {
                 warn!("cannot remove {}, an old or unfinished backup: {error}", path.display());
             }
         }
+    }
+}
+
+/// The backup that `path` stands for: itself, or the newest good one in a directory of backups.
+pub(crate) fn existing_backup(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>, OfflineError> {
+    let names = list_existing(disk, path)?;
+    if names.iter().any(|name| name == IDENTITY) {
+        return Ok(None);
+    }
+    let inside = names.iter().rev().filter(|name| named_time(name).is_some()).map(|name| path.join(name));
+    let complete = |its: PathBuf| {
+        Some((Manifest::load(disk, &its).ok().filter(|made| has_all_files(disk, &its, made))?.source, its))
+    };
+    let mut backups = inside.chain([path.into()]).filter_map(complete);
+    let Some((source, newest)) = backups.next() else { return Ok(None) };
+    // After the loss of all disks, a supervisor may have started an empty cluster.
+    match backups.find(|(other, _)| source.origin.is_none() && other.cluster_id() != source.cluster_id()) {
+        Some((_, before)) => wrong_use(format!(
+            "{} is of a cluster that has begun empty, and {} is the last backup from before: name the one that you want",
+            newest.display(),
+            before.display()
+        )),
+        None => Ok(Some(newest)),
     }
 }
 

@@ -17,11 +17,9 @@ use super::manifest::Manifest;
 use super::{OfflineError, checkpoints_of, list_existing, log_of, promised, relative, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{
-    BACKUP, BACKUP_TEMPORARY, BOOT, BOOT_TEMPORARY, BootId, CHECKPOINT, CHECKSUM, CHECKSUM_TEMPORARY,
-    DAMAGED, DIVERGED, DirectoryError, FILE_SYSTEM_DIRECTORIES, HELD, HELD_TEMPORARY, IDENTITY,
-    IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG, MEMBERS, MEMBERS_COPY, MEMBERS_TEMPORARY,
-    RESTORE_TEMPORARY, SharedLock, VERSIONS, VERSIONS_TEMPORARY, VOTE_TEMPORARY, VOTES, check_boot,
-    check_votes, load_joined, load_members,
+    BACKUP, BACKUP_TEMPORARY, BOOT, BootId, CHECKPOINT, DATA_NAMES, DirectoryError, FILE_SYSTEM_DIRECTORIES,
+    IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG, MEMBERS, MEMBERS_TEMPORARY, RESTORE_TEMPORARY,
+    SharedLock, VOTES, check_boot, check_votes, is_being_replaced, load_joined, load_members, old_number,
 };
 use crate::disk::Disk;
 use crate::log::newest;
@@ -325,10 +323,18 @@ impl<'a> Check<'a> {
                 MEMBERS_TEMPORARY => {
                     self.leftover(&directory.join(name), "a list of the members that was not finished")
                 }
-                IDENTITY | HELD | HELD_TEMPORARY | MEMBERS | MEMBERS_COPY | JOINED | DAMAGED | BOOT
-                | BOOT_TEMPORARY | LOCK | LOG | CHECKPOINT | BACKUP | BACKUP_TEMPORARY | VOTE_TEMPORARY
-                | DOUBT | DIVERGED | CHECKSUM | CHECKSUM_TEMPORARY | VERSIONS | VERSIONS_TEMPORARY => {}
-                vote if VOTES.contains(&vote) => {}
+                LOCK | BACKUP | BACKUP_TEMPORARY | DOUBT => {}
+                known if DATA_NAMES.contains(&known) => {}
+                old if old_number(old).is_some() => {
+                    let (what, act) = (
+                        "the data from before a restore or takeover",
+                        "remove it when you no longer need it",
+                    );
+                    self.find(Severity::Note, &directory.join(name), None, what, act);
+                }
+                _ if is_being_replaced(std::slice::from_ref(name)) => {
+                    self.leftover(&directory.join(name), "from a restore or takeover that was interrupted")
+                }
                 known if FILE_SYSTEM_DIRECTORIES.contains(&known) => {}
                 _ => self.unknown_file(&directory.join(name)),
             }

@@ -11,9 +11,7 @@ use quorate_protocol::{Durability, Index, Member};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::directory::{
-    BootId, DirectoryError, Identity, check_boot, failed, is_diverged, load_held, load_members,
-};
+use crate::directory::{BootId, DirectoryError, Identity, check_boot, is_diverged, load_held, load_members};
 use crate::disk::Disk;
 use crate::replica::Membership;
 
@@ -94,7 +92,7 @@ impl Doubt {
     }
 
     /// Whether an operator has to act. A learner may be meant to stay one, for example to make the backups.
-    pub(super) fn is_fault(self) -> bool {
+    pub(crate) fn is_fault(self) -> bool {
         self != Self::Learner
     }
 
@@ -104,14 +102,6 @@ impl Doubt {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             read => read.ok().and_then(|name| serde_json::from_slice(&name).ok()).or(Some(Self::Unreadable)),
         }
-    }
-
-    /// Records this doubt in a backup. The caller syncs the directory.
-    pub(super) fn store(self, disk: &dyn Disk, backup: &Path) -> Result<(), DirectoryError> {
-        let (path, name) = (backup.join(DOUBT), serde_json::to_vec(&self).expect("a name serialises"));
-        let file = disk.create(&path).map_err(failed("create", &path))?;
-        file.write_all_at(&name, 0).map_err(failed("write", &path))?;
-        file.sync_data().map_err(failed("sync", &path))
     }
 }
 

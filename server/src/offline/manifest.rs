@@ -15,12 +15,13 @@
 //! log bytes     u64 varint                        how many were copied from the segments
 //! ```
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_protocol::{Index, Term, limits, parse};
 use serde::{Deserialize, Serialize};
 
-use crate::checkpoint::CheckpointInfo;
+use super::{OfflineError, checkpoints_of};
+use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo};
 use crate::directory::small_file::SmallFile;
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, DirectoryError, Identity};
 use crate::disk::Disk;
@@ -92,8 +93,32 @@ impl Manifest {
 
     /// Durably writes the manifest. This completes the backup.
     pub(super) fn store(&self, disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
-        let payload = postcard::to_stdvec(self).expect("a manifest serialises, and a Vec takes every byte");
-        FILE.store(disk, directory, &payload)
+        FILE.store(disk, directory, &self.payload())
+    }
+
+    /// The bytes of the manifest's file.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        FILE.encode(&self.payload())
+    }
+
+    fn payload(&self) -> Vec<u8> {
+        postcard::to_stdvec(self).expect("a manifest serialises, and a Vec takes every byte")
+    }
+
+    /// Checks that a backup has the checkpoint that it was made with, and returns its path and header.
+    pub(super) fn verify_checkpoint(
+        &self,
+        disk: &dyn Disk,
+        backup: &Path,
+    ) -> Result<Option<(PathBuf, CheckpointHeader)>, OfflineError> {
+        let Some(made) = self.checkpoint else { return Ok(None) };
+        let path = checkpoint::path(&checkpoints_of(backup), made.index);
+        let why = match checkpoint::verify(disk, &path, made.index) {
+            Ok((header, info)) if info.hash == made.hash => return Ok(Some((path, header))),
+            Ok(_) => "it is not the checkpoint that the backup was made with".into(),
+            Err(damage) => damage.to_string(),
+        };
+        Err(OfflineError::Damaged(format!("{}: {why}; use another copy of the backup", path.display())))
     }
 
     /// The number of log entries that the checkpoint does not contain.

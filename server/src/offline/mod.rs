@@ -6,6 +6,7 @@
 //! - `Backups`: makes one backup after another in a directory, and removes old ones.
 //! - [`restore()`]: creates a data directory from a backup, for a node of a new cluster.
 //! - [`Survivor`]: makes a new cluster of one node from the only copy that is left of a cluster.
+//! - `Archive`: reads a backup in a tar archive. `Replayed`: the keys of a backup at one of its entries.
 //! - `Doubt`: why intact files may still be no good copy of their cluster.
 //!
 //! # A backup
@@ -18,8 +19,7 @@
 //! TO/log/<first index>.log       the segments with entries after the checkpoint
 //! ```
 //!
-//! The files have the same bytes as the node's files, up to the last complete batch of the log. The rest of a
-//! segment uses no disk space.
+//! The segments have the node's entries in few large batches. A tar archive of a backup has the same files.
 //!
 //! # Invariants
 //!
@@ -32,10 +32,10 @@
 //!
 //! # What is deliberately absent
 //!
-//! There are no incremental, compressed or encrypted backups. A backup cannot be made over the network: make
-//! it on the node's machine, and copy its files. The tools report damage, but do not repair it. It is not
-//! possible to restore only some entries.
+//! There are no incremental, compressed or encrypted backups. A backup is made on the node's machine. The tools report
+//! damage, but do not repair it.
 
+mod archive;
 mod backup;
 mod backups;
 mod check;
@@ -44,6 +44,7 @@ mod doubt;
 mod dump;
 mod manifest;
 mod recover;
+mod replay;
 mod restore;
 mod text;
 
@@ -54,14 +55,16 @@ use thiserror::Error;
 
 use crate::checkpoint::CheckpointError;
 use crate::directory::{
-    DirectoryError, DirectoryErrorKind, Identity, RESTORE_TEMPORARY, StoredVote, check_votes, failed,
-    naming_the_file,
+    DirectoryError, DirectoryErrorKind, IDENTITY, Identity, RESTORE_TEMPORARY, StoredVote, check_votes,
+    failed, is_being_replaced, naming_the_file,
 };
 use crate::disk::Disk;
 use crate::log::{LogError, ReadError};
 
+pub(crate) use archive::Archive;
 pub use backup::{Backup, backup};
-pub(crate) use backups::Backups;
+pub(crate) use backup::{Original, pack};
+pub(crate) use backups::{Backups, existing_backup};
 pub(crate) use check::check_and_judge;
 pub use check::{
     BackupSummary, Checked, CheckpointSummary, CurrentMember, Finding, IdentitySummary, LogSummary,
@@ -71,6 +74,7 @@ pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub use recover::{Lacking, Survivor};
+pub(crate) use replay::Replayed;
 pub(crate) use restore::{Changes, Contents, restore_with};
 pub use restore::{Restored, restore, restore_without_users};
 pub(crate) use text::now;
@@ -161,7 +165,11 @@ fn wrong_use<T>(message: impl Into<String>) -> Result<T, OfflineError> {
 }
 
 pub(crate) fn list_existing(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, OfflineError> {
-    disk.list(directory).map_err(|error| unreadable(disk, directory, error))
+    let names = disk.list(directory).map_err(|error| unreadable(disk, directory, error))?;
+    if is_being_replaced(&names) && !names.iter().any(|name| name == IDENTITY) {
+        return Err(DirectoryError::RestoreUnfinished { path: directory.to_owned() }.into());
+    }
+    Ok(names)
 }
 
 fn unreadable(disk: &dyn Disk, directory: &Path, error: std::io::Error) -> OfflineError {
@@ -190,6 +198,13 @@ fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path) -> Result
              and run that command again",
             directory.display()
         )),
+        Ok(names) if is_being_replaced(&names) || names.iter().any(|name| name == IDENTITY) => {
+            wrong_use(format!(
+                "{} is not empty, it has the data of a node: give an empty directory. 'restore' and 'recover' replace data \
+             only with --in-place",
+                directory.display()
+            ))
+        }
         Ok(names) => match names
             .iter()
             .find(|name| !crate::directory::FILE_SYSTEM_DIRECTORIES.contains(&name.as_str()))

@@ -9,31 +9,37 @@
 //! A backup refuses a damaged log. In this case, the entries before the first damage are copied instead
 //! (`readable`).
 //!
-//! The directory of the copy is only read. It is locked meanwhile, so that no node starts on it.
+//! The files of the copy are only read. Its directory is locked meanwhile, so that no node starts on it.
 
+mod fencing;
 mod readable;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Incarnation, Index, Leadership, Member, Quorums};
 
+use super::backup::copy_file;
+use super::backup::target::{Directory, Target};
 use super::doubt::{Doubt, current_members};
+use super::restore::Takeover;
 use super::{
-    BackedUpCheckpoint, Changes, Contents, Manifest, OfflineError, Restored, backup, checkpoints_of,
+    BackedUpCheckpoint, Changes, Contents, Manifest, OfflineError, Original, Restored, checkpoints_of,
     list_existing, log_of, promised, refuse_unless_empty, restore_with, text, wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, part};
-use crate::directory::{DirectorySettings, IDENTITY, Identity, SharedLock, failed};
+use crate::directory::{
+    CHECKPOINT, DirectorySettings, IDENTITY, Identity, JoinedCluster, Replacement, SharedLock,
+    is_being_replaced, load_joined, load_predecessors,
+};
 use crate::disk::Disk;
 use crate::log::inspect::inspect;
 use crate::log::{LogError, SEGMENT_BYTES};
 use crate::node::must_have_log;
 use crate::replica::{Membership, Standing};
-
-/// The old cluster may have given out revisions, and so fencing tokens, that the copy lacks. The new one begins this
-/// far above. That is 115 days of 100,000 writes a second, and a packed record has room for 281 such steps.
-const SKIPPED_REVISIONS: Index = 1_000_000_000_000;
+use readable::Step;
 
 const NO_CHECKPOINT: &str = "every checkpoint is damaged";
 
@@ -61,7 +67,9 @@ pub struct Survivor {
     pub(crate) doubt: Option<Doubt>,
     /// The newest intact checkpoint.
     checkpoint: Option<CheckpointInfo>,
-    _lock: SharedLock,
+    /// The time of the last write that has one, and the number of later writes.
+    pub(crate) last_time: Option<(Timestamp, u64)>,
+    _lock: Option<SharedLock>,
 }
 
 /// The acknowledged writes that may be missing in the only copy that is left of a cluster's data.
@@ -86,6 +94,29 @@ impl Survivor {
     /// Returns an error if a node runs on the directory, if no entry can be read, or if a directory that must
     /// be empty is not.
     pub fn find(disk: &dyn Disk, directory: &Path, to: Option<&Path>) -> Result<Self, OfflineError> {
+        Self::refuse_other(disk, directory)?;
+        let lock = SharedLock::take(disk, directory)?;
+        let to = to.map_or_else(|| beside(directory, "-recovered"), |to| Ok(to.to_owned()))?;
+        let backup = beside(&to, "-backup")?;
+        refuse_unless_empty(disk, directory, &to)?;
+        refuse_unless_empty(disk, directory, &backup)?;
+        Ok(Self { _lock: Some(lock), ..Self::read(disk, directory, to, backup)? })
+    }
+
+    /// Like [`find`](Self::find), for a directory that the new cluster is to use itself.
+    pub(crate) fn in_place(
+        disk: &dyn Disk,
+        directory: &Path,
+        replacement: &Replacement<'_>,
+    ) -> Result<Self, OfflineError> {
+        Self::read(disk, directory, replacement.next(), replacement.scratch().join("backup"))
+    }
+
+    /// Refuses all but a data directory.
+    pub(crate) fn refuse_other(disk: &dyn Disk, directory: &Path) -> Result<(), OfflineError> {
+        if disk.list(directory).is_ok_and(|names| is_being_replaced(&names)) {
+            return Ok(());
+        }
         if !list_existing(disk, directory)?.iter().any(|name| name == IDENTITY) {
             return wrong_use(format!(
                 "{} is not a data directory: it has no file 'identity'; if it is a backup, use \
@@ -93,12 +124,11 @@ impl Survivor {
                 directory.display()
             ));
         }
-        let lock = SharedLock::take(disk, directory)?;
-        let to = to.map_or_else(|| beside(directory, "-recovered"), |to| Ok(to.to_owned()))?;
-        let backup = beside(&to, "-backup")?;
-        refuse_unless_empty(disk, directory, &to)?;
-        refuse_unless_empty(disk, directory, &backup)?;
+        Ok(())
+    }
 
+    fn read(disk: &dyn Disk, directory: &Path, to: PathBuf, backup: PathBuf) -> Result<Self, OfflineError> {
+        list_existing(disk, directory)?;
         let identity = Identity::load(disk, directory)?;
         let may_be_absent = !must_have_log(&identity, promised(disk, directory, &identity));
         let identity = identity.into_formed();
@@ -108,7 +138,18 @@ impl Survivor {
             checkpoint::verify(disk, &path, *index).ok().map(|(_, info)| info)
         });
         let base = checkpoint.map_or((0, 0), |info| (info.index, info.term));
-        let log = readable::read(disk, &log_of(directory), base, may_be_absent, |_| Ok(()))?;
+        let mut last_time = None;
+        let log = readable::read(disk, &log_of(directory), base, may_be_absent, |step| {
+            last_time = match step {
+                Step::Append(entry) => match entry.any_write() {
+                    Some((0, ..)) => last_time.map(|(time, later)| (time, later + 1)),
+                    Some((time, ..)) => Some((time, 0)),
+                    None => last_time,
+                },
+                Step::Truncate(_) => None,
+            };
+            Ok(())
+        })?;
         let received = not_installed(disk, directory, log.committed);
         if log.last == 0 {
             return match received {
@@ -144,14 +185,15 @@ impl Survivor {
             damage,
             doubt,
             checkpoint,
-            _lock: lock,
+            last_time,
+            _lock: None,
         })
     }
 
     /// Creates the data directory of the new cluster's node. The node keeps its number, the cluster's name
     /// and the durability. `fresh` is a new random number that identifies the directory.
     ///
-    /// The new cluster skips 10¹² revisions, so that its fencing tokens are above those of the old one.
+    /// The new cluster skips at least 10¹² revisions, so that its fencing tokens are above those of the old one.
     pub fn recover(&self, disk: &Arc<dyn Disk>, fresh: Incarnation) -> Result<Restored, OfflineError> {
         Ok(self.recover_contents(disk, fresh)?.0)
     }
@@ -163,9 +205,10 @@ impl Survivor {
         fresh: Incarnation,
     ) -> Result<(Restored, Contents), OfflineError> {
         use CheckpointError::AllDamaged;
-        match backup(&**disk, &self.directory, &self.backup) {
+        let mut target = Directory::create(&**disk, &self.backup)?;
+        match Original::find(&**disk, &self.directory)?.copy(&mut target) {
             Err(OfflineError::Log(_) | OfflineError::Checkpoint(AllDamaged(_))) if self.damage.is_some() => {
-                self.back_up_readable(disk)?;
+                self.back_up_readable(disk, &mut target)?;
             }
             made => {
                 made?;
@@ -178,18 +221,46 @@ impl Survivor {
             leadership: Leadership::Elected,
             durability: self.identity.durability,
         };
-        let changes = Changes { skipped: SKIPPED_REVISIONS, ..Changes::default() };
-        restore_with(disk, &self.backup, &self.to, &settings, fresh, SEGMENT_BYTES, changes)
+        let changes = Changes { without_users: false, takeover: Some(self.takeover(&**disk)) };
+        restore_with(disk, (&**disk, &self.backup), &self.to, &settings, fresh, SEGMENT_BYTES, changes)
     }
 
-    /// Completes a backup that has failed because the surviving data directory is damaged. The backup already
-    /// has the newest intact checkpoint, and now gets the entries that can be read.
-    fn back_up_readable(&self, disk: &Arc<dyn Disk>) -> Result<(), OfflineError> {
-        let to = log_of(&self.backup);
-        for name in disk.list(&to).map_err(failed("list", &to))? {
-            let path = to.join(name);
-            disk.remove(&path).map_err(failed("remove", &path))?;
+    /// Whether this intact node has taken over, and has been alone since. A second takeover would only raise its fencing
+    /// tokens above those of a later one at another standby.
+    pub(crate) fn has_taken_over(&self, disk: &dyn Disk) -> bool {
+        let Self { directory, identity, .. } = self;
+        load_predecessors(disk, directory).is_some()
+            && self.lacking == Lacking::Nothing
+            && promised(disk, directory, identity) > 0
+            && current_members(disk, directory, identity).is_ok_and(|its| !its.is_configured())
+    }
+
+    fn takeover(&self, disk: &dyn Disk) -> Takeover {
+        let Self { directory, identity, .. } = self;
+        let earlier = load_predecessors(disk, directory).unwrap_or_default();
+        let joined = load_joined(disk, directory).ok().flatten();
+        let (lease_ms, mut addresses) = joined.map(|its| (its.lease_ms, its.addresses)).unwrap_or_default();
+        let members =
+            current_members(disk, directory, identity).unwrap_or_default().configuration_at(Index::MAX);
+        addresses.extend(
+            members.and_then(|its| Some((identity.node, its.member(identity.node)?.address.clone()))),
+        );
+        addresses.retain(|node, address| *node == identity.node && !address.is_empty());
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        Takeover {
+            origin: fencing::next_origin(identity.origin.map_or(0, |its| its.index), self.last, now),
+            predecessors: identity.cluster_id().into_iter().chain(earlier).collect(),
+            joined: JoinedCluster { lease_ms, addresses },
         }
+    }
+
+    /// Backs up a damaged directory: the newest intact checkpoint, and the entries that can be read.
+    fn back_up_readable(&self, disk: &Arc<dyn Disk>, target: &mut Directory<'_>) -> Result<(), OfflineError> {
+        target.clear()?;
+        if let Some(info) = self.checkpoint {
+            copy_file(&**disk, &self.directory, &checkpoint::path(CHECKPOINT.as_ref(), info.index), target)?;
+        }
+        let to = log_of(&self.backup);
         let (base, term) = self.checkpoint.map_or((0, 0), |info| (info.index, info.term));
         readable::copy(disk, &log_of(&self.directory), &to, (base, term))?;
         let log = inspect(&**disk, &to, base, true, |_| {})?;
@@ -204,7 +275,7 @@ impl Survivor {
             segments: log.segments as u64,
             log_bytes: log.bytes,
         };
-        Ok(manifest.store(&**disk, &self.backup)?)
+        target.finish(&manifest)
     }
 }
 

@@ -14,27 +14,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_protocol::entry;
 use quorate_protocol::shard::ShardId;
-use quorate_protocol::{Incarnation, Index, limits, user};
+use quorate_protocol::{ClusterId, Incarnation, Index, user};
 
 use super::manifest::Manifest;
-use super::{OfflineError, checkpoints_of, list_existing, log_of, refuse_unless_empty, wrong_use};
+use super::{OfflineError, Replayed, checkpoints_of, log_of, refuse_unless_empty, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo, CheckpointWriter, NO_CLUSTER};
 use crate::directory::{
-    BACKUP, BACKUP_TEMPORARY, CHECKPOINT, DirectoryLock, DirectorySettings, IDENTITY, Identity, LOG,
-    RESTORE_TEMPORARY, VoteFile, create_durably, failed,
+    CHECKPOINT, DirectoryLock, DirectorySettings, Identity, JoinedCluster, LOG, RESTORE_TEMPORARY, VoteFile,
+    create_durably, failed, store_predecessors,
 };
 use crate::disk::Disk;
-use crate::log::inspect::{check_order, open_read_only};
 use crate::log::{Log, LogSettings};
-use crate::replica::{Promise, Terms};
+use crate::replica::Promise;
 use crate::store::{Region, Shard, Store};
-
-/// The maximum number of bytes that are read from the log at once.
-const READ_BYTES: usize = 4 << 20;
-
-const _: () = assert!(READ_BYTES >= limits::ENTRY_BYTES_MAX);
 
 /// A data directory created from a backup.
 #[derive(Debug)]
@@ -71,11 +64,20 @@ impl Contents {
 }
 
 /// How the new cluster differs from the backup.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) without_users: bool,
-    /// The number of indexes after the backup's last entry that the new log leaves out.
-    pub(crate) skipped: Index,
+    pub(crate) takeover: Option<Takeover>,
+}
+
+/// What a node keeps that takes over from its cluster.
+#[derive(Debug)]
+pub(crate) struct Takeover {
+    /// The index after which the new log begins.
+    pub(super) origin: Index,
+    pub(super) predecessors: Vec<ClusterId>,
+    /// Its own address and the lease, which the settings of a node with `--join` lack.
+    pub(super) joined: JoinedCluster,
 }
 
 /// Creates the data directory `to` from the backup `from`. `to` must be empty or absent. The node will have
@@ -92,7 +94,7 @@ pub fn restore(
     fresh: Incarnation,
     segment_bytes: u64,
 ) -> Result<Restored, OfflineError> {
-    Ok(restore_with(disk, from, to, settings, fresh, segment_bytes, Changes::default())?.0)
+    Ok(restore_with(disk, (&**disk, from), to, settings, fresh, segment_bytes, Changes::default())?.0)
 }
 
 /// Like [`restore`], but leaves out the users, so that every client has all rights in the new cluster. This
@@ -106,33 +108,32 @@ pub fn restore_without_users(
     segment_bytes: u64,
 ) -> Result<Restored, OfflineError> {
     let changes = Changes { without_users: true, ..Changes::default() };
-    Ok(restore_with(disk, from, to, settings, fresh, segment_bytes, changes)?.0)
+    Ok(restore_with(disk, (&**disk, from), to, settings, fresh, segment_bytes, changes)?.0)
 }
 
-/// Like [`restore`], with changes.
+/// Like [`restore`], with changes, and from a backup on any disk.
 pub(crate) fn restore_with(
     disk: &Arc<dyn Disk>,
-    from: &Path,
+    (source, from): (&dyn Disk, &Path),
     to: &Path,
     settings: &DirectorySettings,
     fresh: Incarnation,
     segment_bytes: u64,
     changes: Changes,
 ) -> Result<(Restored, Contents), OfflineError> {
-    refuse_unless_backup(&**disk, from)?;
     refuse_unless_empty(&**disk, from, to)?;
-    let manifest = Manifest::load(&**disk, from)?;
+    let mut state = Replayed::read(source, from, None)?;
+    let manifest = state.manifest.clone();
     if manifest.last == 0 {
         return wrong_use(format!(
             "the backup {} holds no entry: use an older one, or that of another node",
             from.display()
         ));
     }
-    let mut state = Replayed::read(&**disk, from, &manifest)?;
     if changes.without_users {
         state.store.remove_users();
     }
-    state.last += changes.skipped;
+    state.last = changes.takeover.as_ref().map_or(state.last, |its| its.origin);
     let contents = Contents::of(&state.store);
 
     create_durably(&**disk, to)?;
@@ -144,7 +145,7 @@ pub(crate) fn restore_with(
         disk.create_directory(&part).map_err(failed("create", &part))?;
     }
     disk.sync_directory(to).map_err(failed("sync", to))?;
-    let checkpoint = state.write(disk, &checkpoints_of(to))?;
+    let checkpoint = write_origin(state, disk, &checkpoints_of(to))?;
     let log = LogSettings { segment_bytes, durability: settings.durability, ..LogSettings::default() };
     let (log, _) = Log::open(disk.clone(), log_of(to), log, checkpoint.index)?;
     drop(log);
@@ -154,6 +155,10 @@ pub(crate) fn restore_with(
     let new = Identity::new(settings.clone(), fresh, None);
     let (mut vote, _) = VoteFile::open(&**disk, to, &new)?;
     vote.store(Promise { term: checkpoint.term, voted_for: None })?;
+    if let Some(Takeover { predecessors, joined, .. }) = &changes.takeover {
+        store_predecessors(&**disk, to, predecessors)?;
+        joined.store(&**disk, to)?;
+    }
     identity.store(&**disk, to)?;
     disk.remove(&unfinished).map_err(failed("remove", &unfinished))?;
     disk.sync_directory(to).map_err(failed("sync", to))?;
@@ -161,127 +166,34 @@ pub(crate) fn restore_with(
     Ok((Restored { manifest, checkpoint, identity }, contents))
 }
 
-fn refuse_unless_backup(disk: &dyn Disk, from: &Path) -> Result<(), OfflineError> {
-    let names = list_existing(disk, from)?;
-    let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    let path = from.display();
-    if has(BACKUP) {
-        Ok(())
-    } else if has(BACKUP_TEMPORARY) {
-        wrong_use(format!("{path} is a backup that was not finished: make it again, into another directory"))
-    } else if has(IDENTITY) {
-        wrong_use(format!(
-            "{path} is a data directory, not a backup: make one with 'quorate-server backup {path} TO'"
-        ))
-    } else {
-        wrong_use(format!("{path} is not a backup: 'quorate-server backup DIR TO' makes one"))
-    }
-}
-
-/// The state of the store after the last entry of a backup.
-struct Replayed {
-    store: Store,
-    terms: Terms,
-    last: Index,
-}
-
-impl Replayed {
-    fn read(disk: &dyn Disk, from: &Path, manifest: &Manifest) -> Result<Self, OfflineError> {
-        let mut store = Store::default();
-        let (base, terms) = load_checkpoint(disk, from, manifest, &mut store)?;
-        let log = open_read_only(disk, &log_of(from), base)?;
-        store.restored(base);
-        let mut replayed = Self { store, terms, last: base };
-        while replayed.last < log.last {
-            let entries = log.reader.read(replayed.last + 1, READ_BYTES)?;
-            replayed.apply(from, &entries)?;
-        }
-        let found = (replayed.last, replayed.terms.last_term());
-        if found == (manifest.last, manifest.last_term) {
-            return Ok(replayed);
-        }
-        Err(OfflineError::Damaged(format!(
-            "the backup {} ends at entry {} of term {}, but was made with entries up to {} of term {}: files \
-             are missing or damaged; use another copy of the backup",
-            from.display(),
-            found.0,
-            found.1,
-            manifest.last,
-            manifest.last_term
-        )))
-    }
-
-    fn apply(&mut self, from: &Path, entries: &[u8]) -> Result<(), OfflineError> {
-        for found in entry::iterate(entries) {
-            let index = self.last + 1;
-            let wrong = |reason: String| {
-                OfflineError::Damaged(format!(
-                    "entry {index} in {} cannot be read: {reason}; use another backup",
-                    from.display()
-                ))
-            };
-            let found = found.map_err(|error| wrong(error.to_string()))?;
-            check_order(&found, index, self.terms.last_term()).map_err(wrong)?;
-            self.store.apply_entry(&found).map_err(|error| wrong(error.to_string()))?;
-            self.terms.push(found.index, found.term);
-            self.last = found.index;
-        }
-        Ok(())
-    }
-
-    /// Writes the state as a checkpoint that does not belong to a cluster yet.
-    fn write(mut self, disk: &Arc<dyn Disk>, directory: &Path) -> Result<CheckpointInfo, OfflineError> {
-        let header = CheckpointHeader {
-            index: self.last,
-            term: self.terms.last_term(),
-            cluster: NO_CLUSTER,
-            terms: self.terms.starts(self.last).to_vec(),
-            members: Vec::new(), // The restored cluster has other members, and its own quorum.
-            configuration: None,
-            is_extended: self.store.is_extended(),
-            is_shard: self.store.shard().is_some(),
-        };
-        let mut writer = CheckpointWriter::create(disk.clone(), directory, &header)?;
-        self.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
-        self.store.suspend_shard();
-        self.store.forget_region();
-        self.store.begin_snapshot();
-        let mut is_last = false;
-        while !is_last {
-            let block;
-            (block, is_last) = checkpoint::next_block(&mut self.store);
-            if !block.is_empty() {
-                writer.block(&block)?;
-            }
-        }
-        Ok(writer.finish()?)
-    }
-}
-
-/// Loads the backup's checkpoint into `store`. Returns the checkpoint's index and its list of terms.
-fn load_checkpoint(
-    disk: &dyn Disk,
-    from: &Path,
-    manifest: &Manifest,
-    store: &mut Store,
-) -> Result<(Index, Terms), OfflineError> {
-    let Some(made) = manifest.checkpoint else { return Ok((0, Terms::default())) };
-    let path = checkpoint::path(&checkpoints_of(from), made.index);
-    let damaged = |why: String| {
-        OfflineError::Damaged(format!("{}: {why}; use another copy of the backup", path.display()))
+/// Writes the state as a checkpoint that does not belong to a cluster yet.
+fn write_origin(
+    mut state: Replayed,
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+) -> Result<CheckpointInfo, OfflineError> {
+    let header = CheckpointHeader {
+        index: state.last,
+        term: state.terms.last_term(),
+        cluster: NO_CLUSTER,
+        terms: state.terms.starts(state.last).to_vec(),
+        members: Vec::new(), // The restored cluster has other members, and its own quorum.
+        configuration: None,
+        is_extended: state.store.is_extended(),
+        is_shard: state.store.shard().is_some(),
     };
-    let (header, info) =
-        checkpoint::verify(disk, &path, made.index).map_err(|damage| damaged(damage.to_string()))?;
-    if info.hash != made.hash {
-        return Err(damaged("it is not the checkpoint that the backup was made with".into()));
+    let mut writer = CheckpointWriter::create(disk.clone(), directory, &header)?;
+    state.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
+    state.store.suspend_shard();
+    state.store.forget_region();
+    state.store.begin_snapshot();
+    let mut is_last = false;
+    while !is_last {
+        let block;
+        (block, is_last) = checkpoint::next_block(&mut state.store);
+        if !block.is_empty() {
+            writer.block(&block)?;
+        }
     }
-    let mut damage = None;
-    checkpoint::read_intact(disk, &path, made.index, |item| match item {
-        Ok(item) => item.restore(store),
-        Err(found) => damage = Some(found),
-    });
-    match damage {
-        Some(damage) => Err(damaged(format!("it changed while it was read: {damage}"))),
-        None => Ok((header.index, Terms::from_starts(header.terms, header.index))),
-    }
+    Ok(writer.finish()?)
 }

@@ -341,9 +341,10 @@ fn users_are_restored_with_their_cluster_unless_they_are_left_out() {
     assert_eq!((with.checkpoint.keys, without.checkpoint.keys), (2, 1));
     for without_users in [false, true] {
         let (to, changes) =
-            (directory.path().join(without_users.to_string()), Changes { without_users, skipped: 0 });
+            (directory.path().join(without_users.to_string()), Changes { without_users, takeover: None });
         let (_, contents) =
-            restore_with(&real, &from, &to, &settings(), Incarnation(12), 16 << 10, changes).unwrap();
+            restore_with(&real, (&*real, &from), &to, &settings(), Incarnation(12), 16 << 10, changes)
+                .unwrap();
         assert_eq!(contents, Contents { has_users: !without_users, shard: None, region: None });
     }
 }

@@ -141,7 +141,7 @@ fn load(disk: &dyn Disk, data: &Path) -> Result<Stored, DirectoryError> {
 /// can refuse a directory that belongs to another node.
 fn take(settings: &mut ServerSettings, stored: Stored) {
     let Stored { identity, addresses, joined } = stored;
-    if !identity.formed || identity.members.contains(&(identity.node, identity.incarnation)) {
+    if joined.is_none() && (!identity.formed || identity.is_founder()) {
         tracing::warn!(
             "--join has no effect, because this node already belongs to the cluster \"{}\": to join another \
              one, start with an empty data directory",

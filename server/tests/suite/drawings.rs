@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The file that has a format's version, and the file whose comment draws the format's bytes.
-const FORMATS: [(&str, &str); 12] = [
+const FORMATS: [(&str, &str); 13] = [
     ("protocol/src/lib.rs", "protocol/src/frame.rs"),
     ("server/src/checkpoint/format.rs", "server/src/checkpoint/mod.rs"),
     ("server/src/directory/boot.rs", "server/src/directory/boot.rs"),
@@ -14,6 +14,7 @@ const FORMATS: [(&str, &str); 12] = [
     ("server/src/directory/identity.rs", "server/src/directory/identity.rs"),
     ("server/src/directory/joined.rs", "server/src/directory/joined.rs"),
     ("server/src/directory/members.rs", "server/src/directory/members.rs"),
+    ("server/src/directory/recovered.rs", "server/src/directory/recovered.rs"),
     ("server/src/directory/versions.rs", "server/src/directory/versions.rs"),
     ("server/src/directory/vote.rs", "server/src/directory/vote.rs"),
     ("server/src/log/format.rs", "server/src/log/mod.rs"),

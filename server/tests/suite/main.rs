@@ -4,6 +4,7 @@
 
 mod advertised;
 mod alone;
+mod archives;
 mod audit;
 mod backups;
 mod boot;

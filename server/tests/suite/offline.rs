@@ -375,13 +375,13 @@ fn wrong_use_is_told_before_anything_is_written() {
     for (arguments, code) in [
         ("--data new.toml", 1),
         ("--data new.toml/below/data", 1),
-        ("check new.toml", 2),
         ("backup data new.toml", 2),
         ("backup data new.toml --every 1h", 1),
         ("restore copy --data new.toml", 2),
     ] {
         assert_refused(&run(arguments, path), code, &[": new.toml is a file, but a directory is needed"]);
     }
+    assert_refused(&run("check new.toml", path), 2, &["neither a directory nor a tar archive"]);
     assert!(before == contents(path) && !path.join("new").exists());
     // Settings in the environment are for servers. Of the offline commands, only `restore` uses them.
     let mut with_environment = command(PROGRAM);

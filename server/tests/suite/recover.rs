@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 
 use crate::support::{Cluster, PROGRAM, Server, assert_serves, client, command, wait_for};
-use quorate_client::{Client, Consistency};
+use quorate_client::{Client, Consistency, ProblemKind};
 use rustix::process::Signal;
 
 /// Runs the tool in `directory`, and types `input`.
@@ -121,4 +121,30 @@ fn a_damaged_copy_is_recovered_up_to_the_damage_and_only_on_demand() {
     assert_eq!(value(&client, "key-6").as_deref(), Some("value-6"));
     assert_eq!(value(&client, "key-7"), None);
     stop(server);
+}
+
+#[test]
+fn a_voter_takes_over_with_its_settings_unchanged_and_both_sides_name_the_split_brain() {
+    let mut cluster = Cluster::ready();
+    let path = cluster.directory.path().to_owned();
+    let old = cluster.client();
+    wait_for("a write with a time", || smol::block_on(old.increment("count", 1)).ok());
+    let copy = client(cluster.addresses.client(3)).with_consistency(Consistency::Local);
+    wait_for("that write on node 3", || value(&copy, "count"));
+    stop(cluster.servers.pop().unwrap());
+    let recovered = tool(&["recover", "node-3", "--as-single", "--in-place"], "hostile\n", &path);
+    assert_ends(&recovered, 0, &["Its last write is from 20", "node-3/old-1"]);
+    assert_ends(&tool(&["recover", "node-3", "--as-single", "--in-place"], "", &path), 0, &["already"]);
+
+    let mut unchanged = command(PROGRAM);
+    unchanged.args(cluster.arguments(3));
+    let _server = Server::start(unchanged, &path.join("new.log"));
+    let new = client(cluster.addresses.client(3));
+    for side in [&new, &old] {
+        assert_serves(side);
+        assert!(value(side, "count").is_some());
+        wait_for("a split brain", || {
+            smol::block_on(side.health()).ok()?.problem(ProblemKind::SplitBrain).cloned()
+        });
+    }
 }

@@ -2,8 +2,6 @@
 
 #[cfg(feature = "cli")]
 mod cli;
-#[cfg(feature = "cli")]
-mod database;
 #[cfg(feature = "redis")]
 mod redis;
 

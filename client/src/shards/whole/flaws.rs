@@ -107,8 +107,8 @@ impl Survey {
         let unowned = self.unowned();
         if !unowned.is_empty() {
             let text = format!(
-                "no shard owns the slots {unowned}: restore a backup of the shard that had them, and run `quorate \
-                 shards repair` with its address"
+                "no shard owns the slots {unowned}: restore the shard that owned them last, or start an empty one, and \
+                 run `quorate shards repair` with its address"
             );
             flaws.push(Flaw::new(FlawKind::Unowned, None, text));
         }
@@ -281,7 +281,8 @@ fn places(map: &Map) -> impl Iterator<Item = impl PartialEq> {
 
 pub(super) fn still_runs(original: &Seen, other: &Seen) -> String {
     format!(
-        "shard {} still runs at {}: stop its nodes before the cluster at {} replaces it, or leave that address out",
+        "shard {} still runs at {}: stop its nodes before the cluster at {} replaces it, or leave that address out. \
+         Replacing it loses its writes since the backup: to get only some keys back, use `quorate-server export`",
         original.shard(),
         original.report.addresses.join(","),
         other.address()

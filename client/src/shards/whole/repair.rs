@@ -165,8 +165,8 @@ fn settle(survey: &Survey, map: &Map, heirs: &Heirs<'_>, accept_empty: bool) -> 
     let settlement = settle_restored(map, &states);
     if !settlement.lost.is_empty() && !accept_empty {
         return Err(Error::bad_request(format!(
-            "no shard has the keys of the slots {}: restore a backup of the shard that had them at its time, or give \
-             them up with --accept-empty",
+            "no shard has the keys of the slots {0}: take them as empty with --accept-empty. Then import what older \
+             backups of any shard have of them: `quorate-server export BACKUP --slots {0} | quorate import --if-absent`",
             settlement.lost
         )));
     }

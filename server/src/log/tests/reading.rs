@@ -59,7 +59,7 @@ fn a_copy_has_the_size_of_its_entries_and_keeps_truncations_and_the_commit_index
         log.mark(index).unwrap();
     }
     disk.create_directory(to).unwrap();
-    let copied = copy::copy(&disk, Path::new("/log"), to, 0, false).unwrap();
+    let copied = copy::copy(&disk, Path::new("/log"), to).unwrap();
     assert!(
         copied.segments > 1 && copied.bytes < entries(1, 1..=200).len() as u64 + (12 << 10),
         "{copied:?}"

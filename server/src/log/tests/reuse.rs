@@ -313,7 +313,7 @@ fn a_copy_keeps_its_files_from_being_reused_and_without_locks_it_notices_their_r
         fill_segment(&mut log);
         let last = log.last();
         let disk = Overtaking { armed: Arc::new(Mutex::new(Some((log, reads)))), has_locks };
-        let copied = copy::copy(&disk, from.path(), to.path(), 0, false);
+        let copied = copy::copy(&disk, from.path(), to.path());
         assert!(disk.armed.lock().unwrap().is_none());
         match copied {
             Ok(_) => assert!(has_locks && contents(&open(to.path()).0.reader()) == indexes(1, 1..=last)),

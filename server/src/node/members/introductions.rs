@@ -48,7 +48,8 @@ impl Members {
     /// Refuses a replica that has connected to this node, if its hello would make this node join. An empty
     /// directory joins only a cluster that has accepted its own connection: a hello may come from another
     /// cluster, by a wrong address.
-    pub(crate) fn check_caller(&self, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
+    pub(crate) fn check_caller(&mut self, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
+        self.predecessors.check(self.identity().node, peer)?;
         match self.formation.joined(peer) {
             None => Ok(()),
             Some(joined) => Err(HelloRefusal::OtherSettings(format!(

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::{Incarnation, Member, NodeId, NodeSet};
 
+use super::predecessors::SPLIT_BRAIN;
 use super::versions::Versions;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
@@ -163,6 +164,16 @@ impl Links {
             None => (ProblemKind::NotReached, format!("this node is still connecting to node {node}")),
         };
         Some(Problem::new(kind, [node], text))
+    }
+
+    /// Says that one of the `others` has taken over from this cluster.
+    pub(crate) fn split_brain(&self, others: NodeSet) -> Option<Problem> {
+        others.iter().find_map(|node| match self.attempts.get(&node)? {
+            LinkState::Down { why, .. } => {
+                Some(Problem::new(ProblemKind::SplitBrain, [node], why.split_once(SPLIT_BRAIN)?.1))
+            }
+            LinkState::Up { .. } => None,
+        })
     }
 
     /// Says that one of the `others` and this node refuse each other, and why; `None` if there is none.

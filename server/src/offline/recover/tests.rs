@@ -1,7 +1,8 @@
 //! Tests of copies that a real cluster leaves only by chance: uncommitted entries, damage at a certain entry.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::{fs, io};
 
 use quorate_protocol::entry::{MembershipChange, Payload, encode};
 use quorate_protocol::request::{Mutation, Write};
@@ -10,11 +11,13 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::checkpoint::{CheckpointHeader, CheckpointWriter, Item, read_intact};
-use crate::directory::{DIVERGED, DataDirectory, DirectoryLock, MEMBERS, store_held, store_members};
-use crate::disk::RealDisk;
+use crate::directory::{
+    DIVERGED, DataDirectory, DirectoryLock, MEMBERS, finish_replacement, store_held, store_members,
+};
+use crate::disk::{Call, Hook, RealDisk};
 use crate::log::inspect::{LogBatchKind, LogItem};
 use crate::log::{Log, LogSettings};
-use crate::offline::{check, check_and_judge};
+use crate::offline::{backup, check, check_and_judge};
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()
@@ -337,4 +340,62 @@ fn last_after_cut(directory: &TempDir, length: u64) -> Index {
     let found = readable::read(&RealDisk, &log, (0, 0), false, |_| Ok(())).unwrap();
     assert!(found.damage.unwrap().to_string().contains("the file ends here"));
     found.last
+}
+
+/// Makes this many changes of names, and then fails every call, as if the process was killed.
+#[derive(Clone, Debug)]
+struct KilledAfter(Arc<AtomicI32>);
+
+impl Hook for KilledAfter {
+    const SYNCS: bool = false;
+
+    fn inner(&self) -> &dyn Disk {
+        &RealDisk
+    }
+
+    fn around<T>(&self, call: Call<'_>, _: &Path, mut pass: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        let cost =
+            matches!(call, Call::Create | Call::CreateDirectory | Call::Rename(_) | Call::Remove).into();
+        if self.0.fetch_sub(cost, Ordering::Relaxed) < cost {
+            Err(io::Error::other("killed"))
+        } else {
+            pass()
+        }
+    }
+}
+
+#[test]
+fn a_takeover_in_place_that_is_killed_anywhere_leaves_the_old_data_or_the_new_and_keeps_the_old() {
+    let killed_after =
+        |changes| -> Arc<dyn Disk> { Arc::new(KilledAfter(Arc::new(AtomicI32::new(changes)))) };
+    let files = |directory: &Path| {
+        let own = contents(directory).into_iter().filter(|(path, _)| !path.ends_with("LOCK"));
+        own.map(|(_, bytes)| bytes).collect::<Vec<_>>()
+    };
+    let mut outcomes = Vec::new();
+    for changes in 0.. {
+        let directory = copy_with(&member(2, Leadership::Elected), |log| append(log, 1, 1, "a", 1));
+        let data = directory.path().join("data");
+        let (old, disk) = (files(&data), killed_after(changes));
+        let take_over = || {
+            let replacement = Replacement::begin(&*disk, &data)?;
+            Survivor::in_place(&*disk, &data, &replacement)?.recover(&disk, Incarnation(99))?;
+            Ok::<_, OfflineError>(replacement.commit()?)
+        };
+        let is_done = take_over().is_ok();
+        // The starts that follow are killed, too.
+        assert!((1..20).any(|changes| finish_replacement(&*killed_after(changes), &data).is_ok()));
+        let is_new = Identity::load(&RealDisk, &data).unwrap().incarnation == Incarnation(99);
+        if is_new {
+            let checked = check(&RealDisk, &data).unwrap();
+            assert!(checked.ok && checked.checkpoints[0].whole.as_ref().unwrap().keys == 1, "{checked:?}");
+        }
+        assert!(files(&if is_new { data.join("old-1") } else { data }) == old, "after {changes} changes");
+        outcomes.push((is_new, is_done));
+        if is_done {
+            break;
+        }
+    }
+    outcomes.dedup();
+    assert_eq!(outcomes, [(false, false), (true, false), (true, true)]);
 }

@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use quorate_command_line::message;
+use quorate_command_line::{message, platform};
 use quorate_server::disk::{DelayedDisk, Disk, RealDisk, SyncDelay};
-use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getppid};
 
 use crate::model::plan::Volume;
 use volume::VolumeDisk;
@@ -105,7 +105,7 @@ fn split_volume(arguments: &[OsString]) -> Result<(Option<Volume>, Vec<OsString>
 /// Asks the kernel to send this process a signal when its parent process ends. Fails if the parent has
 /// already ended, or if its process id is not `parent`.
 pub(crate) fn end_with(parent: &OsStr, signal: Signal) -> Result<(), String> {
-    set_parent_process_death_signal(Some(signal)).map_err(|error| error.to_string())?;
+    platform::signal_at_end_of_parent(signal).map_err(|error| error.to_string())?;
     // If the parent ended before this request, the kernel sends no signal. So check that the parent still
     // runs.
     let now = getppid().map(Pid::as_raw_pid);

@@ -19,6 +19,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorate_client::{
     Acks, Error, Expected, InvalidToken, NodeId, SessionToken, WatchPosition, internal, limits,
 };
+use quorate_command_line::database::Database;
 use quorate_command_line::help::usual;
 use quorate_command_line::reference::Reference;
 use quorate_protocol::shard::ShardId;
@@ -34,7 +35,6 @@ pub(super) use self::regions::RegionsCommand;
 pub(super) use self::shards::ShardsCommand;
 pub(super) use self::users::{UsersArguments, UsersChange};
 use super::{exit, token};
-use crate::database::Database;
 
 /// The heading of the options that every command accepts.
 const EVERYWHERE: &str = "Options of every command";
@@ -321,6 +321,9 @@ pub(super) enum Command {
         /// Skip lines that cannot be read, and say which on standard error
         #[arg(long)]
         skip_bad: bool,
+        /// Skip the keys that exist, so that newer writes stay
+        #[arg(long, conflicts_with = "from_redis")]
+        if_absent: bool,
         #[command(flatten)]
         redis: RedisSource,
     },

@@ -29,6 +29,8 @@ pub(super) struct Lines<R> {
     /// What ends the lines of the input. `None` until enough of the input was read to tell.
     line_end: Option<LineEnd>,
     is_over: bool,
+    /// Whether the latest line is the last, and has no line end.
+    pub(super) is_unended: bool,
     /// The next line, as far as it was read. Of a line that is too long, only [`LINE_BYTES_MAX`] + 1 bytes
     /// are kept, which show that it is too long.
     part: Vec<u8>,
@@ -75,6 +77,7 @@ impl<R: Read + Send + 'static> Lines<R> {
             unused: 0..0,
             line_end: None,
             is_over: false,
+            is_unended: false,
             part: Vec::new(),
             number: 0,
         }
@@ -99,6 +102,7 @@ impl<R: Read + Send + 'static> Lines<R> {
                     return Ok(None);
                 }
                 if self.is_over {
+                    self.is_unended = true;
                     break;
                 }
                 self.read().await?;

@@ -15,6 +15,7 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use quorate_client::{Entry, Mutation, ValueKind};
+use quorate_command_line::escapes::{MARK, byte_from_hex, escape, escaped, unescaped};
 use quorate_command_line::text;
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::limits::DEADLINE_MAX;
@@ -74,10 +75,6 @@ impl Pair {
         Mutation::Set { key: &self.key, value: &self.value }
     }
 }
-
-/// The byte-order mark. At the start of a file, it shows the encoding. Anywhere else, it is an invisible
-/// character of the text.
-const MARK: char = '\u{FEFF}';
 
 /// Parses a line, given without its line end. The error says what is wrong with the line.
 pub(super) fn parse(format: Format, line: &[u8]) -> Result<Pair, String> {
@@ -230,14 +227,6 @@ fn from_hex(hex: &[u8]) -> Option<Vec<u8>> {
     pairs.iter().map(|pair| byte_from_hex(pair)).collect()
 }
 
-fn byte_from_hex(digits: &[u8]) -> Option<u8> {
-    let digit = |digit: u8| char::from(digit).to_digit(16);
-    match digits {
-        [high, low] => u8::try_from(digit(*high)? << 4 | digit(*low)?).ok(),
-        _ => None,
-    }
-}
-
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -250,56 +239,6 @@ pub(super) fn insert_bytes(json: &mut Map<String, Json>, name: &str, bytes: Opti
     if let (Some(Err(_)), Some(bytes)) = (text, bytes) {
         json.insert(format!("{name}_hex"), hex(bytes).into());
     }
-}
-
-/// Escapes control characters, backslashes, byte-order marks and bytes that are not UTF-8 as `\t`, `\n`, `\\`
-/// or `\xNN`. All other text stays as it is.
-pub(super) fn escaped(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
-                '\t' | '\n' | '\r' | '\\' => text.extend(c.escape_default()),
-                c if c.is_control() || c == MARK => {
-                    let mut buffer = [0; 4];
-                    c.encode_utf8(&mut buffer).bytes().for_each(|byte| text += &format!("\\x{byte:02x}"));
-                }
-                c => text.push(c),
-            }
-        }
-        chunk.invalid().iter().for_each(|byte| text += &format!("\\x{byte:02x}"));
-    }
-    text
-}
-
-/// Decodes a text with a function like [`escape`].
-pub(super) fn unescaped(
-    mut text: &[u8],
-    escape: impl Fn(&[u8], &mut Vec<u8>) -> Option<usize>,
-) -> Result<Vec<u8>, String> {
-    let wrong = r"a backslash is not followed by t, n, r, \ or xNN: write a backslash itself as \\";
-    let mut bytes = Vec::with_capacity(text.len());
-    while let Some(backslash) = text.iter().position(|byte| *byte == b'\\') {
-        bytes.extend_from_slice(&text[..backslash]);
-        let length = escape(&text[backslash + 1..], &mut bytes).ok_or(wrong)?;
-        text = &text[backslash + 1 + length..];
-    }
-    bytes.extend_from_slice(text);
-    Ok(bytes)
-}
-
-/// Decodes an escape of [`escaped`], given without its backslash, into `bytes`. Returns the length of the escape.
-pub(super) fn escape(after: &[u8], bytes: &mut Vec<u8>) -> Option<usize> {
-    let (byte, length) = match after {
-        [b't', ..] => (b'\t', 1),
-        [b'n', ..] => (b'\n', 1),
-        [b'r', ..] => (b'\r', 1),
-        [b'\\', ..] => (b'\\', 1),
-        [b'x', high, low, ..] => (byte_from_hex(&[*high, *low])?, 3),
-        _ => return None,
-    };
-    bytes.push(byte);
-    Some(length)
 }
 
 #[cfg(test)]

@@ -223,14 +223,14 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
             ));
             Ok(())
         }
-        Command::Import { skip_bad, redis } => {
+        Command::Import { skip_bad, if_absent, redis } => {
             if let Some(url) = &redis.from_redis {
                 return import::redis::run(client, url, redis, format, out).await;
             }
             if io::stdin().is_terminal() {
                 say("reading lines from the terminal: press Ctrl-D after the last one");
             }
-            import::run(client, *skip_bad, format, io::stdin(), out).await
+            import::run(client, *skip_bad, *if_absent, format, io::stdin(), out).await
         }
         Command::Admit { node: id } => {
             let node = node(Some(*id))?.expect("one was named");

@@ -9,11 +9,12 @@ use quorate_client::{
     Entry, Event, LockGuard, Lookup, NodeId, Receipt, SessionToken, Ttl, WatchPosition, WriteResult, Written,
 };
 use quorate_command_line::duration;
+use quorate_command_line::escapes::{escaped, write_line};
 use quorate_protocol::shard::unmark;
 use serde_json::{Map, Value as Json, json};
 
 use super::arguments::Format;
-use super::lines::{Attributes, escaped, insert_bytes};
+use super::lines::{Attributes, insert_bytes};
 use super::safety::{count, nodes, safety};
 use super::status::COLUMNS;
 
@@ -193,9 +194,7 @@ pub(super) fn scanned(
 pub(super) fn exported(out: &mut impl Write, format: Format, entry: &Entry) -> io::Result<()> {
     match format {
         Format::Text => {
-            write!(out, "{}\t{}", escaped(&entry.key), escaped(&entry.value))?;
-            Attributes::of(entry).fields().try_for_each(|(name, number)| write!(out, "\t{name}={number}"))?;
-            writeln!(out)
+            write_line(out, &entry.key, &entry.value, Attributes::of(entry).expires_at_ms, entry.kind.0)
         }
         Format::Json => writeln!(out, "{}", entry_json(entry, true)),
     }
@@ -327,11 +326,17 @@ pub(super) fn imported(
     written: u64,
     skipped: u64,
     expired: u64,
+    existed: u64,
     token: SessionToken,
 ) -> io::Result<()> {
     match format {
         Format::Text => {
-            let why = if expired > 0 { format!(" ({expired} had expired)") } else { String::new() };
+            let why = match (expired, existed) {
+                (0, 0) => String::new(),
+                (_, 0) => format!(" ({expired} had expired)"),
+                (0, _) => format!(" ({existed} existed)"),
+                _ => format!(" ({expired} had expired, {existed} existed)"),
+            };
             writeln!(out, "{} written, {skipped} skipped{why}", count(written, "line"))
         }
         Format::Json => writeln!(out, "{}", import_json(written, skipped, expired, token)),

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate_client::{Client, Entry, Error};
+use quorate_command_line::database::Database;
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
-
-use crate::database::Database;
 
 /// Libraries send a plain `INFO` whenever they connect. That counts only few keys, briefly and seldom.
 const GLANCE_KEYS_MAX: usize = 10_000;

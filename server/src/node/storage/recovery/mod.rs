@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_protocol::extension::Timestamp;
-use quorate_protocol::{Durability, Incarnation, Index, NodeId, Term};
+use quorate_protocol::{ClusterId, Durability, Incarnation, Index, NodeId, Term};
 
 use super::checkpoints::Checkpoints;
 use super::checksum::Checksum;
@@ -78,6 +78,8 @@ pub struct State {
     pub(super) checkpoints: Checkpoints,
     /// The protocol version with which each other member has last connected.
     pub(in crate::node) versions: BTreeMap<NodeId, u16>,
+    /// The clusters that this one has taken over from.
+    pub(in crate::node) predecessors: Vec<ClusterId>,
     /// The last time in the entries after the checkpoint; 0 if they have none.
     pub(in crate::node) last_time: Timestamp,
 }
@@ -217,7 +219,19 @@ impl Start<'_> {
         let recovered =
             Recovered { promise, led, led_since, terms, members, held, applied, tail, has_withdrawn };
         let versions = directory::load_versions(disk, path);
-        let state = State { identity, reader, store, recovered, checksum, checkpoints, versions, last_time };
+        let predecessors =
+            identity.origin.and_then(|_| directory::load_predecessors(disk, path)).unwrap_or_default();
+        let state = State {
+            identity,
+            reader,
+            store,
+            recovered,
+            checksum,
+            checkpoints,
+            versions,
+            predecessors,
+            last_time,
+        };
         Ok(Opened { lock, vote, log, state })
     }
 

@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
+use quorate_command_line::escapes::decoded;
+
 use super::{Arguments, Command, RegionsCommand, ShardsCommand, UsersChange};
 use crate::cli::exit::{Exit, Failure, say};
-use crate::cli::lines::{escape, unescaped};
 use crate::cli::write;
 
 pub(in crate::cli) const ESCAPES_HINT: &str =
@@ -87,22 +88,4 @@ impl Command {
             | Self::Reference(_) => Vec::new(),
         }
     }
-}
-
-/// Also takes the escapes of Rust, with which `quorate-server dump` and the errors of tables show keys.
-fn decoded(text: &[u8]) -> Result<Vec<u8>, String> {
-    unescaped(text, |after, bytes| {
-        let (character, length) = match after {
-            [b'0', ..] => ('\0', 1),
-            [quote @ (b'"' | b'\''), ..] => (char::from(*quote), 1),
-            [b'u', b'{', rest @ ..] => {
-                let digits = rest.iter().position(|byte| *byte == b'}')?;
-                let number = u32::from_str_radix(str::from_utf8(&rest[..digits]).ok()?, 16).ok()?;
-                (char::from_u32(number)?, digits + 3)
-            }
-            _ => return escape(after, bytes),
-        };
-        bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
-        Some(length)
-    })
 }

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::database::Database;
+use quorate_command_line::database::Database;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "From Redis")]

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::{Args, Subcommand};
+use quorate_command_line::database::Database;
 use quorate_protocol::user::{self, InvalidUser, NAME_LETTERS_MAX, PREFIX_BYTES_MAX, Right};
 
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::token;
-use crate::database::Database;
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct UsersArguments {

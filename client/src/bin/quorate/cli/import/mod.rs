@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! - If two lines have the same key, the later one wins. To ensure this, a batch is not sent while another
+//! - If two lines have the same key, the later one wins, except with `--if-absent`. To ensure this, a batch is not sent while another
 //!   batch with one of its keys is in flight.
 //! - When the import ends, it reports how many lines were written. If it ends early, it also names a line.
 //!   All lines before that line were written or skipped.
@@ -61,16 +61,24 @@ const FLIGHT_BYTES: usize = 8 << 20;
 pub(super) async fn run(
     client: &Client,
     skip_bad: bool,
+    if_absent: bool,
     format: Format,
     input: impl Read + Send + 'static,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let mut import = Import::new(client);
+    let mut import = Import { if_absent, ..Import::new(client) };
     let ended =
         import.run(async |import| import.take(&mut Lines::new(input), format, skip_bad).await).await?;
     let ended = ended.unwrap_or_else(|| Err(import.stopped()));
-    let counts =
-        output::imported(out, format, import.written, import.skipped, import.expired, client.session_token());
+    let counts = output::imported(
+        out,
+        format,
+        import.written,
+        import.skipped,
+        import.expired,
+        import.existed,
+        client.session_token(),
+    );
     let printed = printed(counts, out);
     match import.failed {
         Some((first, _, error)) => Err(not_written(first, error)),
@@ -161,21 +169,26 @@ struct Batch {
 /// A batch that was sent, but has no result yet. Its task also returns the batch's lines, so that their keys
 /// can be removed from [`Import::keys`].
 struct Flight {
-    task: Task<(Vec<Pair>, Result<usize, Unwritten>)>,
+    task: Task<(Vec<Pair>, Sent)>,
     /// The line number of each pair in the input.
     numbers: Vec<u64>,
     bytes: usize,
 }
 
-/// Why a batch was not written completely.
-struct Unwritten {
-    /// How many lines at the start of the batch are written. The batch has at least one more.
-    written: usize,
-    error: Error,
+/// What has become of a batch.
+#[derive(Default)]
+struct Sent {
+    /// How many lines at its start are written or skipped.
+    done: usize,
+    existed: usize,
+    writes: usize,
+    /// Why the next line was not written.
+    error: Option<Error>,
 }
 
 struct Import<'a> {
     client: &'a Client,
+    if_absent: bool,
     batch: Batch,
     flights: VecDeque<Flight>,
     flight_bytes: usize,
@@ -191,6 +204,8 @@ struct Import<'a> {
     skipped: u64,
     /// The number of lines that were skipped because their deadline has passed.
     expired: u64,
+    /// The number of lines that were skipped because their key exists.
+    existed: u64,
     /// Finds lines that are valid, but may mean something else to the user.
     doubts: Doubts,
     /// The number of the first line that could not be written, its key, and the error.
@@ -201,6 +216,8 @@ impl<'a> Import<'a> {
     fn new(client: &'a Client) -> Self {
         Self {
             client,
+            if_absent: false,
+            existed: 0,
             batch: Batch::default(),
             flights: VecDeque::new(),
             flight_bytes: 0,
@@ -248,6 +265,11 @@ impl<'a> Import<'a> {
             let line = self.next(lines).await.map_err(|error| not_read(self.taken + 1, error))?;
             let Some(line) = line else { return Ok(()) };
             let number = lines.number();
+            // A second run would not correct half a value.
+            let line = match self.if_absent && lines.is_unended {
+                true => Err("it has no line end, so it may be cut".into()),
+                false => line,
+            };
             let parsed = line.map_err(|reason| (number, reason)).and_then(|line| {
                 let pair = pair(format, &line);
                 let cell = (format == Format::Text).then(|| cells.broken(number, &line, pair.is_ok()));
@@ -315,7 +337,12 @@ impl<'a> Import<'a> {
         let Batch { numbers, pairs, bytes } = std::mem::take(&mut self.batch);
         self.keys.extend(pairs.iter().map(|pair| pair.key.clone()));
         self.flight_bytes += bytes;
-        let task = smol::spawn(write(self.client.clone(), pairs));
+        let (client, if_absent) = (self.client.clone(), self.if_absent);
+        let task = smol::spawn(async move {
+            let sent =
+                if if_absent { write_absent(&client, &pairs).await } else { write(&client, &pairs).await };
+            (pairs, sent)
+        });
         self.flights.push_back(Flight { task, numbers, bytes });
     }
 
@@ -334,22 +361,19 @@ impl<'a> Import<'a> {
     /// waits forever.
     async fn land(&mut self) {
         let Some(oldest) = self.flights.front_mut() else { return pending().await };
-        let (pairs, written) = (&mut oldest.task).await;
+        let (pairs, Sent { done, existed, writes, error }) = (&mut oldest.task).await;
         let (numbers, bytes) = (std::mem::take(&mut oldest.numbers), oldest.bytes);
         self.flights.pop_front();
         self.flight_bytes -= bytes;
         for pair in &pairs {
             self.keys.remove(&pair.key);
         }
-        match written {
-            Ok(writes) => {
-                self.written += pairs.len() as u64;
-                self.writes_per_batch = writes;
-            }
-            Err(Unwritten { written, error }) => {
-                self.written += written as u64;
-                self.failed.get_or_insert((numbers[written], pairs[written].key.clone(), error));
-            }
+        self.written += (done - existed) as u64;
+        self.skipped += existed as u64;
+        self.existed += existed as u64;
+        self.writes_per_batch = writes;
+        if let Some(error) = error {
+            self.failed.get_or_insert((numbers[done], pairs[done].key.clone(), error));
         }
     }
 
@@ -374,21 +398,32 @@ impl<'a> Import<'a> {
 }
 
 /// Writes a batch. A refusal does not say which line is its cause. So a refused batch is written in ever
-/// smaller parts, in the order of its lines, until a single line is refused. Returns the number of writes.
-async fn write(client: Client, pairs: Vec<Pair>) -> (Vec<Pair>, Result<usize, Unwritten>) {
-    let (mut written, mut writes, mut lines_max) = (0, 0, pairs.len());
-    while written < pairs.len() {
-        let lines = lines_max.min(pairs.len() - written);
-        let part = &pairs[written..written + lines];
-        let result =
-            internal::write_batches(&client, part, |pair| &pair.key, |pair| set(&client, pair)).await;
-        match result {
-            Ok(done) => (written, writes) = (written + lines, writes + done.len()),
+/// smaller parts, in the order of its lines, until a single line is refused.
+async fn write(client: &Client, pairs: &[Pair]) -> Sent {
+    let (mut sent, mut lines_max) = (Sent::default(), pairs.len());
+    while sent.done < pairs.len() && sent.error.is_none() {
+        let lines = lines_max.min(pairs.len() - sent.done);
+        let part = &pairs[sent.done..][..lines];
+        match internal::write_batches(client, part, |pair| &pair.key, |pair| set(client, pair)).await {
+            Ok(writes) => (sent.done, sent.writes) = (sent.done + lines, sent.writes + writes.len()),
             Err(error) if lines > 1 && may_concern_one_line(&error) => lines_max = lines.div_ceil(2),
-            Err(error) => return (pairs, Err(Unwritten { written, error })),
+            Err(error) => sent.error = Some(error),
         }
     }
-    (pairs, Ok(writes))
+    sent
+}
+
+/// Writes each line alone, as one key that exists would fail a whole batch.
+async fn write_absent(client: &Client, pairs: &[Pair]) -> Sent {
+    let mut sent = Sent { writes: pairs.len(), ..Sent::default() };
+    let calls = pairs.iter().map(|pair| set(client, pair).if_absent().into_future()).collect();
+    for result in internal::join_all(calls).await {
+        match result {
+            Ok(met) => (sent.done, sent.existed) = (sent.done + 1, sent.existed + usize::from(met.is_err())),
+            Err(error) => return Sent { error: Some(error), ..sent },
+        }
+    }
+    sent
 }
 
 fn set<'a>(client: &'a Client, Pair { key, value, attributes }: &'a Pair) -> WriteCall<'a> {

@@ -12,6 +12,8 @@ use std::time::{Instant, SystemTime};
 use quorate_client::redis::hash;
 use quorate_client::redis::resp::{Answers, Bytes, Reply};
 use quorate_client::{Client, ValueKind};
+use quorate_command_line::database::Database;
+use quorate_command_line::escapes::escaped;
 use quorate_protocol::limits::{DEADLINE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::user::is_reserved;
 use serde_json::json;
@@ -20,10 +22,9 @@ use super::source::{Source, is_error};
 use super::{Import, may_concern_one_line};
 use crate::cli::arguments::{Format, RedisSource};
 use crate::cli::exit::{Exit, Failure, exit_of, printed, say_for_now, say_progress};
-use crate::cli::lines::{Attributes, Pair, escaped};
+use crate::cli::lines::{Attributes, Pair};
 use crate::cli::output;
 use crate::cli::safety::count;
-use crate::database::Database;
 
 /// About how many keys a page of `SCAN` has.
 const PAGE_KEYS: &[u8] = b"500";

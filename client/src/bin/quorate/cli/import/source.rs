@@ -12,12 +12,12 @@ use async_net::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, FutureExt};
 use quorate_client::internal;
 use quorate_client::redis::resp::{self, Answers, Reply};
+use quorate_command_line::database::Database;
 use quorate_command_line::text;
 use quorate_tls::exposed_secret;
 
 use crate::cli::arguments::RedisSource;
 use crate::cli::exit::{Exit, Failure, say};
-use crate::database::Database;
 
 /// The most bytes of one read or write on the socket.
 const PIECE_BYTES: usize = 64 << 10;

@@ -19,11 +19,12 @@ use std::{env, panic, thread};
 use async_io::{Async, Timer};
 use futures_lite::future;
 use quorate_client::internal::within;
+use quorate_command_line::platform::{signal_at_end_of_parent, uptime};
 use rustix::process::{Pid, Signal, getppid, kill_process, kill_process_group, setsid};
 use signal_hook::consts::SIGALRM;
 use signal_hook::low_level::emulate_default_handler;
 
-use super::notices::{Deadlines, Notice, Signals, Stop, uptime};
+use super::notices::{Deadlines, Notice, Signals, Stop};
 use super::processes::{adopt_orphans, exit_code, leads_group, reap, signal_descendants};
 use super::{GRACE_MAX, LOOK_PAUSE_MAX};
 use crate::cli::exit::{Exit, say};
@@ -77,8 +78,7 @@ pub(in crate::cli) fn main() -> Option<ExitCode> {
 /// Becomes the command once the keeper has left the process group, which it does within moments.
 fn start(keeper: &OsStr, command: &mut Command) -> io::Error {
     // This ends at least the command itself if the holder and the keeper are killed at once.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
+    let _ = signal_at_end_of_parent(Signal::KILL);
     while *keeper == *parent_id().to_string() {
         if getppid().is_some_and(leads_group) {
             return command.exec();

@@ -28,6 +28,7 @@ use futures_lite::future;
 use quorate_client::internal::token_of;
 use quorate_client::{Client, Error, Holder, LockGuard};
 use quorate_command_line::duration;
+use quorate_command_line::escapes::escaped;
 use rustix::system::uname;
 use signal_hook::consts::SIGINT;
 use signal_hook::low_level::emulate_default_handler;
@@ -37,7 +38,6 @@ use self::processes::SIGNALLED;
 use self::running::Running;
 use super::arguments::{Format, LockArguments};
 use super::exit::{Exit, Failure, say};
-use super::lines::escaped;
 use super::output;
 
 /// The longest time between SIGTERM and SIGKILL.

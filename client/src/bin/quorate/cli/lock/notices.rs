@@ -5,7 +5,6 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use async_io::Async;
-use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use signal_hook::consts::{SIGCHLD, SIGINT};
 use signal_hook::iterator::backend::SignalDelivery;
@@ -19,22 +18,13 @@ const NOTICE_BYTES: usize = 32;
 /// The `si_code` of a signal that no process has sent: see sigaction(2).
 const SI_KERNEL: i32 = 0x80;
 
-/// The time since the machine has started, which is the same for both processes. It includes suspension.
-pub(super) fn uptime() -> Duration {
-    #[cfg(target_os = "linux")]
-    let clock = ClockId::Boottime;
-    #[cfg(not(target_os = "linux"))]
-    let clock = ClockId::Monotonic;
-    clock_gettime(clock).try_into().expect("this clock is never negative")
-}
-
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Notice {
     Lease(Deadlines),
     Stop(Stop),
 }
 
-/// At which [`uptime`] the command's processes get SIGTERM, and SIGKILL.
+/// At which uptime of the machine the command's processes get SIGTERM, and SIGKILL.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Deadlines {
     pub(super) terminate: Duration,

@@ -15,11 +15,10 @@ pub(super) fn exit_code(status: ExitStatus) -> u8 {
 
 /// Makes this process the parent of each descendant whose own parent ends, so that none gets out of sight.
 pub(super) fn adopt_orphans() -> io::Result<()> {
+    quorate_command_line::platform::adopt_orphans()?;
     if !fs::read_link("/proc/self").is_ok_and(|own| *own.as_os_str() == *process::id().to_string()) {
         return Err(io::Error::other("/proc does not show this process: mount it"));
     }
-    #[cfg(target_os = "linux")]
-    rustix::process::set_child_subreaper(Some(getpid()))?;
     Ok(())
 }
 

@@ -8,10 +8,11 @@ use async_io::Timer;
 use quorate_client::internal::within;
 use quorate_client::{LockGuard, LockTrouble};
 use quorate_command_line::duration;
+use quorate_command_line::platform::uptime;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::keeper::{self, LEASE_OVER};
-use super::notices::{Deadlines, Notice, Signals, uptime};
+use super::notices::{Deadlines, Notice, Signals};
 use super::processes::{adopt_orphans, exit_code, reap, signal_descendants};
 use super::{GRACE_MAX, LOOK_PAUSE_MAX};
 use crate::cli::arguments::LockArguments;

@@ -7,12 +7,13 @@ use std::time::{Duration, SystemTime};
 use quorate_client::internal::{self, join_all, no_region};
 use quorate_client::{Error, Regions};
 use quorate_command_line::duration;
+use quorate_command_line::escapes::escaped;
 use quorate_protocol::region::{Conflict, Region, Roster, Stamp};
 use serde_json::{Map, Value as Json};
 
 use super::super::arguments::Format;
 use super::super::exit::{Exit, Failure, say};
-use super::super::lines::{escaped, insert_bytes};
+use super::super::lines::insert_bytes;
 use super::super::output::{RAW_OR_JSON, table};
 use super::super::safety::size;
 use super::access::Access;

@@ -4,13 +4,14 @@ use std::io::Write;
 use std::time::SystemTime;
 
 use quorate_client::{RegionReport, Regions};
+use quorate_command_line::escapes::escaped;
 use quorate_protocol::health::ProblemKind;
 use quorate_protocol::region::{AHEAD_MAX, Conditions, LAG_MS_MAX, SKEW_MS_MAX, Stage, Survey};
 use serde_json::{Map, Value as Json, json};
 
 use super::super::arguments::Format;
 use super::super::exit::Failure;
-use super::super::lines::{escaped, insert_bytes};
+use super::super::lines::insert_bytes;
 use super::super::output::table;
 use super::super::safety::count;
 use super::super::status::wrapped;

@@ -191,6 +191,7 @@ impl Row<'_> {
         let is_reachable = self.seen.is_some_and(|seen| seen.reachable);
         let words = match (&self.own, &self.seen, self.obstacle(), checkpoint) {
             _ if has(ProblemKind::Outvoted) => "stopped: data differs",
+            _ if has(ProblemKind::SplitBrain) => "split brain",
             _ if differs => "data differs",
             _ if self.is_outside => "not a member",
             _ if self.is_refused() || link == Some(ProblemKind::Refused) => "refused",
@@ -261,7 +262,8 @@ impl Row<'_> {
 
     /// Returns the problems of this node that tell the reader something new. `rows` are all rows.
     pub(super) fn news<'a>(&'a self, rows: &[Row<'_>]) -> Vec<&'a Problem> {
-        if let Some(cause) = self.problem(ProblemKind::Outvoted).or(self.problem(ProblemKind::NotMember)) {
+        let causes = [ProblemKind::Outvoted, ProblemKind::SplitBrain, ProblemKind::NotMember];
+        if let Some(cause) = causes.into_iter().find_map(|kind| self.problem(kind)) {
             return vec![cause];
         }
         let is_told_by = |other: &Row<'_>, problem: &Problem| match problem.kind {

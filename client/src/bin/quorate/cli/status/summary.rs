@@ -166,6 +166,11 @@ impl<'a> Cluster<'a> {
             (Verdict::Unusable, Some(slow)) => format!("{words}; {slow}"),
             _ => words,
         };
+        if self.rows.iter().any(|row| row.problem(ProblemKind::SplitBrain).is_some()) {
+            let words =
+                "split brain: after a takeover, nodes of the old and the new cluster run; stop one side";
+            return (Verdict::Unusable, words.into());
+        }
         let kinds = [ProblemKind::Outvoted, ProblemKind::Diverged];
         match self.nodes(|row| kinds.iter().any(|kind| row.problem(*kind).is_some())).is_empty() {
             true => (verdict, words),

@@ -2,11 +2,12 @@
 
 use std::io::{self, Write};
 
+use quorate_command_line::escapes::escaped;
 use quorate_protocol::user::{Right, User};
 use serde_json::{Map, Value as Json, json};
 
 use super::super::arguments::{Format, UsersChange};
-use super::super::lines::{escaped, insert_bytes};
+use super::super::lines::insert_bytes;
 use super::super::output::table;
 use super::super::safety::count;
 use super::changes::{Changed, NamedUser};

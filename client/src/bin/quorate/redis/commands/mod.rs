@@ -8,6 +8,7 @@ mod strings;
 
 use std::ops::Deref;
 
+use quorate_command_line::database::Database;
 use quorate_protocol::request::check_key;
 use quorate_protocol::user::is_reserved;
 
@@ -16,7 +17,6 @@ pub(super) use self::strings::amount;
 use super::errors::{self, NOT_AN_INTEGER, quoted};
 use super::overlay::Overlay;
 use super::resp::{self, ARGUMENT_OVERHEAD_BYTES, Bytes, Reply};
-use crate::database::Database;
 
 /// The answer to a command. Both sides go to the client.
 pub(super) type Answer = Result<Reply, Reply>;

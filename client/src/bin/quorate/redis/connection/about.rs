@@ -1,10 +1,10 @@
 //! The commands about the connection, the face and its scripts. Libraries send most of them when they connect.
 
 use quorate_client::Client;
+use quorate_command_line::database::Database;
 use quorate_protocol::shard::{SLOTS, slot_of};
 
 use super::session::{Failure, Session};
-use crate::database::Database;
 use crate::redis::commands::pattern::Pattern;
 use crate::redis::commands::{self, Action, Answer, Command, Keys, Spec, TABLE, is, one_of};
 use crate::redis::engine::User;

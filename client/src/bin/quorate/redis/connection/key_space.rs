@@ -1,12 +1,12 @@
 //! The commands on all keys of a database. No condition covers a range, so they are not atomic, and never part of a group.
 
 use quorate_client::{Client, Entries, Entry, ErrorKind, KeyRange, internal};
+use quorate_command_line::database::{Database, NAMESPACE};
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
 use quorate_protocol::request::{Range, RangeEnd};
 use quorate_protocol::user::is_reserved;
 
 use super::session::Failure;
-use crate::database::{Database, NAMESPACE};
 use crate::redis::commands::pattern::{Pattern, ScanOptions, cursor_of};
 use crate::redis::commands::{Command, is, one_of};
 use crate::redis::engine::User;

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_client::Error;
+use quorate_command_line::database::Database;
 
 use super::wait::Copies;
 use super::{about, key_space};
-use crate::database::Database;
 use crate::redis::commands::{Action, Command, is, selected};
 use crate::redis::engine::{self, Unit, User, Watched};
 use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH};

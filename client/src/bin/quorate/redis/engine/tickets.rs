@@ -239,7 +239,7 @@ mod tests {
     use futures_lite::future::block_on;
 
     use super::*;
-    use crate::database::Database;
+    use quorate_command_line::database::Database;
 
     #[test]
     fn a_ticket_can_be_in_each_slot_and_is_in_no_database() {

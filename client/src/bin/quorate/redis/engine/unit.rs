@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use indexmap::IndexMap;
 use quorate_client::Index;
+use quorate_command_line::database::Database;
 use quorate_protocol::limits::{REQUEST_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::layout::are_in_one_slot;
-use crate::database::Database;
 use crate::redis::commands::{self, Action, Command, Keys, integer};
 use crate::redis::errors::{COMMAND_TOO_LARGE, CROSS_SLOT, NO_SCRIPTS, REPLY_TOO_LARGE};
 use crate::redis::overlay::Overlay;

@@ -11,7 +11,7 @@
 use std::str::FromStr;
 
 /// The proxy keeps the keys that begin with this out of database 0.
-pub(crate) const NAMESPACE: &[u8] = b"\xffredis/";
+pub const NAMESPACE: &[u8] = b"\xffredis/";
 
 const PREFIXES: [&[u8]; 16] = [
     b"",
@@ -32,38 +32,46 @@ const PREFIXES: [&[u8]; 16] = [
     b"\xffredis/15/\x6d\x14",
 ];
 
+/// One of the 16 databases.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct Database(usize);
+pub struct Database(usize);
 
 impl Database {
-    pub(crate) fn new(number: i64) -> Option<Self> {
+    /// The database with this number, if there is one.
+    pub fn new(number: i64) -> Option<Self> {
         usize::try_from(number).ok().filter(|number| *number < PREFIXES.len()).map(Self)
     }
 
     /// Reads an argument that stands for a prefix. That of database 0 is empty, and would take in all others.
-    pub(crate) fn with_prefix(text: &str) -> Result<Self, &'static str> {
+    pub fn with_prefix(text: &str) -> Result<Self, &'static str> {
         let why = "write 1 to 15, or leave it out: the keys of database 0 are the ordinary ones";
         text.parse().ok().filter(|database: &Self| database.number() > 0).ok_or(why)
     }
 
     /// The database of a key of the cluster; none for the keys that the proxy has for itself.
-    pub(crate) fn of(stored: &[u8]) -> Option<Self> {
+    #[inline]
+    pub fn of(stored: &[u8]) -> Option<Self> {
         if !stored.starts_with(NAMESPACE) {
             return Some(Self(0));
         }
         (1..PREFIXES.len()).map(Self).find(|database| stored.starts_with(database.prefix()))
     }
 
-    pub(crate) fn number(self) -> usize {
+    /// From 0 to 15.
+    #[inline]
+    pub fn number(self) -> usize {
         self.0
     }
 
-    pub(crate) fn prefix(self) -> &'static [u8] {
+    /// What the cluster has before each key.
+    #[inline]
+    pub fn prefix(self) -> &'static [u8] {
         PREFIXES[self.0]
     }
 
     /// The key as the cluster has it.
-    pub(crate) fn stored(self, key: &[u8]) -> Vec<u8> {
+    #[inline]
+    pub fn stored(self, key: &[u8]) -> Vec<u8> {
         [self.prefix(), key].concat()
     }
 }

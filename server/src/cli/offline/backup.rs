@@ -1,0 +1,111 @@
+//! `quorate-server backup`: to a directory, to standard output, or by schedule.
+
+use std::fs::File;
+use std::io::{self, BufWriter, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_command_line::{duration, message};
+
+use super::input::{STANDARD, data_directory};
+use super::{report, warn_of};
+use crate::cli::report::{describe_manifest, describe_skipped};
+use crate::cli::{EXIT_FAILURE, PROGRAM, fail, schedule};
+use crate::directory::failed;
+use crate::disk::Disk;
+use crate::offline::{self, Backup, Doubt, Manifest, OfflineError, Original};
+
+const BUFFER_BYTES: usize = 1 << 20;
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct BackUp {
+    /// The node's data directory or settings file. If TO is -, also a backup, or the directory of --every for its
+    /// newest good one.
+    dir: PathBuf,
+    /// The directory for the backup; must be empty or absent. - writes a tar archive to standard output. With
+    /// --every, the directory for all backups.
+    to: PathBuf,
+    /// Make a backup whenever the newest one is this old, for example 30m, 6h or 1d.
+    #[arg(long, value_name = "INTERVAL", value_parser = interval)]
+    every: Option<Duration>,
+    /// The number of backups to keep with --every. Older ones stay, too, if they are of another cluster or
+    /// hold more than the newer ones.
+    #[arg(
+        long,
+        value_name = "COUNT",
+        default_value_t = 7,
+        requires = "every",
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
+    keep: u32,
+    /// With --every, make a backup only if one is due, and then end. This is for cron.
+    #[arg(long, requires = "every")]
+    once: bool,
+    /// Begin as far back as the node's log reaches, for 'export --before'. The backup is larger then.
+    #[arg(long, conflicts_with = "every")]
+    history: bool,
+}
+
+/// Reads the time between two backups: at most a year.
+fn interval(text: &str) -> Result<Duration, String> {
+    duration::parse(text, 365 * 24)
+}
+
+pub(super) fn run(backup: &BackUp, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
+    let from = match data_directory(&backup.dir) {
+        // After a usage error, systemd would not try again when the file is corrected.
+        Err(error) if backup.every.is_some() => return Ok(fail(&error, EXIT_FAILURE)),
+        from => from?,
+    };
+    let (from, to) = (&from, &backup.to);
+    match (backup.every, to.as_os_str() == STANDARD) {
+        (Some(_), true) => Err(OfflineError::WrongUse("--every needs a directory, not -".into())),
+        (Some(every), false) => Ok(schedule::run(disk, from, to, every, backup.keep as usize, backup.once)),
+        (None, true) => stream(&**disk, from, backup.history).map(|()| ExitCode::SUCCESS),
+        (None, false) => {
+            let manifest = make(&**disk, from, backup.history, |original| original.copy_to(to))?;
+            report(&format!("backup {}\n{}", to.display(), describe_manifest(&manifest)), ExitCode::SUCCESS)
+        }
+    }
+}
+
+fn stream(disk: &dyn Disk, from: &Path, with_history: bool) -> Result<(), OfflineError> {
+    // `Stdout` would search all bytes for line ends.
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    if file.is_terminal() {
+        let why =
+            "a terminal would damage the archive: add '> FILE', and leave out -t of ssh, docker or kubectl";
+        return Err(OfflineError::WrongUse(why.into()));
+    }
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, &file);
+    let manifest = match offline::existing_backup(disk, from)? {
+        Some(backup) => {
+            warn_of(Doubt::load(disk, &backup));
+            offline::pack(disk, &backup, &mut out)?
+        }
+        None => make(disk, from, with_history, |original| original.stream(&mut out))?,
+    };
+    if file.metadata().is_ok_and(|its| its.is_file()) {
+        file.sync_all().map_err(failed("sync", "standard output".as_ref()))?;
+    }
+    _ = write!(io::stderr(), "backup to standard output\n{}", describe_manifest(&manifest));
+    Ok(())
+}
+
+fn make(
+    disk: &dyn Disk,
+    from: &Path,
+    with_history: bool,
+    copy: impl FnOnce(&Original<'_>) -> Result<Backup, OfflineError>,
+) -> Result<Manifest, OfflineError> {
+    let mut original = Original::find(disk, from)?;
+    original.with_history = with_history;
+    let Backup { manifest, passed_over } = copy(&original)?;
+    passed_over.iter().for_each(|skipped| message::say(PROGRAM, describe_skipped(skipped)));
+    warn_of(original.doubt);
+    Ok(manifest)
+}

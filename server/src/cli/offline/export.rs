@@ -1,0 +1,84 @@
+//! `quorate-server export`: prints keys of a backup as lines for `quorate import`.
+
+use std::ffi::OsString;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::Args;
+use quorate_command_line::database::Database;
+use quorate_command_line::{escapes, message};
+use quorate_protocol::extension::Item;
+use quorate_protocol::request::{Range, RangeEnd};
+use quorate_protocol::shard::Slots;
+use quorate_protocol::{Index, user};
+
+use super::input::Input;
+use super::warn_of;
+use crate::cli::PROGRAM;
+use crate::disk::Disk;
+use crate::offline::{Doubt, OfflineError, Replayed};
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct Export {
+    /// The backup: a directory, a tar archive, or - for standard input.
+    backup: PathBuf,
+    /// Print only the keys that begin with this.
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: OsString,
+    /// Print the keys as they were before this log entry, which 'dump' shows.
+    #[arg(long, value_name = "INDEX")]
+    before: Option<Index>,
+    /// Print only this database of the Redis proxy. An import puts the keys back into it.
+    #[arg(long, value_name = "N")]
+    database: Option<Database>,
+    /// Print only the keys of these slots, such as 0-99,512.
+    #[arg(long)]
+    slots: Option<Slots>,
+    /// The prefix has escapes such as \xff, as 'dump' prints them.
+    #[arg(long)]
+    escaped: bool,
+}
+
+pub(super) fn run(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
+    let prefix = match export.escaped {
+        true => escapes::decoded(export.prefix.as_bytes()).map_err(OfflineError::WrongUse)?,
+        false => export.prefix.as_bytes().to_vec(),
+    };
+    let prefix = export.database.unwrap_or_default().stored(&prefix);
+    let Input { disk, path } = Input::open(disk, &export.backup)?;
+    let Replayed { mut store, last, manifest, .. } = Replayed::read(&*disk, &path, export.before)?;
+    // As after a restore, a shard then owns the slots whose keys it has in full.
+    store.suspend_shard();
+    let is_wanted = |Item { key, .. }: &Item<'_>| {
+        !user::is_reserved(key)
+            && store.owns(key)
+            && export.slots.as_ref().is_none_or(|slots| slots.has_key(key))
+            && export.database.is_none_or(|its| Database::of(key) == Some(its))
+    };
+    let (mut out, mut count) = (BufWriter::new(io::stdout().lock()), 0u64);
+    let range = Range { start: &prefix, end: RangeEnd::Prefix(&prefix) };
+    for Item { key, record } in store.scan(&range).filter(is_wanted) {
+        escapes::write_line(&mut out, key, record.value, record.deadline, record.kind.0)?;
+        count += 1;
+    }
+    out.flush()?;
+    warn_of(Doubt::load(&*disk, &path));
+    if let (Some(shard), Some(slots)) = (store.shard(), &export.slots)
+        && !shard.owned().covers(slots)
+    {
+        let (id, lacking) = (shard.id(), slots.without(shard.owned()));
+        message::say(
+            PROGRAM,
+            format_args!("shard {id} did not have the slots {lacking}: try the backups of the others"),
+        );
+    }
+    let (keys, first) = (if count == 1 { "key" } else { "keys" }, manifest.checkpoint_index() + 1);
+    message::say(
+        PROGRAM,
+        format_args!("{count} {keys} as of entry {last}; this backup reaches back to --before {first}"),
+    );
+    Ok(ExitCode::SUCCESS)
+}

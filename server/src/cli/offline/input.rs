@@ -1,0 +1,83 @@
+//! What the paths that the tools take can stand for.
+
+use std::env;
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::cli::configuration::Configuration;
+use crate::cli::settings::DATA;
+use crate::directory::{IDENTITY, Replacement, failed};
+use crate::disk::Disk;
+use crate::offline::{Archive, OfflineError};
+
+/// Stands for standard input or output.
+pub(super) const STANDARD: &str = "-";
+
+/// A directory or an archive.
+pub(super) struct Input {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) path: PathBuf,
+}
+
+impl Input {
+    pub(super) fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, OfflineError> {
+        // /tmp is often in memory.
+        let scratch = env::var_os("TMPDIR").filter(|its| !its.is_empty()).unwrap_or("/var/tmp".into());
+        Self::open_with(disk, path, scratch.as_ref())
+    }
+
+    /// The tools read their files more than once. So a pipe is copied to a file without a name in `scratch`.
+    pub(super) fn open_with(disk: &Arc<dyn Disk>, path: &Path, scratch: &Path) -> Result<Self, OfflineError> {
+        let (file, path) = if path.as_os_str() == STANDARD {
+            (io::stdin().as_fd().try_clone_to_owned().map(File::from), Path::new("standard input"))
+        } else if path.metadata().is_ok_and(|its| !its.is_dir()) {
+            (File::open(path), path)
+        } else {
+            return Ok(Self { disk: disk.clone(), path: path.into() });
+        };
+        let mut file = file.map_err(failed("open", path))?;
+        if file.is_terminal() {
+            return Err(OfflineError::WrongUse(
+                "a terminal carries no archive: add '< FILE', or use a pipe".into(),
+            ));
+        }
+        if !file.metadata().is_ok_and(|its| its.is_file()) {
+            let copied = tempfile::tempfile_in(scratch)
+                .and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
+            file = copied.map_err(|error| {
+                let scratch = scratch.display();
+                OfflineError::Damaged(format!(
+                    "cannot buffer the pipe in {scratch}: {error}; give a file instead"
+                ))
+            })?;
+        }
+        Ok(Self { disk: Arc::new(Archive::read(file, path)?), path: path.into() })
+    }
+}
+
+/// The data directory that a settings file names. Any other path is returned as it is.
+pub(super) fn data_directory(path: &Path) -> Result<PathBuf, OfflineError> {
+    if path.is_dir() || !path.exists() && path.extension().is_none_or(|its| its != "toml") {
+        return Ok(path.into());
+    }
+    let settings = Configuration::read(path).map_err(|error| OfflineError::WrongUse(error.to_string()))?;
+    // The units for systemd run in the usual data directory, which a flag or variable may give to the node.
+    let default = if Path::new(IDENTITY).exists() { "." } else { DATA };
+    Ok(settings.value("data").unwrap_or(default).into())
+}
+
+/// Begins to replace the data of a node, unless the node could not read the new files.
+pub(super) fn replace<'a>(disk: &'a dyn Disk, data: &'a Path) -> Result<Replacement<'a>, OfflineError> {
+    let owner = data.join(IDENTITY).metadata().or_else(|_| data.metadata()).map_or(0, |its| its.uid());
+    if owner != 0 && rustix::process::geteuid().is_root() {
+        let data = data.display();
+        return Err(OfflineError::WrongUse(format!(
+            "{data} belongs to user {owner}: run this as that user, not as root"
+        )));
+    }
+    Ok(Replacement::begin(disk, data)?)
+}

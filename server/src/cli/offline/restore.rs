@@ -1,0 +1,113 @@
+//! `quorate-server restore`: into an empty directory, or in place of a node's data.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::Args;
+use quorate_command_line::message;
+
+use super::input::{Input, replace};
+use super::{report, warn_of};
+use crate::cli::configuration::Configuration;
+use crate::cli::report::describe_restored;
+use crate::cli::settings::{Plan, Settings};
+use crate::cli::{PROGRAM, WrongSetting, odd_name, refuse};
+use crate::directory::{self, Replacement};
+use crate::disk::Disk;
+use crate::offline::{self, Changes, Contents, OfflineError};
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct Restore {
+    /// The backup: a directory, a tar archive, or - for standard input.
+    backup: PathBuf,
+    /// A TOML file with the node's settings; flags and environment variables override it.
+    #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
+    pub(super) config: Option<PathBuf>,
+    /// Replace the data of the stopped node. The old data is kept in its subdirectory old-1, old-2 and so on.
+    #[arg(long)]
+    in_place: bool,
+    /// Leave out the users, so that every client has all permissions in the new cluster. Use this flag for all
+    /// nodes of the new cluster, or for none.
+    #[arg(long)]
+    without_users: bool,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+pub(super) fn run(
+    restore: Restore,
+    configuration: &Configuration,
+    disk: &Arc<dyn Disk>,
+) -> Result<ExitCode, OfflineError> {
+    let Restore { backup, settings, without_users, in_place, .. } = restore;
+    let Plan { server, .. } = match settings.plan() {
+        Ok(plan) => plan,
+        Err(error) => return Ok(refuse(&error, configuration)),
+    };
+    // Settings with --join name no other replica, so a restore would make each node a cluster of one.
+    if let Some(address) = &server.join {
+        let error = WrongSetting(format!(
+            "--join is {address}, but a restored node begins a new cluster: instead, give --quorum, and --replica \
+             for each node of the new cluster"
+        ));
+        return Ok(refuse(&error, configuration));
+    }
+    if let Some(warning) = odd_name(&server.identity.cluster) {
+        message::say(PROGRAM, warning);
+    }
+    let fresh = directory::random_incarnation()?;
+    let changes = Changes { without_users, ..Changes::default() };
+    let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
+    let to = replacement.as_ref().map_or_else(|| server.data.clone(), Replacement::next);
+    let scratch = server.data.ancestors().find(|its| its.is_dir()).unwrap_or(Path::new("."));
+    let Input { disk: source, path } = Input::open_with(disk, &backup, scratch)?;
+    let (restored, contents) = offline::restore_with(
+        disk,
+        (&*source, &path),
+        &to,
+        &server.identity,
+        fresh,
+        server.segment_bytes,
+        changes,
+    )?;
+    warn_of(offline::check_and_judge(&*source, &path).ok().and_then(|(_, doubt)| doubt));
+    let old = replacement.map(commit).transpose()?.unwrap_or_default();
+    let text = describe_restored(&server.data.display().to_string(), &restored)
+        + &describe_contents(contents)
+        + &old;
+    report(&text, ExitCode::SUCCESS)
+}
+
+/// Says if a new cluster is open, serves nothing yet, or shares nothing any more. The old one may have got its users
+/// only after this copy was made.
+pub(super) fn describe_contents(Contents { has_users, shard, region }: Contents) -> String {
+    let waits = shard.map(|shard| {
+        format!(
+            "This is shard {shard} of a sharded cluster. It serves no key until you start its nodes, and run \
+             'quorate shards repair HOST:PORT' with an address of each restored shard.\n"
+        )
+    });
+    let is_apart = region.map(|(name, prefix)| {
+        format!(
+            "This was region {name}, but the new cluster is no region: its keys that begin with \"{}\" are shared \
+             no more. To share them again, run 'quorate regions remove {name} --force' at another region, delete them \
+             here, and run 'quorate regions add {name}=HOST:PORT' there. If no other region is left, keep them.\n",
+            prefix.escape_ascii()
+        )
+    });
+    waits.or(is_apart).unwrap_or_default()
+        + if has_users { "" } else { "There are no users, so every client has all permissions.\n" }
+}
+
+/// Puts the new data in place, and says where the old data is.
+pub(super) fn commit(replacement: Replacement<'_>) -> Result<String, OfflineError> {
+    let old = replacement.commit().map_err(|error| {
+        OfflineError::Damaged(format!(
+            "{error}. The node would start with the old or the new data: run this again"
+        ))
+    })?;
+    Ok(old.map_or_else(String::new, |old| {
+        format!("The old data is in {}: remove it when you no longer need it.\n", old.display())
+    }))
+}

@@ -1,0 +1,139 @@
+//! Reads a backup in a tar archive as if it were a directory. Nothing is unpacked, so no name in it can do harm.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Seek};
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use super::OfflineError;
+use crate::directory::BACKUP;
+use crate::disk::{Disk, DiskFile};
+
+/// A log of 256 GiB in the smallest segments has this many files.
+const FILES_MAX: usize = 1 << 18;
+
+const BLOCK_BYTES: u64 = 512;
+
+/// A disk that can only be read, and has the files of one backup.
+#[derive(Debug)]
+pub(crate) struct Archive(BTreeMap<PathBuf, Member>);
+
+/// A file or directory in an archive.
+#[derive(Clone, Debug)]
+struct Member {
+    archive: Arc<File>,
+    offset: u64,
+    length: u64,
+}
+
+impl Archive {
+    /// Lists an archive, and refuses one that is cut. Its backup appears as the directory `name`.
+    pub(crate) fn read(file: File, name: &Path) -> Result<Self, OfflineError> {
+        let refused = |why: &str| OfflineError::Damaged(format!("{} {why}", name.display()));
+        let mut magic = [0; 5];
+        if file.read_exact_at(&mut magic, 257).is_err() || magic != *b"ustar" {
+            return Err(OfflineError::WrongUse(format!(
+                "{} is neither a directory nor a tar archive: it is empty, cut, compressed or something else",
+                name.display()
+            )));
+        }
+        let members = list(&Arc::new(file))
+            .map_err(|error| refused(&format!("is cut or damaged ({error}): use another copy of it")))?;
+        let is_manifest = |(path, member): &&(PathBuf, Member)| path.ends_with(BACKUP) && member.length > 0;
+        let root = match members.iter().filter(is_manifest).collect::<Vec<_>>()[..] {
+            [(manifest, _)] => manifest.with_file_name(""),
+            [] => return Err(refused("has no finished backup: make it again")),
+            _ => return Err(refused("has several backups: unpack it, and choose one")),
+        };
+        let rooted = |(path, member): (PathBuf, _)| Some((name.join(path.strip_prefix(&root).ok()?), member));
+        Ok(Self(members.into_iter().filter_map(rooted).collect()))
+    }
+}
+
+fn list(file: &Arc<File>) -> io::Result<Vec<(PathBuf, Member)>> {
+    let (mut members, mut end) = (Vec::new(), 0);
+    (&**file).rewind()?;
+    for entry in tar::Archive::new(&**file).entries_with_seek()? {
+        // The library's message would quote the bytes that it has found.
+        let entry = entry.map_err(|_| io::Error::other(format!("no header at byte {end}")))?;
+        if members.len() == FILES_MAX || entry.header().entry_type().is_gnu_sparse() {
+            return Err(io::Error::other("unpack it first, as it has sparse files, or too many"));
+        }
+        let (offset, length) = (entry.raw_file_position(), entry.size());
+        end = offset.saturating_add(length.next_multiple_of(BLOCK_BYTES));
+        let path = entry.path()?.components().filter(|its| matches!(its, Component::Normal(_))).collect();
+        members.push((path, Member { archive: file.clone(), offset, length }));
+    }
+    // Two blocks of zeros end an archive.
+    match file.length()? >= end.saturating_add(2 * BLOCK_BYTES) {
+        true => Ok(members),
+        false => Err(io::Error::other("its end is missing")),
+    }
+}
+
+fn read_only<T>() -> io::Result<T> {
+    Err(io::ErrorKind::ReadOnlyFilesystem.into())
+}
+
+impl Disk for Archive {
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(self.0.get(path).ok_or(io::ErrorKind::NotFound)?.clone()))
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        let name = |path: &PathBuf| Some(path.strip_prefix(directory).ok()?.iter().next()?.to_str()?.into());
+        Ok(self.0.keys().filter_map(name).collect::<BTreeSet<_>>().into_iter().collect())
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.open(path)
+    }
+
+    fn create(&self, _: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        read_only()
+    }
+
+    fn rename(&self, _: &Path, _: &Path) -> io::Result<()> {
+        read_only()
+    }
+
+    fn remove(&self, _: &Path) -> io::Result<()> {
+        read_only()
+    }
+
+    fn create_directory(&self, _: &Path) -> io::Result<()> {
+        read_only()
+    }
+
+    fn sync_directory(&self, _: &Path) -> io::Result<()> {
+        read_only()
+    }
+}
+
+impl DiskFile for Member {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let bytes = self.length.saturating_sub(offset).min(buffer.len() as u64) as usize;
+        self.archive.read_at(&mut buffer[..bytes], self.offset + offset)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.length)
+    }
+
+    fn write_at(&self, _: &[u8], _: u64) -> io::Result<usize> {
+        read_only()
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        read_only()
+    }
+
+    fn set_length(&self, _: u64) -> io::Result<()> {
+        read_only()
+    }
+
+    fn allocate(&self, _: u64) -> io::Result<()> {
+        read_only()
+    }
+}

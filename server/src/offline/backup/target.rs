@@ -1,0 +1,136 @@
+//! Where the files of a backup go: to a directory, or into a tar archive.
+
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use tar::{Builder, EntryType, Header};
+
+use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, LOG, create_durably, failed};
+use crate::disk::Disk;
+use crate::offline::{Manifest, OfflineError};
+
+/// The maximum number of bytes that are copied at once.
+const PIECE_BYTES: u64 = 1 << 20;
+
+pub(in crate::offline) trait Target {
+    /// Adds a file, by its path within the backup.
+    fn put(&mut self, name: &Path, length: u64, content: &mut dyn Read) -> Result<(), OfflineError>;
+
+    /// Takes back the checkpoint and the log for another attempt. Returns false if it is too late for that.
+    fn clear(&mut self) -> Result<bool, OfflineError>;
+
+    /// Completes the backup.
+    fn finish(&mut self, manifest: &Manifest) -> Result<(), OfflineError>;
+}
+
+pub(in crate::offline) struct Directory<'a> {
+    disk: &'a dyn Disk,
+    path: &'a Path,
+}
+
+impl<'a> Directory<'a> {
+    pub(in crate::offline) fn create(disk: &'a dyn Disk, path: &'a Path) -> Result<Self, OfflineError> {
+        create_durably(disk, path)?;
+        for part in [CHECKPOINT, LOG].map(|name| path.join(name)) {
+            disk.create_directory(&part).map_err(failed("create", &part))?;
+        }
+        // This file marks the backup as unfinished. At the end it gets the manifest, and is renamed.
+        let sign = path.join(BACKUP_TEMPORARY);
+        disk.create(&sign).map_err(failed("create", &sign))?;
+        disk.sync_directory(path).map_err(failed("sync", path))?;
+        Ok(Self { disk, path })
+    }
+}
+
+impl Target for Directory<'_> {
+    fn put(&mut self, name: &Path, length: u64, content: &mut dyn Read) -> Result<(), OfflineError> {
+        let path = self.path.join(name);
+        // The disk may be that of the node, which must not be filled in vain.
+        if self.disk.free_bytes(self.path).is_ok_and(|free| free < length) {
+            return Err(failed("write", &path)(rustix::io::Errno::NOSPC.into()).into());
+        }
+        let file = self.disk.create(&path).map_err(failed("create", &path))?;
+        let mut piece = vec![0; length.min(PIECE_BYTES) as usize];
+        for offset in (0..length).step_by(PIECE_BYTES as usize) {
+            let piece = &mut piece[..(length - offset).min(PIECE_BYTES) as usize];
+            content.read_exact(piece).map_err(failed("read", name))?;
+            file.write_all_at(piece, offset).map_err(failed("write", &path))?;
+        }
+        Ok(file.sync_data().map_err(failed("sync", &path))?)
+    }
+
+    fn clear(&mut self) -> Result<bool, OfflineError> {
+        for part in [CHECKPOINT, LOG].map(|name| self.path.join(name)) {
+            for name in self.disk.list(&part).map_err(failed("list", &part))? {
+                let path = part.join(name);
+                self.disk.remove(&path).map_err(failed("remove", &path))?;
+            }
+        }
+        Ok(true)
+    }
+
+    fn finish(&mut self, manifest: &Manifest) -> Result<(), OfflineError> {
+        for directory in [&self.path.join(CHECKPOINT), &self.path.join(LOG), self.path] {
+            self.disk.sync_directory(directory).map_err(failed("sync", directory))?;
+        }
+        manifest.verify_checkpoint(self.disk, self.path)?;
+        Ok(manifest.store(self.disk, self.path)?)
+    }
+}
+
+/// A tar archive that unpacks to the files of a backup. The manifest comes last, so a part of it is no backup.
+pub(in crate::offline) struct Stream<'a> {
+    archive: Builder<&'a mut dyn Write>,
+    unix_seconds: u64,
+    has_data: bool,
+}
+
+impl<'a> Stream<'a> {
+    pub(in crate::offline) fn begin(out: &'a mut dyn Write, unix_seconds: u64) -> Result<Self, OfflineError> {
+        let mut stream = Self { archive: Builder::new(out), unix_seconds, has_data: false };
+        for part in [CHECKPOINT, LOG] {
+            stream.append(EntryType::Directory, part.as_ref(), 0, &mut io::empty())?;
+        }
+        Ok(stream)
+    }
+
+    fn append(
+        &mut self,
+        kind: EntryType,
+        name: &Path,
+        length: u64,
+        content: &mut dyn Read,
+    ) -> Result<(), OfflineError> {
+        // Unlike ustar, this form has room for a size of 8 GiB or more.
+        let mut header = Header::new_gnu();
+        header.set_entry_type(kind);
+        header.set_mode(if kind.is_dir() { 0o700 } else { 0o600 });
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(self.unix_seconds);
+        header.set_size(length);
+        self.archive.append_data(&mut header, name, content).map_err(incomplete)
+    }
+}
+
+impl Target for Stream<'_> {
+    fn put(&mut self, name: &Path, length: u64, content: &mut dyn Read) -> Result<(), OfflineError> {
+        self.has_data |= name.starts_with(CHECKPOINT) || name.starts_with(LOG);
+        self.append(EntryType::Regular, name, length, content)
+    }
+
+    fn clear(&mut self) -> Result<bool, OfflineError> {
+        Ok(!self.has_data)
+    }
+
+    fn finish(&mut self, manifest: &Manifest) -> Result<(), OfflineError> {
+        let bytes = manifest.encode();
+        self.put(BACKUP.as_ref(), bytes.len() as u64, &mut &bytes[..])?;
+        self.archive.finish().and_then(|()| self.archive.get_mut().flush()).map_err(incomplete)
+    }
+}
+
+/// Unlike with other output, it is a failure if the reader has gone.
+fn incomplete(error: io::Error) -> OfflineError {
+    OfflineError::Damaged(format!("the archive is incomplete: {error}"))
+}

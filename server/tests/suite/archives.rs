@@ -1,0 +1,162 @@
+//! Backups as tar archives, restores in place, and exports from backups, as a shell runs them.
+
+use std::path::Path;
+
+use crate::support::{PROGRAM, Server, client, command, wait_for};
+use quorate_client::{Client, ValueKind};
+use tempfile::TempDir;
+
+/// Runs a line in which `tool` is the program. Expects this exit code, and returns output and errors.
+#[track_caller]
+fn shell(directory: &Path, code: i32, line: &str) -> String {
+    let line = format!("exec 2>&1; tool() {{ timeout 60 \"$0\" \"$@\"; }}; {line}");
+    let done = command("bash").args(["-c", &line, PROGRAM]).current_dir(directory).output().unwrap();
+    let said = String::from_utf8_lossy(&done.stdout).into_owned();
+    assert_eq!(done.status.code(), Some(code), "{line}\n{said}");
+    said
+}
+
+fn start(directory: &Path, data: &str) -> (Server, Client) {
+    let mut command = command(PROGRAM);
+    command
+        .args(["--data", data, "--listen=127.0.0.1:0", "--segment-mib=1", "--checkpoint-mib=1"])
+        .current_dir(directory);
+    let mut server = Server::start(command, &directory.join("node.log"));
+    let client = client(server.announced_address());
+    (server, client)
+}
+
+/// A running node whose `key` is `saved` in `backup.tar`, and `later` now.
+fn backed_up() -> (TempDir, Server) {
+    let directory = tempfile::tempdir().unwrap();
+    let (server, client) = start(directory.path(), "data");
+    smol::block_on(client.set("key", "saved")).unwrap();
+    shell(directory.path(), 0, "echo 'data = \"data\"' >node.toml; tool backup node.toml - >backup.tar");
+    smol::block_on(client.set("key", "later")).unwrap();
+    (directory, server)
+}
+
+fn served(directory: &Path, data: &str) -> Vec<u8> {
+    let (_server, client) = start(directory, data);
+    smol::block_on(client.get("key")).unwrap().value.unwrap().value
+}
+
+#[test]
+fn an_archive_is_the_same_backup_as_a_file_through_a_pipe_unpacked_and_packed_again() {
+    let (directory, _server) = backed_up();
+    let path = directory.path();
+    shell(path, 0, "mkdir backup && tar -C backup -xf backup.tar");
+    for form in ["cat backup.tar", "tar -c backup", "tar -C backup -c .", "tool backup backup -"] {
+        assert!(shell(path, 0, &format!("{form} | tool check -")).contains("nothing is wrong"));
+        assert!(shell(path, 0, &format!("{form} >file; tool export file")).contains("key\tsaved\n"));
+    }
+    shell(
+        path,
+        0,
+        "tool restore backup --data a && cat backup.tar | tool restore - --data b && diff -r {a,b}/checkpoint",
+    );
+    assert!(shell(path, 1, "tool backup data - >/dev/full").contains("incomplete"));
+}
+
+#[test]
+fn an_archive_that_is_cut_anywhere_is_refused_and_leaves_the_data_as_it_was() {
+    let (directory, server) = backed_up();
+    drop(server);
+    let path = directory.path();
+    let length = path.join("backup.tar").metadata().unwrap().len();
+    for bytes in (0..length).step_by(512).chain([700, length - 1]) {
+        let line = format!("head -c {bytes} backup.tar | tool restore - --config node.toml --in-place");
+        assert!(shell(path, if bytes == 0 { 2 } else { 1 }, &line).contains("cut"));
+    }
+    assert_eq!(served(path, "data"), b"later");
+}
+
+#[test]
+fn a_restore_in_place_needs_its_flag_and_a_stopped_node_and_keeps_the_old_data() {
+    let (directory, server) = backed_up();
+    let path = directory.path();
+    assert!(shell(path, 3, "tool restore backup.tar --data data --in-place").contains("in use"));
+    drop(server);
+    assert!(shell(path, 2, "tool restore backup.tar --data data").contains("--in-place"));
+    assert!(shell(path, 3, "tool restore backup.tar --data . --in-place").contains("not a Quorate data"));
+    for old in ["data/old-1", "data/old-2"] {
+        assert!(shell(path, 0, "tool restore backup.tar --data data --in-place").contains(old));
+    }
+    assert_eq!([served(path, "data"), served(path, "data/old-1")], [b"saved", b"later"]);
+}
+
+#[test]
+fn no_empty_cluster_starts_on_a_new_disk_whose_restore_has_failed() {
+    let (directory, _server) = backed_up();
+    let path = directory.path();
+    shell(path, 1, "head -c 2000 backup.tar | tool restore - --data new --in-place");
+    assert!(shell(path, 4, "tool --data new --listen 127.0.0.1:0").contains("run that command again"));
+    shell(path, 0, "tool restore backup.tar --data new --in-place");
+    assert_eq!(served(path, "new"), b"saved");
+}
+
+#[test]
+fn deleted_keys_are_exported_as_they_were_even_after_a_checkpoint() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let (_server, client) = start(path, "data");
+    let checkpoint = |count| {
+        for _ in 0..3 {
+            smol::block_on(client.set("filler", vec![b'x'; 360_000])).unwrap();
+        }
+        let written =
+            || shell(path, 0, "ls data/checkpoint").lines().filter(|its| its.ends_with(".ckpt")).count();
+        wait_for("a checkpoint", || (written() == count).then_some(()));
+    };
+    let expiry = std::time::UNIX_EPOCH + std::time::Duration::from_secs(4_000_000_000);
+    smol::block_on(client.set("job/a", "1\t").kind(ValueKind::HASH).expires_at(expiry)).unwrap();
+    checkpoint(1);
+    smol::block_on(client.set(&b"\xffredis/1/\x01\x44b"[..], "2")).unwrap();
+    smol::block_on(client.delete_range(..)).unwrap();
+    checkpoint(2);
+    shell(path, 0, "tool backup data short && tool backup data - --history >long && tool check long");
+    let entry = shell(path, 0, r#"tool dump long | awk '/delete "job/ { printf $1 }'"#);
+    assert!(shell(path, 2, &format!("tool export short --before {entry}")).contains("reaches back only to"));
+    assert!(shell(path, 2, "tool export long --before 999").contains("ends at entry"));
+    let export = |which| shell(path, 0, &format!("tool export long --before {entry} {which} 2>/dev/null"));
+    assert_eq!(export("job/"), "job/a\t1\\t\texpires_at_ms=4000000000000\tkind=1\n");
+    for which in ["--database 1", "--slots 3300", r"--escaped '\xff'"] {
+        assert_eq!(export(which), "\\xffredis/1/\\x01Db\t2\n");
+    }
+    assert_eq!(export("--database 0").lines().count(), 2);
+    assert!(shell(path, 0, "tool export long job/").contains("0 keys"));
+}
+
+#[test]
+fn the_default_of_the_image_gives_way_to_a_settings_file_unless_it_has_data() {
+    let (directory, _server) = backed_up();
+    let restore = |variable, options| {
+        let line = format!(
+            "echo 'data = \"own\"' >own.toml; {variable} tool restore backup.tar --in-place {options}"
+        );
+        shell(directory.path(), 0, &line)
+    };
+    assert!(restore("QUORATE_DEFAULT_DATA=image", "--config own.toml").starts_with("restored own"));
+    assert!(restore("QUORATE_DEFAULT_DATA=image", "").starts_with("restored image"));
+    for variable in ["QUORATE_DEFAULT_DATA=image", "QUORATE_DATA=image"] {
+        let said = restore(variable, "--config own.toml");
+        assert!(said.contains("has no effect") && said.contains("restored image"), "{said}");
+    }
+}
+
+#[test]
+fn a_schedule_under_a_supervisor_fails_while_a_backup_is_overdue() {
+    let (directory, _server) = backed_up();
+    let path = directory.path();
+    shell(path, 1, "mkdir empty; tool backup empty all --every 1d --once");
+    shell(path, 1, "NOTIFY_SOCKET=absent tool backup empty all --every 1d");
+    let made = [(); 2]
+        .map(|()| shell(path, 0, "tool backup node.toml all --every 1d --once").contains("is complete"));
+    assert_eq!(made, [true, false]);
+    assert!(shell(path, 0, "tool backup all - | tool export -").contains("key\tlater\n"));
+
+    let (_server, client) = start(path, "empty");
+    smol::block_on(client.get("key")).unwrap();
+    shell(path, 0, "tool backup empty all --every 1d --once");
+    assert!(shell(path, 2, "tool backup all - >newest").contains("has begun empty"));
+}
