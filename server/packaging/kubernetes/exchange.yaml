@@ -25,6 +25,9 @@ spec:
           # volumeMounts:
           #   - {name: eu, mountPath: /regions/eu, readOnly: true}
           #   - {name: us, mountPath: /regions/us, readOnly: true}
+          # A pod that requests no memory is the first to be evicted.
+          resources:
+            requests: {memory: 128Mi}
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532

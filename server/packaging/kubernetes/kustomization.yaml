@@ -1,8 +1,4 @@
-# The nodes of quorate.yaml with TLS. The directory `tls` needs the certificates:
-#
-#   quorate-server certificates init tls
-#   for id in 1 2 3; do quorate-server certificates issue tls --node $id --out tls/node-$id; done
-#   kubectl apply -k .
+# The nodes of quorate.yaml with TLS. The directory `tls` needs the certificates: see docs/kubernetes.md.
 #
 # Everything goes into the current namespace. The pods of a StatefulSet share one template, so each pod can read the
 # private keys of all three nodes.
@@ -27,8 +23,9 @@ patches:
   - target: {kind: StatefulSet, name: quorate}
     patch: |
       # `quorate` reads this variable, too: kubectl exec quorate-0 -- quorate status
-      - op: add
-        path: /spec/template/spec/containers/0/env/-
+      - {op: test, path: /spec/template/spec/containers/0/env/2/name, value: QUORATE_TLS}
+      - op: replace
+        path: /spec/template/spec/containers/0/env/2
         value: {name: QUORATE_TLS, value: /etc/quorate/tls/$(POD)}
       - op: add
         path: /spec/template/spec/containers/0/volumeMounts/-

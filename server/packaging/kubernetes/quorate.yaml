@@ -1,9 +1,5 @@
 # Three nodes of Quorate, two of which must have stored a write before it is acknowledged. No image is published:
-# build one as docs/deploying.md says, and name it under `image` below. Then:
-#
-#   kubectl apply -f quorate.yaml
-#   kubectl wait statefulset quorate --for=jsonpath='{.status.availableReplicas}'=3 --timeout=10m
-#   kubectl exec quorate-0 -- quorate set greeting hello
+# build one as docs/deploying.md says, and name it under `image` below. docs/kubernetes.md has the commands.
 #
 # Everything goes into the current namespace. Programs there reach the cluster at quorate:7401.
 
@@ -81,7 +77,7 @@ spec:
   # The nodes wait for each other when the cluster forms, so they start together.
   podManagementPolicy: Parallel
   # A rolling update would stop a second node while one is down: it ignores the disruption budget, and with `Parallel`
-  # also the pods of lower numbers. So you delete each pod yourself, as docs/deploying.md shows.
+  # also the pods of lower numbers. So `manage apply` deletes each pod when that is safe.
   updateStrategy:
     type: OnDelete
   # A new pod has a new address, and the cluster's DNS may give the other nodes the old one for 30 s. The pod counts as
@@ -135,6 +131,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # kustomization.yaml replaces this. If this file alone is applied to a cluster with TLS, the variable gets a
+            # value that a node refuses, so that it does not listen without TLS.
+            - name: QUORATE_TLS
+              valueFrom:
+                secretKeyRef: {name: quorate-tls, key: authority.pem, optional: true}
           ports:
             - name: clients
               containerPort: 7401

@@ -40,6 +40,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # A pod that requests no memory is the first to be evicted.
+          resources:
+            requests: {memory: 128Mi}
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532

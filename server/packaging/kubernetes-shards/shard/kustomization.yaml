@@ -3,6 +3,8 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../../kubernetes # Without TLS: ../../kubernetes/quorate.yaml
+# In production, remove the # from the next line.
+# components: [../../kubernetes-production/separate-machines]
 patches:
   - target: {kind: StatefulSet, name: quorate}
     patch: |
