@@ -32,6 +32,29 @@ jobs:
       - name: All checks
         run: .ci/run
 
+  arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: .ci/run tests
+
+  # Most tests need Linux. These are the three things that a Mac is to run.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: cargo test -p quorate-server --doc --features testing
+      - run: |
+          ./install --debug
+          quorate-server local --replicas 3 --quorum 2 &
+          quorate set greeting hello --timeout 60s
+          kill %1 && wait
+          bench-harness --replicas 3 --quorum 2 --duration 2s
+
   # This job waits for no other. It has no cache either: criterion and the harness would mix the figures that they find
   # in `target`, from another commit and another machine, into their reports.
   benchmarks:

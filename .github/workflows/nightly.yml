@@ -13,9 +13,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [features, peers, exhaustive, first_screen, published, upgrades, semver, redis_libraries, shortage] # `nightly_steps` of .ci/run
+        step: [features, peers, exhaustive, first_screen, published, upgrades, semver, redis_libraries, shortage, deployments] # `nightly_steps` of .ci/run
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.step == 'exhaustive' && 360 || 60 }}
+    timeout-minutes: ${{ matrix.step == 'exhaustive' && 360 || 90 }}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -28,5 +28,7 @@ jobs:
             target/released
             target/tools
           key: ${{ runner.os }}-${{ matrix.step }}-${{ hashFiles('.ci/upgrade', '.ci/semver') }}
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.step == 'deployments'
 
       - run: .ci/run ${{ matrix.step }}

@@ -8,6 +8,19 @@ permissions:
   contents: read
 
 jobs:
+  checks:
+    strategy:
+      matrix:
+        steps: ["", semver, upgrades] # Without a name, all usual steps run.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # The releases are built from the history.
+      - uses: ./.github/actions/rust
+      - run: .ci/run ${{ matrix.steps }}
+
   build:
     strategy:
       matrix:
@@ -29,12 +42,14 @@ jobs:
       # Programs that are built on Debian 12 also run on newer systems.
       - name: Programs and image
         env:
-          IMAGE: ghcr.io/${{ github.repository }}:${{ github.ref_name }}-${{ matrix.architecture }}
+          IMAGE: quorate:${{ github.ref_name }}-${{ matrix.architecture }}
         run: |
           mkdir dist
           docker build -f server/packaging/Containerfile --target programs --output programs .
           docker build -f server/packaging/Containerfile --tag "$IMAGE" \
               --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
+          docker run --detach --name trial "$IMAGE"
+          docker exec trial quorate set greeting hello --timeout 60s
           docker save "$IMAGE" | gzip >"dist/quorate-${GITHUB_REF_NAME#v}-image-${{ matrix.architecture }}.tar.gz"
 
       - name: Package and archive
@@ -54,7 +69,7 @@ jobs:
             dist/*.tar.gz
 
   publish:
-    needs: build
+    needs: [checks, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -62,7 +77,6 @@ jobs:
       packages: write
     env:
       GH_TOKEN: ${{ github.token }}
-      IMAGE: ghcr.io/${{ github.repository }}
     steps:
       - uses: actions/download-artifact@v7
         with:
@@ -70,9 +84,11 @@ jobs:
 
       - name: One image for both architectures
         run: |
+          IMAGE=ghcr.io/${GITHUB_REPOSITORY,,} # The name of an image has no capital letters.
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           for architecture in amd64 arm64; do
               docker load --input quorate-*-image-$architecture.tar.gz
+              docker tag "quorate:$GITHUB_REF_NAME-$architecture" "$IMAGE:$GITHUB_REF_NAME-$architecture"
               docker push "$IMAGE:$GITHUB_REF_NAME-$architecture"
           done
           docker buildx imagetools create --tag "$IMAGE:${GITHUB_REF_NAME#v}" \

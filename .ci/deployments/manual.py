@@ -1,0 +1,64 @@
+"""The blocks of commands in the manual, and what must hold around them."""
+
+import contextlib
+import itertools
+import re
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from machines import PATIENCE_S, Machine, eventually, require
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+VERSION = re.findall(r'(?m)^version = "(.*)"', (REPOSITORY / "Cargo.toml").read_text())[0]
+RELEASED = "0.1.3"
+STEPS = "sudo ssh mv quorate quorate-server kubectl docker"
+
+
+def block(page: str, heading: str, number: int = 1) -> str:
+    print(f"{time.strftime('%T')} {page}: {heading} ({number})")
+    section = re.split(r"(?m)^##+ ", (REPOSITORY / f"docs/{page}.md").read_text().split(f"# {heading}\n")[1])[0]
+    return str(re.findall(r"(?ms)^```(?:ba)?sh\n(.*?)^```", section)[number - 1])
+
+
+def fail_each_step(machine: Machine, script: str, check: Callable[[], None]) -> str:
+    """Runs a block with its first step failing, then its second, and at last none. Returns the last output."""
+    machine.run(
+        f"mkdir -p ~/failing; rm -f ~/failing/*; for step in {STEPS}; do ln -s /share/step ~/failing/$step; done"
+    )
+    for step in itertools.count():
+        done = machine.attempt(f"PATH=~/failing:$PATH\n{script}")
+        said = f"{script}\n{done.stdout}{done.stderr}"
+        if not machine.works("rmdir ~/failing/has-failed"):
+            break
+        require(done.returncode != 0, f"this succeeds although step {step + 1} has failed:\n{said}")
+        check()
+    require(step > 0 and done.returncode == 0, f"this fails after {step} runs with a failing step:\n{said}")
+    check()
+    print(f"  each of {step} steps has failed once")
+    return done.stdout
+
+
+def never_empty_or_open(client: Machine, servers: list[str]) -> None:
+    """No node lets a stranger in, and none lacks the key `greeting`."""
+    ask = f"for node in {' '.join(servers)}; do quorate --servers $node get greeting --timeout 1s 2>&1 & done; wait"
+    of_strangers = client.attempt(f"unset QUORATE_TOKEN; {ask}").stdout
+    require("hello" not in of_strangers.splitlines(), "a cluster is open")
+    require("is absent" not in of_strangers + client.attempt(ask).stdout, "a cluster is empty")
+
+
+def await_status(client: Machine, words: str) -> None:
+    eventually(f"status says {words}", lambda: words in client.attempt("quorate status").stdout)
+
+
+@contextlib.contextmanager
+def load(client: Machine, *, may_fail: bool = False) -> Iterator[None]:
+    """Counts through a Redis proxy. No call may fail, and each must return the next number."""
+    pipe = subprocess.PIPE
+    with subprocess.Popen(client.shell("exec /share/load"), stdin=pipe, stdout=pipe, text=True) as process:
+        require(process.stdout and process.stdout.readline() == "counting\n", "the load does not start")
+        yield
+        said = process.communicate(timeout=PATIENCE_S)[0]
+    require(may_fail or process.returncode == 0, f"calls have failed: {said}")
+    print(f"  {said.splitlines()[-1]}")

@@ -1,0 +1,110 @@
+"""The manifests, on three machines: an upgrade of what the last release has deployed, and the life of a new cluster."""
+
+from machines import Machine, Network, eventually, require
+from manual import RELEASED, VERSION, await_status, block, fail_each_step, load, never_empty_or_open
+
+PAGE = "kubernetes"
+DIRECTORY = "~/server/packaging/kubernetes"
+
+
+class Namespace:
+    """Makes a new namespace the current one. Its pods must meet the strictest policy."""
+
+    def __init__(self, desk: Machine, name: str) -> None:
+        self.desk, self.servers = desk, [f"quorate-{index}.quorate-nodes.{name}.svc:7401" for index in range(3)]
+        desk.run(f"""kubectl create namespace {name}; kubectl config set-context --current --namespace {name}
+            kubectl label namespace {name} pod-security.kubernetes.io/enforce=restricted""")
+        desk.profile = f"""cd {DIRECTORY}; export QUORATE_TLS={DIRECTORY}/tls QUORATE_SERVERS=quorate.{name}.svc:7401
+            export QUORATE_TOKEN=$(cat tls/root.token 2>/dev/null)"""
+
+    def pods(self, field: str) -> set[str]:
+        return set(self.desk.run(f"kubectl get pod quorate-{{0,1,2}} -o jsonpath='{{.items[*].{field}}}'").split())
+
+    def moves_data(self, script: str) -> None:
+        def check() -> None:
+            never_empty_or_open(self.desk, self.servers)
+            self.desk.run("kubectl get pod -o name | grep -E 'manage|restore' | xargs -r kubectl delete || true")
+
+        fail_each_step(self.desk, script, check)
+
+
+def upgrade_on_one_machine(desk: Machine) -> None:
+    desk.run("cp -r /share/old/server ~; kubectl cordon kube2 kube3")
+    desk.paste(block(PAGE, "Install", 1))
+    space = Namespace(desk, "released")
+    desk.run("""kubectl apply -k .
+        kubectl wait statefulset quorate --for=jsonpath='{.status.availableReplicas}'=3 --timeout=10m
+        quorate users add root --admin >tls/root.token; quorate --token-file tls/root.token users remove anonymous
+        kubectl create secret generic quorate-admin --from-file=token=tls/root.token; cp -r /share/new/server ~""")
+    with load(desk):
+        require("would turn TLS off" in desk.attempt("./manage apply quorate.yaml").stderr, "TLS can be turned off")
+        # This was the upgrade in the manual of that release.
+        desk.run("kubectl apply -f quorate.yaml; kubectl delete pod quorate-2")
+        eventually("a node without TLS ends", lambda: "QUORATE_TLS" in desk.attempt("kubectl logs quorate-2").stdout)
+        desk.paste(block(PAGE, "Install", 2).replace("../kubernetes-production", "."))
+    require(space.pods("spec.containers[0].image") == {f"quorate:{VERSION}"}, "an old node runs")
+    require(space.pods("spec.nodeName") == {"kube1"}, "the nodes were to share a machine")
+    log = desk.run("kubectl logs -l app.kubernetes.io/name=quorate --tail=-1")
+    require(log.count("listens for clients") == 3 and "not encrypted" not in log, f"a node had no TLS:\n{log}")
+    desk.run("kubectl delete namespace released --wait=false; kubectl uncordon kube2 kube3; rm tls/root.token")
+
+
+def rotate(desk: Machine, space: Namespace) -> None:
+    before = space.pods("metadata.uid")
+    desk.paste(block(PAGE, "Upgrade") + block(PAGE, "Install", 2))
+    served = f"openssl s_client -connect {space.servers[0]} | openssl x509 | cmp - tls/node-1/certificate.pem"
+    eventually("the new certificate is in use", lambda: desk.works(served))
+    require(space.pods("metadata.uid") == before, "new certificates have replaced a pod")
+
+
+def production(desk: Machine) -> None:
+    space = Namespace(desk, "production")
+    desk.paste(block(PAGE, "Install", 2))
+    desk.paste(block(PAGE, "Install", 3))
+    desk.run("quorate set greeting hello; seq -f '%g\t'$(printf %01000d 0) 20000 | ./manage quorate import")
+    require(len(space.pods("spec.nodeName")) == 3, "nodes share a machine")
+    with load(desk):
+        rotate(desk, space)
+        space.moves_data(block(PAGE, "Replace a dead disk", 1))
+        await_status(desk, "not admitted")
+        admit = block(PAGE, "Replace a dead disk", 2)
+        eventually("node 3 is admitted", lambda: desk.works(admit))
+        desk.run("""kubectl create job now --from cronjob/quorate-backup
+            kubectl wait job now --for condition=complete --timeout 5m""")
+        space.moves_data(block(PAGE, "Back up", 1))
+        space.moves_data(block(PAGE, "Back up", 2))
+    desk.run("quorate set greeting later")
+    with load(desk, may_fail=True):
+        space.moves_data(block(PAGE, "Restore", 1))
+    require(desk.run("quorate get greeting --timeout 60s") == "hello", "this is not the backup")
+    desk.run("kubectl delete namespace production --wait=false")
+
+
+def restore_elsewhere_and_grow(desk: Machine) -> None:
+    space = Namespace(desk, "elsewhere")
+    desk.paste(block(PAGE, "Restore", 2))
+    require("start empty" in desk.attempt(block(PAGE, "Install", 2)).stderr, "an empty cluster starts")
+    desk.paste(block(PAGE, "Restore", 1))
+    require(len(space.pods("spec.nodeName")) == 3, "nodes share a machine")
+    desk.paste("cd\n" + block("../server/packaging/kubernetes-shards/README", "Shards in Kubernetes"))
+    desk.run("kubectl wait job -l app.kubernetes.io/name=quorate-grow --for condition=complete --timeout 10m")
+    require(len(desk.run("quorate export --timeout 60s").splitlines()) == 20_002, "keys are missing")
+    for file in "redis-face", "exchange":
+        accepted = desk.run(f"kubectl create --dry-run=server -o yaml -f {file}.yaml")
+        require(f"image: quorate:{VERSION}" in accepted, f"{file}.yaml names another version")
+
+
+def run(network: Network) -> None:
+    machines = [Machine(network, f"kube{number}", f"10.0.0.{number}", user="root") for number in (1, 2, 3)]
+    desk = machines[0]
+    desk.run(f"/share/images {RELEASED} {VERSION}; /share/kubernetes control")
+    for machine in machines:
+        machine.run("/share/kubernetes node")
+    eventually("three machines", lambda: desk.works("kubectl wait node kube{1,2,3} --for condition=Ready"))
+    try:
+        upgrade_on_one_machine(desk)
+        production(desk)
+        restore_elsewhere_and_grow(desk)
+    except AssertionError:
+        print(desk.attempt("kubectl get pod,pvc -o wide; kubectl events | tail -n 20").stdout)
+        raise

@@ -1,0 +1,142 @@
+"""The life of a cluster of the package: install, upgrade, lose a disk, back up, undo, restore, take over, return."""
+
+import re
+
+from machines import Machine, Network, eventually, require
+from manual import RELEASED, VERSION, await_status, block, fail_each_step, load, never_empty_or_open
+
+RECOVERY = "backup-and-recovery"
+DATA = "/var/lib/quorate/main"
+
+
+def own(script: str, node: Machine) -> str:
+    """Gives the settings in a block the node's own number and addresses, as the manual says."""
+    script = re.sub(r'(?m)^(listen.* = ")10\.0\.0\.1', rf"\g<1>{node.address}", script)
+    return script.replace("id = 1", f"id = {node.name[-1]}")
+
+
+def mount_new_disk(node: Machine) -> None:
+    node.run(f"sudo mkdir -p {DATA} /disk/lost+found; sudo mount --bind /disk {DATA}")
+
+
+class Site:
+    def __init__(self, network: Network) -> None:
+        self.desk = Machine(network, "desk", "10.0.0.100")
+        self.nodes = [Machine(network, f"node{number}", f"10.0.0.{number}") for number in (1, 2, 3)]
+        self.standby = Machine(network, "node4", "10.1.0.1")
+
+    def moves_data(self, machine: Machine, script: str) -> str:
+        servers = [f"{node.address}:7401" for node in [*self.nodes, self.standby]]
+        return fail_each_step(machine, script, lambda: never_empty_or_open(self.desk, servers))
+
+    def install(self) -> None:
+        for machine in self.desk, *self.nodes, self.standby:
+            machine.run("cp /share/*/*.deb .")
+            version = VERSION if machine is self.standby else RELEASED
+            machine.paste(block("deploying", "Three machines", 2).replace(VERSION, version))
+        self.desk.paste(block("deploying", "Three machines", 3))
+        for node in self.nodes:
+            node.paste(block("deploying", "Three machines", 4))
+            node.paste(own(block("deploying", "Three machines", 5), node))
+        self.desk.paste(block("deploying", "Three machines", 6))
+        self.desk.profile = "export QUORATE_TLS=~/ca QUORATE_SERVERS=10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401"
+        self.desk.paste(block("security", "Users", 1) + block("security", "Users", 2))
+        self.desk.profile += " QUORATE_TOKEN=$(cat ~/root.token)"
+
+    def upgrade(self) -> None:
+        for machine in self.desk, *self.nodes:
+            machine.paste(block("changing-a-cluster", "Restart and upgrade", 1))
+        self.desk.paste(block("changing-a-cluster", "Restart and upgrade", 2))
+        for node in self.nodes:
+            require(VERSION in node.run("sudo /proc/$(pidof quorate-server)/exe --version"), "an old node runs")
+            log = node.run("sudo journalctl -u quorate@main")
+            require("listens for clients" in log and "not encrypted" not in log, f"a node had no TLS:\n{log}")
+
+    def lose_disk(self) -> None:
+        self.nodes[2].run(f"sudo systemctl stop quorate@main; sudo rm -r {DATA}")
+        mount_new_disk(self.nodes[2])
+        self.nodes[2].run("sudo systemctl start quorate@main")
+        await_status(self.desk, "not admitted")
+        eventually("node 3 is admitted", lambda: self.desk.works("quorate admit 3 && quorate wait"))
+        self.nodes[2].run("sudo pkill -HUP quorate-server")
+        eventually("a restart", lambda: self.nodes[2].run("systemctl show -P NRestarts quorate@main") == "1")
+        self.desk.run("quorate wait")
+
+    def back_up(self) -> None:
+        self.moves_data(self.desk, block(RECOVERY, "Backup and recovery"))
+        node = self.nodes[1]
+        node.run(f"sudo sed -i 's|{DATA}|/srv/data|' /etc/quorate/main.toml; sudo mkdir /srv/data")
+        require(not node.works(block(RECOVERY, "Back up by schedule")), "the unit starts without a backup")
+        require(not node.works("systemctl is-active quorate-backup@main"), "the unit is active without a backup")
+        node.run(f"sudo mount --bind {DATA} /srv/data")
+        eventually("the unit tries again", lambda: node.works("systemctl is-active quorate-backup@main"))
+        node.run("sudo quorate-server backup /var/lib/quorate-backups/main - | quorate-server check -")
+        node.run(f"sudo sed -i 's|/srv/data|{DATA}|' /etc/quorate/main.toml; sudo umount /srv/data")
+
+    def undo(self) -> None:
+        desk = self.desk
+        desk.run("""for key in $(seq 500); do
+            echo "SET job/$key $key EX 9999"; echo "HSET job/hash$key field $key"; done >fill""")
+        flush = "printf 'SELECT 1\\nFLUSHDB\\n' | /share/load --send"
+        for database, mistake, search, keys in [
+            (0, "quorate delete --prefix job/", "job/", "job/"),
+            (1, flush, ".xffredis/1/", "--database 1"),
+        ]:
+            send = f"cat <(echo SELECT {database}) - | /share/load --send"
+            before = desk.run(f"cat fill | {send}; quorate export {keys}").splitlines()
+            desk.run(f"{mistake}; echo SET job/1 newer | {send}")
+            expected = desk.run(f"quorate export {keys}").splitlines() + before[1:]
+            entry = self.moves_data(desk, block(RECOVERY, "Undo a mistake", 1).replace("job/", search)).split()[0]
+            self.moves_data(desk, block(RECOVERY, "Undo a mistake", 2).replace("job/", keys).replace("812", entry))
+            after = desk.run(f"quorate export {keys}").splitlines()
+            require(len(after) == 1000 and after == expected, "the keys differ after the undo")
+
+    def restore(self) -> None:
+        self.moves_data(self.desk, block(RECOVERY, "Restore"))
+        require(self.desk.run("quorate get greeting; quorate export job/") == "hello", "this is not the backup")
+        self.nodes[2].run(f"sudo quorate-server check {DATA}/old-1")
+
+    def take_over(self) -> None:
+        desk, standby = self.desk, self.standby
+        desk.run("quorate-server certificates issue ca --node 4 --out tls; scp -r tls ca root.token 10.1.0.1:")
+        standby.profile = desk.profile + " QUORATE_SERVERS=10.1.0.1:7401"
+        mount_new_disk(standby)
+        standby.paste(block("deploying", "Three machines", 4))
+        standby.paste(block(RECOVERY, "Set up a standby"))
+        watch = block(RECOVERY, "Watch what it lacks")
+        eventually("the standby has caught up", lambda: standby.works(watch))
+        token = "quorate lock job -- printenv QUORATE_FENCING_TOKEN"
+        with load(desk):
+            takeover = block(RECOVERY, "Take over")
+            require(not standby.works(takeover.replace("--confirm quorate", "--confirm other")), "any name counts")
+            require(not standby.works("systemctl is-active quorate@main"), "a refused takeover starts a node")
+            self.moves_data(standby, takeover)
+            require(int(standby.run(token)) > int(desk.run(token)), "the fencing token has gone back")
+            for side in desk, standby:
+                await_status(side, "split brain: after")
+        for node in self.nodes:
+            node.paste(block(RECOVERY, "Keep the old cluster out"))
+        await_status(standby, "well")
+
+    def go_back(self) -> None:
+        require(not self.nodes[2].works(own(block(RECOVERY, "Return", 1), self.nodes[2])), "old data has started")
+        self.nodes[2].run(f"sudo umount {DATA}")
+        for node in self.nodes:
+            self.moves_data(node, own(block(RECOVERY, "Return", 1), node))
+        self.moves_data(self.desk, block(RECOVERY, "Return", 2))
+        await_status(self.desk, "all 4 nodes are up")
+
+
+def run(network: Network) -> None:
+    site = Site(network)
+    site.install()
+    with load(site.desk):
+        site.upgrade()
+        site.lose_disk()
+        site.back_up()
+        site.undo()
+    with load(site.desk, may_fail=True):
+        site.restore()
+    site.take_over()
+    with load(site.standby):
+        site.go_back()
