@@ -82,9 +82,10 @@ pub enum DirectoryError {
     },
     /// `quorate-server restore` or `recover` was interrupted while it made the directory.
     #[error(
-        "{} is incomplete, because 'quorate-server restore' or 'recover' was interrupted or has failed: run that \
-         command again. Unless it had --in-place, remove this directory first",
-        path.display()
+        "{} is incomplete, because 'quorate-server restore' or 'recover' was interrupted or has failed: {}run that \
+         command again",
+        path.display(),
+        if path.join(super::RESTORE_TEMPORARY).exists() { "remove this directory, and " } else { "" }
     )]
     RestoreUnfinished {
         /// The directory.

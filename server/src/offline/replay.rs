@@ -91,7 +91,7 @@ fn last_before(entry: Index, manifest: &Manifest) -> Result<Index, OfflineError>
     let (first, last) = (manifest.checkpoint_index() + 1, manifest.last);
     if entry < first {
         wrong_use(format!(
-            "this backup reaches back only to --before {first}: use an older one, or one made with --history, perhaps of another node"
+            "this backup reaches back only to --before {first}: use an older one. A new one with --history reaches as far back as its node's log"
         ))
     } else if entry > last + 1 {
         wrong_use(format!("this backup ends at entry {last}: use a newer one, or leave out --before"))

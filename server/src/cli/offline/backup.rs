@@ -68,6 +68,9 @@ pub(super) fn run(backup: &BackUp, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
         (None, true) => stream(&**disk, from, backup.history).map(|()| ExitCode::SUCCESS),
         (None, false) => {
             let manifest = make(&**disk, from, backup.history, |original| original.copy_to(to))?;
+            if to.extension().is_some_and(|its| its == "tar") {
+                message::say(PROGRAM, "this backup is a directory: for a tar archive, write '- > FILE'");
+            }
             report(&format!("backup {}\n{}", to.display(), describe_manifest(&manifest)), ExitCode::SUCCESS)
         }
     }

@@ -49,7 +49,8 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
         Some(replacement) => Survivor::in_place(&**disk, &data, replacement)?,
         None => Survivor::find(&**disk, &data, recover.output.as_deref())?,
     };
-    if recover.in_place && found.has_taken_over(&**disk) {
+    let name = &found.identity.cluster;
+    if recover.in_place && recover.confirm.iter().all(|its| its == name) && found.has_taken_over(&**disk) {
         return report("This node has taken over already: start it.\n", ExitCode::SUCCESS);
     }
     if let (Some(damage), false) = (&found.damage, recover.despite_damage) {
@@ -59,7 +60,6 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
         )));
     }
     report(&describe_survivor(&found, recover.in_place), ExitCode::SUCCESS)?;
-    let name = &found.identity.cluster;
     let is_confirmed = match &recover.confirm {
         Some(confirmed) => confirmed == name,
         None => is_typed(name)?,

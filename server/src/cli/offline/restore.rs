@@ -13,7 +13,7 @@ use crate::cli::configuration::Configuration;
 use crate::cli::report::describe_restored;
 use crate::cli::settings::{Plan, Settings};
 use crate::cli::{PROGRAM, WrongSetting, odd_name, refuse};
-use crate::directory::{self, Replacement};
+use crate::directory::{self, Identity, Replacement};
 use crate::disk::Disk;
 use crate::offline::{self, Changes, Contents, OfflineError};
 
@@ -40,8 +40,8 @@ pub(super) fn run(
     configuration: &Configuration,
     disk: &Arc<dyn Disk>,
 ) -> Result<ExitCode, OfflineError> {
-    let Restore { backup, settings, without_users, in_place, .. } = restore;
-    let Plan { server, .. } = match settings.plan() {
+    let Restore { backup, settings, without_users, in_place, config } = restore;
+    let Plan { server, peer_address, .. } = match settings.plan() {
         Ok(plan) => plan,
         Err(error) => return Ok(refuse(&error, configuration)),
     };
@@ -52,6 +52,15 @@ pub(super) fn run(
              for each node of the new cluster"
         ));
         return Ok(refuse(&error, configuration));
+    }
+    // With the default settings, each node would become a cluster of its own.
+    if let (true, None, None, Ok(old)) = (in_place, config, peer_address, Identity::load(&**disk, &server.data))
+        && old.quorums.replicas() > server.identity.quorums.replicas()
+    {
+        let (node, replicas) = (old.node, old.quorums.replicas());
+        return Err(OfflineError::WrongUse(format!(
+            "this is node {node} of {replicas}, and would become a cluster of one: give its settings, with --config or --replica"
+        )));
     }
     if let Some(warning) = odd_name(&server.identity.cluster) {
         message::say(PROGRAM, warning);
@@ -108,6 +117,7 @@ pub(super) fn commit(replacement: Replacement<'_>) -> Result<String, OfflineErro
         ))
     })?;
     Ok(old.map_or_else(String::new, |old| {
-        format!("The old data is in {}: remove it when you no longer need it.\n", old.display())
+        let earlier = if old.ends_with("old-1") { "" } else { " Earlier data has a lower number." };
+        format!("The old data is in {}: remove it when you no longer need it.{earlier}\n", old.display())
     }))
 }

@@ -107,6 +107,7 @@ impl Progress {
             (Some(checkpoint), _) => checkpoint_words(&checkpoint),
             (None, Some(obstacle)) => format!("takes no entries ({obstacle})"),
             (None, None) if follower.entries_behind == 0 => "does not answer the leader".into(),
+            (None, None) if follower.durable == 0 => "has reported no data yet".into(),
             (None, None) => format!("lacks {}", entries_words(follower.entries_behind)),
         };
         if !has_moved {

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use quorate_client::ProblemKind;
 use quorate_protocol::Index;
 use serde_json::json;
 use smol::Timer;
@@ -69,7 +70,10 @@ async fn look(
         return Err(Failure::new(Exit::WrongUse, format!("{message}, or choose a shard with --shard N")));
     }
     let cluster = Cluster::new(&Vec::from_iter(&asked));
-    let verdict = goal.judge(&cluster, applied_min)?;
+    let mut verdict = goal.judge(&cluster, applied_min)?;
+    if cluster.rows.iter().any(|row| row.problem(ProblemKind::SplitBrain).is_some()) {
+        verdict += "; but there is a split brain: see `quorate status`";
+    }
     // During a change, two sets of quorums count, and the status has only one.
     let leader = cluster.rows.iter().filter(|row| row.own == cluster.leader).map(|row| row.server);
     let client = builder(arguments, token).servers(leader).discover(false).connect()?;
